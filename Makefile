@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 RAFTNOW := $(BIN)/raftnow
 RIGS := $(BIN)/python -m rigs
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
-PYTEST := $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist loadgroup --no-loadscope-reorder
+PYTEST := $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist loadgroup
 
 # Container images often set this. Each process that a test starts would compile everything again.
 unexport PYTHONDONTWRITEBYTECODE

@@ -8,7 +8,7 @@ Nothing here may raise, or MicroPython would skip main.py, which reads `safe_mod
 
 safe_mode = True
 try:
-    from raftnow.firmware.health import supervisor
+    from raftnow.firmware.board import supervisor
 
     safe_mode = supervisor.needs_safe_mode()
 except BaseException as error:

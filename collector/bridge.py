@@ -11,6 +11,15 @@ from raftnow.collector import protocol
 from raftnow.raft.message import const
 from raftnow.raft.wire import TAG_SIZE
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from typing import Any
+
+    from raftnow.collector.finder import ChannelFinder
+    from raftnow.collector.interfaces import CollectorRadio
+    from raftnow.raft.interfaces import Buffer
+
 _BATCH_MS = const(10)  # longest time that a frame waits for its batch to fill
 _FRAMES_PER_STEP = const(32)
 _DATAGRAMS_PER_STEP = const(8)
@@ -25,7 +34,7 @@ _NONCE_MS = const(4000)  # nonce rotation interval; the previous nonce stays val
 class _Subscriber:
     """A client, identified by its `name` and UDP `address`."""
 
-    def __init__(self, name, address):
+    def __init__(self, name: bytes, address: "tuple | bytes"):
         self.name = name
         self.address = address
         self.number = 0  # sequence number of its last datagram
@@ -36,7 +45,7 @@ class Collector:
     """The bridge between the radio and the subscribed clients.
 
     Args:
-        radio: A firmware.radio.espnow.EspNowRadio.
+        radio: The radio.
         udp: A bound, non-blocking UDP socket.
         discovery_key: The key from which datagram signatures are derived (raft.auth).
         clusters: The cluster hashes for which this collector answers a FIND.
@@ -46,7 +55,15 @@ class Collector:
 
     signed = (protocol.SUBSCRIBE, protocol.SEND)  # the kinds that need a signature
 
-    def __init__(self, radio, udp, discovery_key, clusters, random_bytes, finder=None):
+    def __init__(
+        self,
+        radio: "CollectorRadio",
+        udp: "Any",
+        discovery_key: bytes,
+        clusters: "Sequence[int]",
+        random_bytes: "Callable[[int], bytes]",
+        finder: "ChannelFinder | None" = None,
+    ):
         self._radio = radio
         self._udp = udp
         self._finder = finder
@@ -60,7 +77,7 @@ class Collector:
         self._budget = _BURST
         self._budget_at_ms = 0
 
-    def step(self, now_ms):
+    def step(self, now_ms: int):
         """Forward pending traffic in both directions. Return the longest time to wait (ms)."""
         self._poll_radio(now_ms)
         self._poll_udp(now_ms)
@@ -75,7 +92,7 @@ class Collector:
             return idle_ms
         return min(idle_ms, wait_ms)
 
-    def _poll_radio(self, now_ms):
+    def _poll_radio(self, now_ms: int):
         radio = self._radio
         for _ in range(_FRAMES_PER_STEP):
             length = radio.receive()
@@ -98,13 +115,13 @@ class Collector:
         for subscriber in self._subscribers:
             self._send_to(datagram, subscriber.address)
 
-    def _send_to(self, datagram, address):
+    def _send_to(self, datagram: "Buffer", address: "tuple | bytes"):
         try:
             self._udp.sendto(datagram, address)
         except OSError:
             pass  # no buffer or no route: the host sees a gap in the sequence
 
-    def _poll_udp(self, now_ms):
+    def _poll_udp(self, now_ms: int):
         self._forget(now_ms)
         for _ in range(_DATAGRAMS_PER_STEP):
             try:
@@ -119,11 +136,11 @@ class Collector:
             elif kind in self.signed and len(datagram) >= protocol.CONTENT_AT + TAG_SIZE:
                 self._admit(kind, memoryview(datagram), address, now_ms)
 
-    def _prove(self, subscriber, now_ms):
+    def _prove(self, subscriber: "_Subscriber", now_ms: int):
         nonce = self._nonce_for(subscriber, now_ms)
         self._send_to(protocol.prove(subscriber.name, nonce), subscriber.address)
 
-    def _nonce_for(self, subscriber, at_ms):
+    def _nonce_for(self, subscriber: "_Subscriber", at_ms: int):
         """Return the client's nonce at `at_ms`.
 
         It is derived rather than stored, so that unauthenticated senders cannot exhaust memory.
@@ -132,7 +149,7 @@ class Collector:
         digest = sha256(self._nonce_seed + subscriber.name + context.encode()).digest()
         return digest[: protocol.NONCE_SIZE]
 
-    def _admit(self, kind, datagram, address, now_ms):
+    def _admit(self, kind: int, datagram: memoryview, address: "tuple | bytes", now_ms: int):
         """Authenticate a signed datagram, and handle or reject it."""
         at = protocol.HEAD_SIZE
         name = bytes(datagram[at : at + protocol.NAME_SIZE])
@@ -155,20 +172,20 @@ class Collector:
                 subscriber.address = address
                 self._handle(kind, datagram[protocol.CONTENT_AT : end], subscriber, now_ms)
 
-    def _handle(self, kind, content, subscriber, now_ms):
+    def _handle(self, kind: int, content: memoryview, subscriber: "_Subscriber", now_ms: int):
         """Handle the `content` of an authenticated datagram."""
         if kind == protocol.SEND:
             self._send(content, subscriber, now_ms)
         elif len(content) == 1:
             self._subscribe(subscriber, content[0], now_ms)
 
-    def _find(self, name):
+    def _find(self, name: bytes):
         for subscriber in self._subscribers:
             if subscriber.name == name:
                 return subscriber
         return None
 
-    def _subscribe(self, subscriber, stays, now_ms):
+    def _subscribe(self, subscriber: "_Subscriber", stays: int, now_ms: int):
         is_new = subscriber not in self._subscribers
         if not stays:
             if not is_new:
@@ -184,18 +201,18 @@ class Collector:
         nonce = self._nonce_for(subscriber, now_ms)
         self._send_to(protocol.welcome(self._authenticator, *fields, nonce), subscriber.address)
 
-    def _unsubscribe(self, subscriber):
+    def _unsubscribe(self, subscriber: "_Subscriber"):
         """End a subscription, and change the seed so that its datagrams cannot be replayed."""
         self._subscribers.remove(subscriber)
         self._nonce_seed = self._random_bytes(_NONCE_SEED_SIZE)
 
-    def _forget(self, now_ms):
+    def _forget(self, now_ms: int):
         for subscriber in self._subscribers:
             if now_ms >= subscriber.until_ms:
                 self._unsubscribe(subscriber)
                 return
 
-    def _send(self, frame, subscriber, now_ms):
+    def _send(self, frame: "Buffer", subscriber: "_Subscriber", now_ms: int):
         earned = (now_ms - self._budget_at_ms) // _FRAME_EVERY_MS
         self._budget = min(_BURST, self._budget + earned)
         self._budget_at_ms += earned * _FRAME_EVERY_MS
@@ -214,7 +231,7 @@ class Collector:
             return
         self._send_to(protocol.rejected(reason), subscriber.address)
 
-    def _forward(self, frame, sender):
+    def _forward(self, frame: "Buffer", sender: "_Subscriber"):
         """Forward a client's frame to the other clients: the radio does not receive its own."""
         if len(self._batch):
             self._flush()

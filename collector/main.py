@@ -13,15 +13,19 @@ from raftnow.collector.bridge import Collector
 from raftnow.collector.finder import ChannelFinder
 from raftnow.collector.serial import SerialSocket
 from raftnow.collector.wifi import AccessPoint, WifiStation
-from raftnow.firmware.health import supervisor
-from raftnow.firmware.health.housekeeping import RadioCheck
-from raftnow.firmware.radio.espnow import EspNowRadio
+from raftnow.firmware.board import supervisor
+from raftnow.firmware.board.espnow import EspNowRadio
+from raftnow.firmware.board.housekeeping import RadioCheck
 from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.config import Config
 
 _RXBUF_BYTES = const(8192)  # larger than on nodes, because Wi-Fi delays the collector
 
 
-def run(config):
+def run(config: "Config"):
     """Run the collector forever. Raises OSError if the UDP port is in use."""
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     settings = config.collector

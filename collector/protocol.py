@@ -31,6 +31,10 @@ from raftnow.raft.auth import Authenticator, derive
 from raftnow.raft.message import const
 from raftnow.raft.wire import FRAME_MAX, HEADER_SIZE, TAG_SIZE
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Buffer
+
 MAGIC = b"RN"
 VERSION = const(4)
 PORT = const(5310)
@@ -73,29 +77,31 @@ REJECTION_TEXTS = {
 }
 
 
-def head(kind):
+def head(kind: int):
     """Return the 4-byte header of a datagram of `kind`."""
     return MAGIC + bytes([VERSION, kind])
 
 
-def kind_of(datagram):
+def kind_of(datagram: bytes):
     """Return the kind of `datagram`, or None if it has another protocol or version."""
     if len(datagram) < HEAD_SIZE or bytes(datagram[0:2]) != MAGIC or datagram[2] != VERSION:
         return None
     return datagram[3]
 
 
-def find(cluster, name):
+def find(cluster: int, name: bytes):
     """Encode a FIND from client `name`. `cluster` is the hash of the network name."""
     return head(FIND) + pack("<H", cluster) + name + bytes(6)
 
 
-def prove(name, nonce):
+def prove(name: bytes, nonce: bytes):
     """Encode a PROVE, which gives client `name` its `nonce`."""
     return head(PROVE) + name + nonce
 
 
-def signed(signer, kind, name, nonce, number, content):
+def signed(
+    signer: "Authenticator", kind: int, name: bytes, nonce: bytes, number: int, content: bytes
+):
     """Encode a signed datagram.
 
     Args:
@@ -110,34 +116,36 @@ def signed(signer, kind, name, nonce, number, content):
     return _with_tag(signer, begin)
 
 
-def _with_tag(signer, begin):
+def _with_tag(signer: "Authenticator", begin: bytes):
     datagram = bytearray(begin + bytes(TAG_SIZE))
     signer.sign(memoryview(datagram), len(begin))
     return bytes(datagram)
 
 
-def authenticator(discovery_key):
+def authenticator(discovery_key: bytes):
     """Return the Authenticator for datagrams, whose key is derived from the discovery key."""
     return Authenticator(derive(discovery_key, b"door"))
 
 
-def rejected(reason):
+def rejected(reason: int):
     """Encode a REJECTED with `reason`."""
     return head(REJECTED) + bytes([reason])
 
 
-def frame_length_ok(length):
+def frame_length_ok(length: int):
     """Return True if `length` is a valid frame length in bytes."""
     return HEADER_SIZE + TAG_SIZE <= length <= FRAME_MAX
 
 
-def welcome(signer, name, number, ticks_ms, channel, nonce):
+def welcome(
+    signer: "Authenticator", name: bytes, number: int, ticks_ms: int, channel: int, nonce: bytes
+):
     """Encode a WELCOME in response to datagram `number` of client `name`."""
     begin = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel) + nonce
     return _with_tag(signer, begin)
 
 
-def read_welcome(signer, name, datagram):
+def read_welcome(signer: "Authenticator", name: bytes, datagram: bytes):
     """Verify and decode a WELCOME.
 
     Returns:
@@ -151,7 +159,7 @@ def read_welcome(signer, name, datagram):
     return unpack_from(_WELCOME, datagram, HEAD_SIZE + NAME_SIZE) + (nonce,)  # noqa: RUF005
 
 
-def read_rejected(datagram):
+def read_rejected(datagram: bytes):
     """Return the reason in a REJECTED datagram, or None if the datagram is too short."""
     return datagram[HEAD_SIZE] if len(datagram) > HEAD_SIZE else None
 
@@ -172,7 +180,7 @@ class Batch:
     def __len__(self):
         return self._end - FRAMES_HEAD_SIZE
 
-    def add(self, ticks_ms, rssi, mac, frame, length):
+    def add(self, ticks_ms: int, rssi: int, mac: bytes, frame: "Buffer", length: int):
         at = self._end
         if at + RECORD_HEAD_SIZE + length > DATAGRAM_MAX:
             return False
@@ -192,7 +200,7 @@ class Batch:
         return self._view[:end]
 
 
-def read_frames(datagram):
+def read_frames(datagram: bytes):
     """Decode a FRAMES datagram.
 
     Returns:

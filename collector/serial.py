@@ -23,7 +23,7 @@ _PENDING_MAX = const(4096)
 _CRC_SIZE = const(4)
 
 
-def wrap(address, datagram):
+def wrap(address: bytes, datagram: bytes):
     """Frame and escape a `datagram` to or from the client at `address`."""
     data = address + bytes(datagram)
     data += crc32(data).to_bytes(_CRC_SIZE, "little")
@@ -33,7 +33,7 @@ def wrap(address, datagram):
     return END + data + END
 
 
-def unwrap(chunk):
+def unwrap(chunk: bytes):
     """Decode the bytes between two ENDs into (datagram, address), or None if they are text."""
     for byte in _ESCAPED:
         chunk = chunk.replace(bytes([0x7D, byte ^ 0x20]), bytes([byte]))
@@ -54,13 +54,13 @@ class SerialSocket:
         self._pending = bytearray()
         self._last = None
 
-    def sendto(self, datagram, address):
+    def sendto(self, datagram: bytes, address: bytes):
         """Send a datagram, blocking on a slow line while frames queue in the radio's buffer."""
         is_last = datagram is self._last
         self._last = datagram
         sys.stdout.buffer.write(wrap(address, b"" if is_last else datagram))
 
-    def recvfrom(self, size):
+    def recvfrom(self, size: int):
         """Return the next (datagram, address). Raises OSError (EAGAIN) if none has arrived."""
         while self._poll.poll(0):
             byte = sys.stdin.buffer.read(1)

@@ -4,6 +4,11 @@ import network
 
 from raftnow.raft.message import const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.board.espnow import EspNowRadio
+    from raftnow.firmware.config.collector import CollectorSettings
+
 _POLL_MS = const(500)
 _LOG_MS = const(10_000)
 
@@ -12,23 +17,23 @@ class AccessPoint:
     """The collector's own Wi-Fi network, with WPA2 if `settings` has a password.
 
     Args:
-        radio: A firmware.radio.espnow.EspNowRadio.
-        settings: A firmware.collector_config.CollectorSettings.
+        radio: A firmware.board.espnow.EspNowRadio.
+        settings: A firmware.config.collector.CollectorSettings.
     """
 
-    def __init__(self, radio, settings):
+    def __init__(self, radio: "EspNowRadio", settings: "CollectorSettings"):
         self._radio = radio
         self._settings = settings
         self._wlan = network.WLAN(network.AP_IF)
         self.settle(radio.channel)
 
-    def visit(self, channel):
+    def visit(self, channel: int):
         """Tune to `channel` briefly, with the access point off: a connected host would pin it."""
         if self._wlan.active():
             self._wlan.active(False)
         self._radio.tune(channel)
 
-    def settle(self, channel):
+    def settle(self, channel: int):
         """Move the network to `channel`. Hosts reconnect automatically."""
         wlan, settings = self._wlan, self._settings
         wlan.active(False)
@@ -40,7 +45,7 @@ class AccessPoint:
             wlan.config(ssid=settings.ssid, security=network.AUTH_OPEN)
         self._radio.tune(channel)
 
-    def poll(self, now_ms):
+    def poll(self, now_ms: int):
         """Do nothing: an access point needs no polling."""
 
 
@@ -49,7 +54,7 @@ class WifiStation:
 
     visit = settle = None
 
-    def __init__(self, radio, settings):
+    def __init__(self, radio: "EspNowRadio", settings: "CollectorSettings"):
         self._radio = radio
         self._ssid = settings.ssid
         self._wlan = network.WLAN(network.STA_IF)
@@ -58,7 +63,7 @@ class WifiStation:
         self._due_ms = 0
         self._log_ms = 0
 
-    def poll(self, now_ms):
+    def poll(self, now_ms: int):
         """Detect a new connection or channel. The Wi-Fi driver reconnects automatically."""
         if now_ms < self._due_ms:
             return

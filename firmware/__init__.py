@@ -1,1 +1,14 @@
-"""The firmware of a node: `start` initialises it, `node` is its main loop, `cluster` its API."""
+"""The firmware of a node. The folder of a file says what the file may touch.
+
+Each row may import only the rows above it, and the core (`raft`). `make lint` enforces that.
+
+    interfaces.py      what a node needs from its hardware and from a service; not on boards
+    store/, storage/   the state machine; the journal and the files of apps
+    config/            the board's settings
+    node/              what a node needs to elect and commit; the only code that changes the core
+    services/          what it can do without
+    assemble.py        the one function that builds a node, on a board and in the simulator
+    api/               what an app sees; nothing above it uses asyncio
+    board/             the only code that touches the chip
+    start.py, main.py  boot: describe the hardware, assemble the node, and run its loop
+"""

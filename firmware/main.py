@@ -1,7 +1,11 @@
 """The firmware's entry point, which MicroPython runs as /main.py after boot.py."""
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.config import Config
 
-def collect(config):
+
+def collect(config: "Config"):
     from raftnow.collector.main import run
 
     run(config)
@@ -14,6 +18,6 @@ def start():
 
 
 if not globals().get("safe_mode"):
-    from raftnow.firmware.health import supervisor
+    from raftnow.firmware.board import supervisor
 
     supervisor.run(start)

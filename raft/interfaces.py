@@ -186,7 +186,7 @@ class Storage(Protocol):
 
 
 class Radio(Protocol):
-    """A broadcast medium, such as `firmware.radio.espnow.EspNowRadio`.
+    """A broadcast medium, such as `firmware.board.espnow.EspNowRadio`.
 
     It may lose, duplicate, delay, reorder and corrupt frames, and deliver frames from unknown
     senders. Each frame should reach all nodes in range, regardless of its destination, because

@@ -6,7 +6,7 @@ next leader continues from the last report that it received. Time without a lead
 Safety does not depend on the timers: they only decide when a change is proposed.
 
 The report also tells a member that the leader does not receive its acks, or only through a relay
-node (firmware.radio.relay). And it tells every member who is online.
+node (firmware.node.relay). And it tells every member who is online.
 
     report   for each running timer: identity u32, kind u8, elapsed ms u32
 """

@@ -28,6 +28,7 @@ from raftnow.raft.message import (
     REMOVED,
     VOTER,
     const,
+    id_of,
     identity,
 )
 
@@ -99,6 +100,11 @@ class Configuration:
             if node_id == member:
                 return incarnation, role, chip
         return 0, REMOVED, 0
+
+    def role_of(self, member: int) -> int:
+        """Return VOTER, LEARNER or REMOVED for id `member`. An unused id counts as REMOVED."""
+        _, role, _ = self.find(member)
+        return role
 
     def changed(self, member: int, incarnation: int, role: int, chip: int) -> "Configuration":
         """Return a copy in which the member with id `member` is replaced or added."""
@@ -339,6 +345,6 @@ def _is_ready(raft: "Raft", peer: int) -> bool:
 
 def _try_change_role(raft: "Raft", peer: int, role: int) -> None:
     try:
-        change_role(raft, peer & 0xFF, role)
+        change_role(raft, id_of(peer), role)
     except ValueError:
         pass  # too few voters are reachable; a later heartbeat retries

@@ -23,8 +23,8 @@ __all__ = [
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from raftnow.firmware.cluster import Cluster, Node
-    from raftnow.firmware.errors import (
+    from raftnow.firmware.api.cluster import Cluster, Node
+    from raftnow.firmware.api.errors import (
         Error,
         Indeterminate,
         LockLost,
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
         StoreFull,
         Unavailable,
     )
-    from raftnow.firmware.lock import Lock
+    from raftnow.firmware.api.lock import Lock
     from raftnow.tools.connect import connect as connect  # not in __all__: boards lack it
 
 try:
@@ -54,4 +54,4 @@ def __getattr__(name: str):
     if name not in __all__:
         raise AttributeError("module 'raftnow' has no attribute '%s'" % name)
     module = {"Cluster": "cluster", "Node": "cluster", "Lock": "lock"}.get(name, "errors")
-    return getattr(__import__("raftnow.firmware." + module, None, None, [name]), name)
+    return getattr(__import__("raftnow.firmware.api." + module, None, None, [name]), name)

@@ -17,13 +17,13 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Self
 
-from raftnow.firmware.apps.runner import BLOCKED
+from raftnow.firmware.api.runner import BLOCKED
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.cluster_config import check_names, check_size
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.results import RESULT_TEXTS
-from raftnow.tools.boards.apps import sources
+from raftnow.tools.cluster.apps import sources
 from raftnow.tools.demo.fake_chip import Blocked, Reset
 from raftnow.tools.demo.framebuf import text_columns
 from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode

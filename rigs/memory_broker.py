@@ -2,7 +2,7 @@
 
 from struct import pack, unpack_from
 
-from raftnow.firmware.gateway.mqtt import _length
+from raftnow.firmware.services.gateway.mqtt import read_length
 
 _TAKEN_OVER = 0x8E
 _NOT_FOUND = 201
@@ -82,6 +82,9 @@ class MemoryRouter:
         self._since_ms = None
         self._joined = 0
         self.channel = channel
+
+    def make_room(self):
+        pass
 
     def connect(self, host, port):
         return _Stream(self.broker)
@@ -250,7 +253,7 @@ class _Stream:
         self._unpinged += len(data[:500])
         self._broker.most_at_once = max(self._broker.most_at_once, self._unpinged)
         while True:
-            size, begin = _length(self._to_broker, 1)
+            size, begin = read_length(self._to_broker, 1)
             if not begin or len(self._to_broker) < begin + size:
                 return len(data[:500])
             kind, body = self._to_broker[0], self._to_broker[begin : begin + size]

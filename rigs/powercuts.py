@@ -11,8 +11,9 @@ import time
 from binascii import crc32
 from functools import partial
 
-from raftnow.firmware.storage.base import JournalDamaged
-from raftnow.firmware.storage.journal import SIZES, SNAPSHOT, Journal, Recovered
+from raftnow.firmware.storage.base import SNAPSHOT, JournalDamaged
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.storage.reader import SIZES, Recovered
 from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot, snapshot_digest

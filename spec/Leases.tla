@@ -1,6 +1,6 @@
 ------------------------------- MODULE Leases -------------------------------
 (***************************************************************************)
-(* One lock: firmware/leases.py.  A contender puts its lease into the      *)
+(* One lock: firmware/services/leases.py.  A contender puts its lease into the      *)
 (* store, and renews it with lease reads.  The lease is removed when the   *)
 (* contender releases it, or when the leader has received none of its      *)
 (* reads for TTL.  No lease is used twice, so a node that tries again is   *)

@@ -103,7 +103,7 @@ Add(old, messages) ==
 Sent(type) == {m \in network : m.type = type}
 
 -----------------------------------------------------------------------------
-(* Persistence.  firmware/driver.py: first write, then send (Figure 2). *)
+(* Persistence.  firmware/node/driver.py: first write, then send (Figure 2). *)
 
 Persistent(s) == [term |-> s.term, vote |-> s.vote, log |-> s.log]
 

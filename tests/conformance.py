@@ -1,11 +1,13 @@
-"""Static checks that the real implementations conform to `raft.interfaces`.
+"""Static checks that the real implementations conform to the interfaces of raft and firmware.
 
 This file is never run. The type checker reads it, in `make lint` and in test_types.py, and rejects
 a `return` whose value lacks a method of the protocol or has a different signature.
 """
 
-from raftnow.firmware.faults import FaultyRadio
-from raftnow.firmware.radio import espnow
+from raftnow.firmware import interfaces
+from raftnow.firmware.board.crashes import Crashes
+from raftnow.firmware.board.hardware import Board
+from raftnow.firmware.services.faults import FaultyRadio
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.interfaces import Radio, StateMachine, Storage
@@ -19,5 +21,13 @@ def storage(implementation: Journal) -> Storage:
     return implementation
 
 
-def radio(implementation: espnow.EspNowRadio | FaultyRadio) -> Radio:
+def radio(implementation: FaultyRadio) -> Radio:
+    return implementation
+
+
+def hardware(implementation: Board) -> interfaces.Hardware:
+    return implementation
+
+
+def crash_counter(implementation: Crashes) -> interfaces.CrashCounter:
     return implementation

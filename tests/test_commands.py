@@ -382,7 +382,7 @@ def test_restore_considers_the_ephemeral_keys_that_stay(tmp_path, key, why):
     (tmp_path / "backup.json").write_text(json.dumps({"values": {key: "x" * 70}}))
     with DemoCluster(nodes=1, bytes_max=100) as one:
         replica = one.nodes[1].driver.replica
-        write = replica.load_leases().as_ephemeral(set_command("alive", 1))
+        write = one.nodes[1].leases.as_ephemeral(set_command("alive", 1))
         one.world.touch(1, lambda _: replica.propose(write, lambda *_: None))
         one.sleep(1)
         before = one.world.stores()

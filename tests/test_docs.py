@@ -78,7 +78,8 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
 
 
 def test_contributing_lists_all_layers_in_their_order():
-    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "CONTRIBUTING.md").read_text(), re.M)
+    layout = (ROOT / "CONTRIBUTING.md").read_text().split("Within `firmware/`")[0]
+    rows = re.findall(r"^\| (`.*?) \|", layout, re.M)
     named = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
     linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
     layers = linter["contracts"][0]["layers"]

@@ -192,6 +192,8 @@ async def hold(cluster):
 
 async def main(cluster):
     if cluster.node.id == 1:
+        if await cluster.add("runs", 1) > 1:
+            await asyncio.Event().wait()  # it must not simply get the locks again
         asyncio.create_task(hold(cluster))
         await asyncio.sleep(2)
         %s

@@ -10,8 +10,14 @@ from tests.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
 
-MODULES = sorted(p.stem for p in (ROOT / "tests" / "portable").glob("test_*.py"))
-SLOW = {"test_epochs", "test_gateway", "test_gateway_entities", "test_gateway_faults", "test_peers"}
+PORTABLE = ROOT / "tests" / "portable"
+# {"raft.test_wire": the number of its tests}
+MODULES = {
+    "%s.%s" % (path.parent.name, path.stem): path.read_text().count("\ndef test_")
+    for path in sorted(PORTABLE.glob("*/test_*.py"))
+}
+SLOW = {"node.test_epochs", "node.test_peers"}
+SLOW |= {"services.test_gateway", "services.test_gateway_faults"}
 
 
 @pytest.fixture(scope="module")
@@ -39,13 +45,12 @@ def run_portable(folder, *names):
 def test_on_micropython(module, built):
     done = run_portable(built, module)
     assert done.returncode == 0, done.stdout + done.stderr
-    text = (ROOT / "tests" / "portable" / (module + ".py")).read_text()
-    assert f"{text.count(chr(10) + 'def test_')} passed, 0 failed" in done.stdout
+    assert f"{MODULES[module]} passed, 0 failed" in done.stdout
 
 
 def test_source_also_runs_as_it_is_written():
     """A custom firmware freezes it in that form (manifest.py)."""
-    done = run_portable(ROOT, "test_cluster")
+    done = run_portable(ROOT, "api.test_cluster")
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -7,8 +7,8 @@ from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, Clu
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.scene import SceneBuilder
-from raftnow.tools.boards import radio, status
 from raftnow.tools.cli import main as cli
+from raftnow.tools.cluster import radio, status
 from tests.demo_cluster import DemoCluster
 
 NAMES = ["house", "shed", "gate"]

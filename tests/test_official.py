@@ -11,7 +11,7 @@ import pytest
 
 from raftnow.tools.boards.firmware import BLANK
 from rigs.ram.interpreter import OfficialInterpreter, ProgramError, with_firmware
-from tests.test_micropython import MODULES, ROOT
+from tests.test_micropython import MODULES, PORTABLE, ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
@@ -47,7 +47,7 @@ def application():
 
     It would be too big for a real chip.
     """
-    paths = (ROOT / "tests" / "portable").glob("*.py")
+    paths = PORTABLE.rglob("*.py")
     tests = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
     tests |= {name: (ROOT / name.removeprefix("raftnow/")).read_bytes() for name in STAND_INS}
     return with_firmware({**tests, "start.py": START})
@@ -62,13 +62,12 @@ def run(*arguments):
 
 
 @pytest.mark.parametrize(
-    "module", [name for name in MODULES if name[5:] not in SLOW | FILES | FLOATS]
+    "module", [name for name in MODULES if name.split(".test_")[1] not in SLOW | FILES | FLOATS]
 )
 def test_portable(module):
     """The ticks start just before they wrap."""
     printed = run("run", "--begin", str(WRAP_MS - LEAD_MS), module)
-    text = (ROOT / "tests" / "portable" / (module + ".py")).read_text()
-    assert f"{text.count(chr(10) + 'def test_')} passed, 0 failed" in printed, printed
+    assert f"{MODULES[module]} passed, 0 failed" in printed, printed
 
 
 def test_a_leader_stays_leader_when_the_ticks_wrap():
@@ -120,8 +119,8 @@ def run_source(source: str) -> list[str]:
 
 POWERS_DOWN = """
 import machine
-from raftnow.firmware.apps.board_runner import BoardPlatform
-from raftnow.firmware.apps.runner import Run
+from raftnow.firmware.board.board_runner import BoardPlatform
+from raftnow.firmware.api.runner import Run
 
 class Driver:
     raft = None
@@ -145,7 +144,7 @@ def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
 
 INTERRUPTS = """
 import micropython
-from raftnow.firmware.apps import stopper
+from raftnow.firmware.board import stopper
 
 micropython.kbd_intr(3)
 try:

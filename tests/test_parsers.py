@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
-from raftnow.firmware.admin import MEMBERS
 from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import KeyValueStore, add_command, delete_command, set_command

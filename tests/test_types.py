@@ -38,7 +38,7 @@ def assert_marked_lines_are_found(clone, config, folders, source):
     """Check a copy of the repository's layout that has `source` in each of `folders`."""
     for link in (ROOT / "raftnow").iterdir():
         if link.is_symlink():
-            (clone / link.name).mkdir()
+            (clone / link.name).mkdir(exist_ok=True)
             (clone / "raftnow").mkdir(exist_ok=True)
             (clone / "raftnow" / link.name).symlink_to(link.readlink())
     (clone / "build").mkdir()
@@ -53,6 +53,7 @@ def assert_marked_lines_are_found(clone, config, folders, source):
     report = json.loads(subprocess.run(command, capture_output=True, text=True).stdout)
 
     found = {(one["file"], one["range"]["start"]["line"]) for one in report["generalDiagnostics"]}
+    found = {place for place in found if place[0].endswith("wrong.py")}
     marked = [number for number, line in enumerate(source.split("\n")) if line.endswith("# error")]
     assert found == {(str(clone / one / "wrong.py"), line) for one in folders for line in marked}
 
@@ -65,3 +66,19 @@ def test_board_code_is_checked_against_micropython(tmp_path):
 def test_host_code_is_checked_against_cpython(tmp_path):
     folders = ["raftnow", "raftnow/host_ui", "raftnow/tools", "rigs"]
     assert_marked_lines_are_found(tmp_path, "pyright-host.json", folders, WRONG_ON_A_HOST)
+
+
+SERVICE = """\
+from raftnow.firmware.node.replica import Replica
+def tick(replica: Replica):
+    print(replica.raft.leader, replica.raft.log.last_index)
+    replica.raft.outbox.add(1, 2, 3)  # error
+    replica.raft.log.append((1, 0, b""))  # error
+    replica.raft.term = 5  # error
+"""
+
+
+def test_a_service_can_only_read_the_core(tmp_path):
+    for folder in "raft", "firmware":
+        shutil.copytree(ROOT / folder, tmp_path / folder)
+    assert_marked_lines_are_found(tmp_path, "pyproject.toml", ["raftnow/firmware"], SERVICE)

@@ -19,12 +19,20 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
-HOST_ONLY = ("raft/interfaces.py",)  # in those folders, but only for type checkers
+HOST_ONLY = tuple(folder + "/interfaces.py" for folder in FOLDERS)  # only for type checkers
 
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an
 # invariant broken must restart, not carry on.
 _LEVEL = "-O0"
 _LITERALS = (int, str, bytes)  # the types of the constants that are inlined
+_TABLE_MIN = 4  # fewer names take less heap than this function
+_TABLE = """
+def __getattr__(name):
+    for known, value in %r:
+        if known == name:
+            return value
+    raise AttributeError(name)
+"""
 
 
 def start_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
@@ -83,7 +91,8 @@ def inlined_sources(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
     """Return {path on the board: source} of all board code, with constants replaced by values.
 
     Each global name costs a node 9 bytes of heap, and MicroPython folds `const` only within one
-    module. Private and imported constants lose their names here. Line numbers do not change.
+    module. Private and imported constants lose their names here. If a module has many public ones,
+    its `__getattr__` serves them from a tuple, which stays in flash. Line numbers do not change.
 
     Raises:
         ValueError: An inlined name is also a variable, an argument or the like.
@@ -196,14 +205,18 @@ def _inline(source: bytes, tree: ast.Module, constants: dict) -> bytes:
             for child in ast.iter_child_nodes(node):
                 visit(child)
 
+    public = {}  # scripts on a board may import these
     for node in tree.body:
         name = _defined_constant(node)
         if name is None or name not in constants:
             visit(node)
         elif name.startswith("_") or name == "TYPE_CHECKING":
             edits.append((node, ""))
-        else:  # scripts on a board may import it
-            edits.append((node, "%s = %r" % (name, constants[name])))
+        else:
+            public[name] = node
+    has_table = len(public) >= _TABLE_MIN
+    for name, node in public.items():
+        edits.append((node, "" if has_table else "%s = %r" % (name, constants[name])))
     unused = constants.keys() - used
     for node in tree.body:
         if isinstance(node, ast.ImportFrom):
@@ -216,6 +229,8 @@ def _inline(source: bytes, tree: ast.Module, constants: dict) -> bytes:
             lines[first][: node.col_offset] + text.encode() + lines[last][node.end_col_offset :]
         )
         lines[first : last + 1] = [edited] + [b"\n"] * (last - first)
+    if has_table:
+        lines.append((_TABLE % (tuple((name, constants[name]) for name in public),)).encode())
     return b"".join(lines)
 
 

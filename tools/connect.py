@@ -5,7 +5,7 @@ import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from raftnow.firmware.errors import Unavailable
+from raftnow.firmware.api.errors import Unavailable
 from raftnow.host_ui.client.cluster_config import PATH, ClusterConfig
 from raftnow.host_ui.client.connection import Connection
 from raftnow.host_ui.client.errors import UserError

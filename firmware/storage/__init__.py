@@ -1,1 +1,1 @@
-"""Persistent storage in flash: the journal of the Raft log, files, and integers in NVS."""
+"""The formats in flash: the journal of the Raft log, the files of apps, and the names in NVS."""

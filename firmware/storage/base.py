@@ -1,14 +1,35 @@
-"""The base of all journal storage backends: their errors and their flash wear counters.
+"""What the journal and its storage backends share: the record format, errors and wear counters.
 
-A storage backend persists records in order, and knows which states a power cut can leave on its
-medium. The journal defines what the records mean. Nodes use
-`firmware.storage.ring_storage.RingStorage`, whose methods document the interface.
+firmware.interfaces.JournalStorage is their interface. Nodes use `ring_storage.RingStorage`.
 """
 
 from raftnow.raft.message import const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Buffer
+
+FULL = const(28)  # the errno of a full flash: ENOSPC, for which MicroPython has no name
 # In bytes, with header and checksum. Time goes by the record, and eight of these fill a sector.
 RECORD_MAX = const(508)
+HEAD = const(9)
+FOOT = const(4)
+MARK = const(0)
+PAYLOAD_MAX = RECORD_MAX - HEAD - FOOT
+
+HARD_STATE = const(1)  # term u32, vote u32: one record, so that they change atomically
+EPOCH = const(3)  # epoch u32, and the settings that outlast it: bytes_max u16, lease_grant_ms u16
+SNAPSHOT = const(4)  # index u32, term u32, total u16, offset u16, chunk; valid once complete
+IDENTITY = const(5)  # id u8, incarnation u16, chip u32 of the journal's owner
+# The cluster's generation u16 (firmware.node.recovery). It is 1 if there is no such record.
+GENERATION = const(6)
+# Index u32, term u32, kind u8, applied index u32, then length u8 and data for each entry. They
+# replace all entries from that index on.
+ENTRIES = const(7)
+APPLIED = const(8)  # applied index u32, if no record of entries has carried it
+ENTRIES_HEAD = const(13)
+CHUNK = PAYLOAD_MAX - 12
+
 _ENDURANCE = const(100_000)  # erase cycles of a NOR flash sector, according to data sheets
 _YEAR_S = const(31_536_000)
 _ERASES_MIN = const(8)  # fewer erases are too few to estimate a rate
@@ -18,7 +39,12 @@ class JournalDamaged(Exception):
     """The storage is corrupt in a way that no power cut explains. The message says where."""
 
 
-def is_marked(byte):
+def head_check(length: int, kind: int) -> int:
+    """Return the byte that protects the length and the type of a record."""
+    return (length ^ length >> 8 ^ kind ^ 0xA5) & 0xFF
+
+
+def is_marked(byte: int):
     """Return True if most bits of a mark byte are programmed (from 0xFF to 0).
 
     A single bit flip in either direction neither sets nor clears a mark.
@@ -30,11 +56,8 @@ def is_marked(byte):
     return ones < 4
 
 
-class JournalStorage:
-    """The base class of storage backends.
-
-    A backend that fails raises OSError. The node must then stop, because what it was about to
-    acknowledge is not durable.
+class WearCounters:
+    """The base class of storage backends, which counts their writes and erases.
 
     Attributes:
         writes: Records written since boot.
@@ -62,12 +85,12 @@ class JournalStorage:
         self.save_ms = 0
         self.save_ms_max = 0
 
-    def append(self, record, sequence):
+    def append(self, record: "Buffer", sequence: int):
         """Append `record` with number `sequence`. It is durable when `sync` returns."""
         self.writes += 1
         self.written += len(record)
 
-    def note_save(self, ms):
+    def note_save(self, ms: int):
         """Count a synchronous write that took `ms`."""
         self.saves += 1
         self.save_ms += ms
@@ -81,7 +104,7 @@ class JournalStorage:
         """Return the erases that the writes since boot have caused, including pending ones."""
         return self.erases
 
-    def years(self, uptime_s):
+    def years(self, uptime_s: int):
         """Estimate the flash lifetime in years from the wear in the last `uptime_s` seconds.
 
         Returns None if it is unknown or over 1000 years.

@@ -1,37 +1,7 @@
-"""Persistent integers in the ESP32's NVS, which is separate from the file system."""
+"""The names of a node's persistent integers (firmware.interfaces.Integers)."""
 
-# APP: the cluster's app. GOOD_APP: the last app that ran for a minute without failing.
-APP, GOOD_APP = "program", "good program"
+APP = "program"  # the cluster's app
+GOOD_APP = "good program"  # the last app that ran for a minute without failing
 TRIAL = "trial"  # the number of a change that is on trial, negated if it has failed
 # The incarnation whose store has diverged, negated once its journal is to be discarded.
 DIVERGED = "diverged"
-
-
-class NvsIntegers:
-    """Integers with names of up to 15 characters. Raises OSError if NVS cannot be opened."""
-
-    def __init__(self):
-        import esp32  # not available on a host
-
-        self._nvs = esp32.NVS("raftnow")
-
-    def get(self, name):
-        """Return the integer `name`, or 0 if it is not set."""
-        try:
-            return self._nvs.get_i32(name)
-        except OSError:
-            return 0
-
-    def set(self, name, value):
-        """Store the integer `name` durably. An unchanged value is not written.
-
-        Returns:
-            False if there is no space: an app may have filled NVS, and the board must keep running.
-        """
-        if self.get(name) != value:
-            try:
-                self._nvs.set_i32(name, value)
-                self._nvs.commit()
-            except OSError:
-                return False
-        return True

@@ -21,8 +21,14 @@ from array import array
 from binascii import crc32
 from struct import pack_into, unpack_from
 
-from raftnow.firmware.storage.base import JournalDamaged, JournalStorage, is_marked
+from raftnow.firmware.storage.base import JournalDamaged, WearCounters, is_marked
 from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from raftnow.raft.interfaces import Buffer
 
 SECTOR = const(4096)
 _SECTORS_MIN = const(8)
@@ -52,14 +58,14 @@ _BLANK = b"\xff" * 128
 _MARK = b"\0"
 
 
-class RingStorage(JournalStorage):
+class RingStorage(WearCounters):
     """Journal storage on `partition`, an `esp32.Partition` with 4096-byte blocks.
 
     Raises:
         ValueError: The partition is too small, or has a different block size.
     """
 
-    def __init__(self, partition):
+    def __init__(self, partition: "Any"):
         super().__init__()
         count = partition.ioctl(4, 0)
         if count < _SECTORS_MIN or partition.ioctl(5, 0) != SECTOR:
@@ -118,7 +124,7 @@ class RingStorage(JournalStorage):
             # newest sector first: after another power cut, the rest is still an incomplete chain.
             while chain:
                 number = chain.pop()
-                self._invalidate(opened.pop(number)[0])
+                self.invalidate_sector(opened.pop(number)[0])
         if lost:
             raise JournalDamaged("sector number %d of the journal is missing" % lost)
         if not chain:
@@ -195,16 +201,16 @@ class RingStorage(JournalStorage):
             self._erases[sector] = self._erases[sector] or most
         return opened, orphan, torn
 
-    def _settle(self, torn):
+    def _settle(self, torn: list):
         """Invalidate torn headers permanently.
 
         A bit that a power cut left half programmed may read as 0 or 1, so the same header could
         appear valid at the next boot.
         """
         for sector in torn:
-            self._invalidate(sector)
+            self.invalidate_sector(sector)
 
-    def _load(self, part):
+    def _load(self, part: int):
         self._part = part
         try:
             self._flash.readblocks(self._chain[part], self._buffer, 0)
@@ -218,7 +224,7 @@ class RingStorage(JournalStorage):
         self._pos = _RECORDS
         self._end = max(end, _RECORDS)
 
-    def read(self, n):
+    def read(self, n: int):
         """Read the next `n` bytes of the current part (a sector), or fewer at its end."""
         if self._pos >= self._end:
             return b""
@@ -241,13 +247,13 @@ class RingStorage(JournalStorage):
         self._previous_sequences = []
         return None
 
-    def location(self, at):
+    def location(self, at: int):
         """Describe offset `at` of the current part, for error messages."""
         if not self._chain:
             return "the empty journal"
         return "byte %d of sector %d" % (_RECORDS + at, self._chain[self._part])
 
-    def is_torn(self, at, is_short):
+    def is_torn(self, at: int, is_short: bool):
         """Return True if a power cut explains the invalid record at offset `at` of this part.
 
         `is_short` means that the part ends within the record.
@@ -255,7 +261,7 @@ class RingStorage(JournalStorage):
         at += _RECORDS
         return not is_marked(self._buffer[at]) and self._end - at <= _RUN_MAX
 
-    def mark(self, at):
+    def mark(self, at: int):
         """Set the missing mark of the complete record at offset `at` of the current part.
 
         Call this before anything depends on the record.
@@ -266,7 +272,7 @@ class RingStorage(JournalStorage):
         self._program(sector, begin + 1, self._buffer[begin + 1 : self._pos])
         self._mark(sector, begin)
 
-    def cut(self, at):
+    def cut(self, at: int):
         """Drop the torn record at offset `at` of the last part, and stop using that sector."""
         begin = _RECORDS + at + 1
         try:
@@ -277,7 +283,7 @@ class RingStorage(JournalStorage):
 
     # Writing.
 
-    def append(self, record, sequence):
+    def append(self, record: "Buffer", sequence: int):
         super().append(record, sequence)
         size = len(record)
         if self._length + size > _RUN_MAX or self._at + size > SECTOR:
@@ -348,17 +354,17 @@ class RingStorage(JournalStorage):
         most = min(_GROWS_MAX, (self.sectors - self.bad) // 4)
         return len(self._chain) - self._length_at_rewrite >= most
 
-    def _open(self, before):
+    def _open(self, before: int):
         """Open the next sector. `before` is the sequence number of the last record so far."""
         previous = self._number if self._chain else 0
         while True:
-            sector = self._take()
+            sector = self.take_sector()
             self._highest += 1
             try:
                 self._head(sector, self._highest, previous, before)
                 break
             except OSError:
-                self._invalidate(sector)
+                self.invalidate_sector(sector)
                 self._use(sector, _BAD)
         if self._chain:
             self._mark(self._newest, _CLOSED)
@@ -371,20 +377,20 @@ class RingStorage(JournalStorage):
         self._number = self._highest
         self._at = _RECORDS
 
-    def _head(self, sector, number, previous, before):
+    def _head(self, sector: int, number: int, previous: int, before: int):
         """Write the "opened" header of `sector`."""
         head = self._small
         pack_into("<III", head, 0, number, previous, before)
         pack_into("<I", head, 12, crc32(self._view[:12]))
         self._program(sector, _OPENED, bytes(head[:16]))
 
-    def _take(self):
+    def take_sector(self):
         """Return an erased sector. If none is ready, erase one now, which delays the write."""
         while not self.ready:
             if not self.dirty:
                 raise OSError(_ENOSPC)
             self.forced += 1
-            self._erase(self._next(_DIRTY))
+            self.erase_sector(self._next(_DIRTY))
         return self._next(_READY)
 
     # Background erase.
@@ -392,7 +398,7 @@ class RingStorage(JournalStorage):
     def background_erase(self):
         """Erase one dirty sector, if there is one. The node handles no frames meanwhile."""
         if self.dirty:
-            self._erase(self._next(_DIRTY))
+            self.erase_sector(self._next(_DIRTY))
 
     def needs_erase(self):
         """Return True if an upcoming write may block on an erase without `background_erase`."""
@@ -403,15 +409,16 @@ class RingStorage(JournalStorage):
         while self.ready < _AHEAD_AT_BOOT and self.dirty:
             self.background_erase()
 
-    def _next(self, use):
-        """Return the next sector in state `use`, in ring order for wear levelling."""
+    def _next(self, use: int) -> int:
+        """Return the next sector in state `use`, which must exist. Ring order levels the wear."""
         sector = self._newest
         for _ in range(self.sectors):
             sector = (sector + 1) % self.sectors
             if self._uses[sector] == use:
-                return sector
+                break
+        return sector
 
-    def _erase(self, sector):
+    def erase_sector(self, sector: int):
         self.erases += 1
         try:
             # Invalidate first: the header of a partly erased sector must not look valid.
@@ -431,7 +438,7 @@ class RingStorage(JournalStorage):
 
     # Flash access.
 
-    def _use(self, sector, use):
+    def _use(self, sector: int, use: int):
         """Change the state of `sector` to `use`, and update the counters."""
         for state, change in ((self._uses[sector], -1), (use, 1)):
             if state == _DIRTY:
@@ -442,7 +449,7 @@ class RingStorage(JournalStorage):
                 self.bad += change
         self._uses[sector] = use
 
-    def _program(self, sector, at, data):
+    def _program(self, sector: int, at: int, data: "Buffer"):
         """Program `data` at offset `at` of `sector` and verify it. Raises OSError on a mismatch."""
         self._flash.writeblocks(sector, data, at)
         for begin in range(0, len(data), len(_BLANK)):
@@ -452,25 +459,25 @@ class RingStorage(JournalStorage):
             if back != chunk:
                 raise OSError(_EIO)
 
-    def _has_mark(self, sector, at):
+    def _has_mark(self, sector: int, at: int):
         self._flash.readblocks(sector, self._view[:1], at)
         return is_marked(self._small[0])
 
-    def _mark(self, sector, at):
+    def _mark(self, sector: int, at: int):
         """Set or complete a mark. If some of its bits fail, the others suffice."""
         try:
             self._program(sector, at, _MARK)
         except OSError:
             pass
 
-    def _invalidate(self, sector):
+    def invalidate_sector(self, sector: int):
         """Invalidate the header of `sector`, which removes the sector from the journal."""
         try:
             self._program(sector, 0, _INVALID_HEADER)
         except OSError:
             pass  # later sectors get higher numbers, so this one is ignored
 
-    def _is_blank(self, sector, at):
+    def _is_blank(self, sector: int, at: int):
         """Return True if `sector` is erased from offset `at` to its end."""
         while at < SECTOR:
             at = min(at, SECTOR - len(_BLANK))  # always read a full chunk, to avoid allocating
@@ -481,12 +488,12 @@ class RingStorage(JournalStorage):
         return True
 
 
-def _is_good(head, begin, end):
+def _is_good(head: "Buffer", begin: int, end: int):
     """Return True if head[begin:end] ends with the CRC-32 of its preceding bytes."""
     return crc32(head[begin : end - 4]) == unpack_from("<I", head, end - 4)[0]
 
 
-def _chain_to(number, opened):
+def _chain_to(number: int, opened: dict):
     """Follow the chain back from the sector with `number`.
 
     Return (its sector numbers, oldest first; the number of a missing sector, or 0 if none is).

@@ -2,8 +2,8 @@
 
 A key is 1 to 32 bytes of UTF-8. Keys that begin with a byte from `RESERVED` to 0xFE, which UTF-8
 never uses, are reserved for the firmware. No key contains 0xFF. Two kinds of them are in use, and
-their value is a key lease (firmware/leases.py), as bytes: `LOCK` followed by the name of a lock,
-and `OWNER_OF` followed by an ephemeral key.
+their value is a key lease (firmware/services/leases.py), as bytes: `LOCK` followed by the name of a
+lock, and `OWNER_OF` followed by an ephemeral key.
 
 A value begins with a tag byte:
 
@@ -284,3 +284,8 @@ def _is_utf8(data: "Bytes") -> bool:
         )
     except ValueError:
         return False
+
+
+def is_decimal(string: str) -> bool:
+    """Return True if `string` has only the digits 0 to 9. CPython's isdigit() accepts more."""
+    return string != "" and not string.strip("0123456789")

@@ -260,7 +260,9 @@ class KeyValueStore:
         bytes; a chip then needs about 0.5 ms to decode each pair.
         """
         first = encode_prefix(prefix)
-        return decode_records(self.buffer[self._find(first)[1] : self._find(first + RESERVED)[1]])
+        _, begin = self._find(first)
+        _, end = self._find(first + RESERVED)
+        return decode_records(self.buffer[begin:end])
 
     def next_key(self, after: str = "", prefix: str = "") -> str | None:
         """Return the first key above `after` that begins with `prefix`, or None if there is none.
@@ -282,7 +284,8 @@ class KeyValueStore:
         """
         buffer, sizes = self.buffer, self._sizes
         position, begin = self._find(first)
-        at, stop = begin, self._find(end)[1]
+        _, stop = self._find(end)
+        at = begin
         while at < stop and at + sizes[position] - begin <= size:
             at += sizes[position]
             position += 1

@@ -12,7 +12,7 @@ looks like:
 
 from binascii import hexlify, unhexlify
 
-from raftnow.firmware.config_values import is_decimal
+from raftnow.firmware.store.encoding import is_decimal
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""Deployment of an app to all nodes by radio. For the receiving side, see firmware/apps."""
+"""Deployment of an app to all nodes by radio. The receiving side is firmware.services.deploy."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from struct import calcsize, unpack_from
 from typing import TYPE_CHECKING
 
-from raftnow.firmware.admin import APP_STATUS
-from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, count_chunks
-from raftnow.firmware.apps.current import HEAD
-from raftnow.firmware.apps.deploy import SPARE_KB
-from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.firmware.config.values import FAR
+from raftnow.firmware.node.admin import APP_STATUS
+from raftnow.firmware.node.airtime import airtime_us
+from raftnow.firmware.services.apps import HEAD
+from raftnow.firmware.services.deploy import SPARE_KB
+from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, count_chunks
 from raftnow.host_ui.client.requests import Reading
 from raftnow.raft.message import STALE
 

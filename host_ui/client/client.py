@@ -19,13 +19,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from raftnow.collector import protocol
-from raftnow.firmware import faults
-from raftnow.firmware.admin import ADMIN_RESTART, ADMIN_RUN, STORE
-from raftnow.firmware.admin_names import ADMIN_TEXTS
-from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
-from raftnow.firmware.membership.peers import name_in
-from raftnow.firmware.radio.relay import COPY
+from raftnow.firmware.node.admin import ADMIN_RESTART, ADMIN_RUN, STORE
+from raftnow.firmware.node.peers import name_in
+from raftnow.firmware.node.relay import COPY
+from raftnow.firmware.services import faults
+from raftnow.firmware.storage.app_files import APP_CHUNK_MAX
 from raftnow.firmware.store.pages import ALL_KEYS
+from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.commands import Commands
 from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
@@ -70,7 +70,7 @@ class ReceivedFrame:
         frame: The frame's bytes, decrypted if it is authentic.
         message: The decoded message, or None if the frame was dropped.
         reason: Why it was dropped: one of wire.DROP_REASONS, "replay" or "unverified"
-            (firmware.membership.peers).
+            (firmware.node.peers).
         ours: True if this client sent it.
         store: The snapshot data of the sender's store if this frame completed it, otherwise None.
         is_copy: True if a relay node sent it. `rssi` and `mac` are then those of that node.
@@ -294,7 +294,7 @@ class Client:
 
         Args:
             node: The node that applies the fault to itself.
-            what: The kind of fault (firmware.faults).
+            what: The kind of fault (firmware.services.faults).
             now_ms: The current time.
             amount: Frame loss in percent, or a time in ms, depending on the kind.
             lasts_s: The duration.

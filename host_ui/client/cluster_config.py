@@ -14,10 +14,9 @@ from hashlib import sha256
 import tomlkit
 
 from raftnow.collector.protocol import PORT
-from raftnow.firmware.collector_config import LINKS
 from raftnow.firmware.config import ROLES, Config, ConfigError
-from raftnow.firmware.config_values import check_node_name
-from raftnow.firmware.radio.airtime import FAST
+from raftnow.firmware.config.collector import LINKS
+from raftnow.firmware.config.values import FAST, check_node_name
 from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.errors import UserError
@@ -86,7 +85,7 @@ class ClusterConfig:
     next_secret: bytes = b""
     settings: dict = field(default_factory=dict)  # additional settings for all nodes
     created_with: dict = field(default_factory=dict)  # see `begin`; empty until then
-    # Wi-Fi and MQTT broker (firmware.gateway.gateway.GatewaySettings)
+    # Wi-Fi and MQTT broker (firmware.config.gateway.GatewaySettings)
     gateway: dict = field(default_factory=dict)
     boards: list[BoardEntry] = field(default_factory=list)  # all boards that have been flashed
     link: str = LINKS[0]  # how the collector reaches the host
@@ -204,9 +203,10 @@ class ClusterConfig:
         first = self.created_with.get("bytes_max", self.bytes_max)
         if first != self.bytes_max:
             raise ConfigError(
-                "bytes_max cannot be changed, so leave it at %d. For a store of another size, run"
-                " 'raftnow backup', 'raftnow cluster destroy', 'raftnow flash --all --bytes-max %d'"
-                " and 'raftnow restore'" % (first, self.bytes_max)
+                "bytes_max cannot be changed, so leave it at %d under [settings]. For a store of"
+                " another size, run 'raftnow backup', 'raftnow cluster destroy',"
+                " 'raftnow flash --all --bytes-max %d' and 'raftnow restore'"
+                % (first, self.bytes_max)
             )
 
     def begin_secret_rotation(self) -> None:

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from raftnow.firmware.errors import Indeterminate, Unavailable
-from raftnow.firmware.store.api import StoreApi
+from raftnow.firmware.api.errors import Indeterminate, Unavailable
+from raftnow.firmware.api.store import StoreApi
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.mirror import KeyRange, key_range

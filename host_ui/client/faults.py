@@ -7,7 +7,7 @@
 
 Simulator scenarios write -> and | instead of `to` and `/`. `kill` and `start` work only on
 simulated nodes. All other faults also work on real boards: the node applies the fault to itself
-(firmware/faults.py), and clears it when it expires.
+(firmware/services/faults.py), and clears it when it expires.
 """
 
 import re
@@ -16,8 +16,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 
-from raftnow.firmware.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_TRANSFER
-from raftnow.firmware.faults import (
+from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_TRANSFER
+from raftnow.firmware.services.faults import (
     DEAFEN,
     HEAL,
     LASTS_MAX_S,

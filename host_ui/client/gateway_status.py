@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from raftnow.firmware.gateway.gateway import (
+from raftnow.firmware.services.gateway.gateway import (
     ACTIVE,
     CONNECTING,
     FAILED,
@@ -27,8 +27,8 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
 
     Args:
         cluster: The cluster config, for the names of the Wi-Fi and the broker.
-        status: The leader's report (firmware.gateway.gateway.read_status); None if no gateway is
-            configured.
+        status: The leader's report (firmware.services.gateway.gateway.read_status); None if no
+            gateway is configured.
 
     Returns:
         None if `status` is None. Otherwise a dict with "active", "channel", "broker", "since_s",

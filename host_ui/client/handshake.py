@@ -1,9 +1,9 @@
-"""Replay protection for a client, using the nodes' HELLO handshake (firmware.membership.peers)."""
+"""Replay protection for a client, using the nodes' HELLO handshake (firmware.node.peers)."""
 
 from collections.abc import Callable
 from random import Random
 
-from raftnow.firmware.membership.peers import Peers
+from raftnow.firmware.node.peers import Peers
 from raftnow.raft.message import EVERYONE, HELLO, Message
 from raftnow.raft.wire import Codec
 

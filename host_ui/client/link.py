@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from raftnow.collector import protocol
-from raftnow.firmware.admin import (
+from raftnow.firmware.node.admin import (
     ADMIN_MOVE,
     ADMIN_REPAIR,
     ADMIN_RUN,
@@ -489,7 +489,7 @@ class Link:
         """Send an admin request to the leader, and wait until it is accepted.
 
         Args:
-            operation: An operation of firmware.admin.
+            operation: An operation of firmware.node.admin.
             target: The node id, channel or app number that the operation applies to.
             timeout_s: How long to wait.
 

@@ -7,7 +7,9 @@ changed is polled first, for the changes only; the others are polled round-robin
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from raftnow.firmware.admin import (
+from raftnow.firmware.config.values import FAR
+from raftnow.firmware.node import counts, neighbours
+from raftnow.firmware.node.admin import (
     APP_STATUS,
     CORRUPTION,
     COUNTS,
@@ -17,12 +19,10 @@ from raftnow.firmware.admin import (
     STORE,
     WEAR,
 )
-from raftnow.firmware.admin_names import ALL_RESULT_TEXTS
-from raftnow.firmware.gateway.gateway import read_status
-from raftnow.firmware.health import counts
-from raftnow.firmware.radio import neighbours
-from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.firmware.node.airtime import airtime_us
+from raftnow.firmware.services.gateway.gateway import read_status
 from raftnow.firmware.store.pages import ALL_KEYS
+from raftnow.host_ui.client.admin_names import ALL_RESULT_TEXTS
 from raftnow.host_ui.client.apps import AppStatus
 from raftnow.host_ui.client.mirror import KeyRange, Mirror
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Chunks, Reading, check_node

@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from raftnow.firmware.admin import NOT_NOW, STORE
-from raftnow.firmware.admin_names import ADMIN_TEXTS
+from raftnow.firmware.node.admin import NOT_NOW, STORE
+from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.mirror import Mirror
 from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
 
@@ -51,7 +51,7 @@ class Command:
     reason: str = ""
     due_ms: int = 0
     operation: int = 0
-    # The payload of a FAULT; `operation` is then the fault's kind (firmware.faults).
+    # The payload of a FAULT; `operation` is then the fault's kind (firmware.services.faults).
     fault: bytes | None = None
     code: int = 0  # code of the last RESULT
     output: int = 0  # of a committed write: for `add`, the sum that it produced

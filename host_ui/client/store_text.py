@@ -4,7 +4,7 @@ import contextlib
 import json
 import re
 
-from raftnow.firmware.leases import owner_of
+from raftnow.firmware.services.leases import owner_of
 from raftnow.firmware.store.encoding import LOCK, OWNER_OF, RESERVED, decode_value, encode_key
 from raftnow.firmware.store.kvstore import (
     ADD,

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from raftnow.firmware.admin_names import ADMIN_TEXTS, ALL_RESULT_TEXTS, PART_TEXTS
+from raftnow.host_ui.client.admin_names import ADMIN_TEXTS, ALL_RESULT_TEXTS, PART_TEXTS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.names import ROLE_NAMES, TYPE_NAMES
 from raftnow.host_ui.client.store_text import entry_text

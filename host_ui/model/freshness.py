@@ -6,7 +6,7 @@ leader tells that in each AppendEntries, and steps down if it loses its quorum. 
 in range, a linearizable read through another node tells it.
 """
 
-from raftnow.firmware.admin import MEMBERS
+from raftnow.firmware.node.admin import MEMBERS
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE, Reading
 from raftnow.host_ui.model.model import Model

@@ -50,7 +50,7 @@ class NodeState:
     count: int = 0  # its frame counter, modulo 256
     frames: int = 0
     missed: int = 0  # frames that it sent and this host did not receive
-    wear: dict[str, int] | None = None  # flash wear counters (firmware.health.counts)
+    wear: dict[str, int] | None = None  # flash wear counters (firmware.node.counts)
     app: str | None = None  # file name of the running app; empty if there is none
     app_error: str | None = None  # the app's error; empty if there is none
     percent: int | None = None  # progress of an incoming app; None if there is no transfer

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from raftnow.firmware.admin import NEIGHBOURS
+from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.events import Event

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from raftnow.firmware.admin import STORE
+from raftnow.firmware.node.admin import STORE
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.store_text import entry_text
 from raftnow.host_ui.model.alarms import (

@@ -96,7 +96,7 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
             ]
             leaves = number % 2
             if leaves:
-                cluster.world.nodes[leader].running.replica.for_update().transfer_to_successor()
+                cluster.world.touch(leader, lambda raft: raft.transfer_to_successor())
                 cluster.world.run(1)
             began_us = cluster.world.now_us
             cluster.write(writer)

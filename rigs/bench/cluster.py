@@ -5,7 +5,7 @@ and collisions.
 from math import cos, pi, sin
 from statistics import median, quantiles
 
-from raftnow.firmware.radio.airtime import FAR
+from raftnow.firmware.config.values import FAR
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import VOTERS_MAX

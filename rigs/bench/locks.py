@@ -6,7 +6,7 @@ All nodes compete for one lock, and keep it.
 from itertools import product
 from statistics import median
 
-from raftnow.firmware.lock import default_ttl_ms
+from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.tools.sim.holders import Holder
 from rigs.bench.cluster import BenchCluster
 

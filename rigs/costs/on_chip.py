@@ -158,7 +158,8 @@ put_files(Partition(1), {"config.json": config, "app.py": "from measured_app imp
 put_modules(mac, Partition(0), ESPNow, lambda ms: trap(_POLL | ms))
 sys.modules["measured_app"] = Fake(main=main)
 
-from raftnow.firmware import driver, start  # noqa: E402
+from raftnow.firmware import start  # noqa: E402
+from raftnow.firmware.node import driver  # noqa: E402
 
 start_driver = driver.Driver.start
 driver.Driver.start = lambda self: (attach(self), start_driver(self))

@@ -16,7 +16,9 @@ def python_calls() -> int:
 
     def count(frame, event, _):
         nonlocal calls
-        calls += event == "call" and frame.f_globals.get("__name__", "").startswith(_BOARD_CODE)
+        # Comprehensions are left out, because only CPython 3.11 calls them.
+        if event == "call" and not frame.f_code.co_name.endswith("comp>"):
+            calls += frame.f_globals.get("__name__", "").startswith(_BOARD_CODE)
 
     sys.setprofile(count)
     try:

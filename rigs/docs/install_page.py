@@ -13,7 +13,7 @@ from raftnow.tools.build import ROOT
 from rigs.docs import demo_page
 
 PAGE = ROOT / "tools" / "install"
-OURS = ("boot.py", "tools/boards", "tools/install")
+OURS = ("boot.py", "tools/boards", "tools/cluster", "tools/install")
 # Packages that tools/boards imports. esptool cannot be imported without those of its command line.
 PACKAGES = ("esptool", "mpremote", "pyserial", "esp-pylib", "intelhex")
 PACKAGES += ("rich-click", "click", "rich")

@@ -7,8 +7,10 @@ import json
 from collections.abc import Callable
 from unittest import mock
 
-from raftnow.firmware import collector_config, config, config_values
-from raftnow.firmware.gateway import gateway
+from raftnow.firmware import config
+from raftnow.firmware.config import collector as collector_config
+from raftnow.firmware.config import gateway
+from raftnow.firmware.config import values as config_values
 from raftnow.host_ui.client import cluster_schema as schema
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.settings import Settings

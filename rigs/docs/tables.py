@@ -4,14 +4,14 @@ import json
 import os
 import tomllib
 
-from raftnow.firmware import led
-from raftnow.firmware.apps.runner import APP_KB, GATEWAY_APP_KB
+from raftnow.firmware.api.runner import APP_KB, GATEWAY_APP_KB
+from raftnow.firmware.board import led
 from raftnow.firmware.store.kvstore import BYTES_MAX, BYTES_PER_KEY
 from raftnow.host_ui.client.cluster_config import NODES_MAX
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.tools.boards import images
-from raftnow.tools.boards.source import SIZE_MAX
 from raftnow.tools.build import ROOT
+from raftnow.tools.cluster.source import SIZE_MAX
 from raftnow.tools.sim import probes, timing
 from raftnow.tools.sim.scenario import Scenario, found
 from rigs.docs import commands, settings, wire_format

@@ -3,9 +3,8 @@
 from types import ModuleType
 
 from raftnow.collector import protocol
-from raftnow.firmware import admin_names
 from raftnow.firmware.store import encoding, kvstore
-from raftnow.host_ui.client import names
+from raftnow.host_ui.client import admin_names, names
 from raftnow.raft import auth, sessions, wire
 from raftnow.raft.message import APPEND, EVERYONE, FENCED, SESSION_COMMAND, Message
 from rigs.docs.markup import table

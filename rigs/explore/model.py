@@ -18,6 +18,7 @@ from functools import cache
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft.core import Busy, Raft
+from raftnow.raft.log import Log
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (
     ACK,
@@ -192,7 +193,7 @@ class StateSpace:
             self._carry(leader, follower)
             self._carry(follower, leader)
             if known.match_index == leader.log.last_index:
-                if leader.log._entries == follower.log._entries:
+                if _entries(leader) == _entries(follower):
                     break
         else:
             what = "progress: leader %d does not bring node %d up to date in %d exchanges"
@@ -243,7 +244,7 @@ class StateSpace:
             core.become_follower(core.term, NOBODY)
 
     def _duties(self, core):
-        """Save, send and apply as firmware.driver does, and record the power-cut points."""
+        """Save, send and apply as firmware.node.driver does, and record the power-cut points."""
         outbox = core.outbox
         for _ in range(_ROUNDS):
             if core.ack_state.wait_ms or core.ack_state.due_ms is not None:
@@ -251,7 +252,7 @@ class StateSpace:
             core.tick(0)
             if core.unsaved:
                 self._cuts.append(("before the write", self._durable, list(self._sent)))
-                self._durable = (core.term, core.vote, tuple(core.log._entries))
+                self._durable = (core.term, core.vote, _entries(core))
                 core.saved()
                 self._cuts.append(("after the write", self._durable, list(self._sent)))
             outbox.drain(self._send(core), True)
@@ -299,7 +300,7 @@ def pack(core):
     """Return a core's volatile state between two steps, as a tuple."""
     followers = tuple((who, _read(f, _OF_PROGRESS)) for who, f in sorted(core.followers.items()))
     evidence = _read(core.ack_state, _OF_ACK_STATE), tuple(sorted(core.ack_state.acks.items()))
-    entries = tuple(core.log._entries)
+    entries = _entries(core)
     return *_read(core, _OF_CORE), entries, tuple(core.granted), followers, evidence
 
 
@@ -318,9 +319,9 @@ def unpack(core, packed, durable):
     *_, entries, granted, followers, (evidence, acks) = packed
     if packed is _BLANK:
         core.term, core.vote, entries = durable
-    log = core.log
-    log._entries = list(entries)
-    log.last_index = len(entries)
+    core.log = log = Log()
+    for entry in entries:
+        log.append(entry)
     log.saved()
     core.applied_index = core.commit_index
     core.unsaved = False
@@ -423,3 +424,8 @@ def describe(action, how):
             (action[0], TYPE_NAMES[kind], src, dst, term, *said)
         )
     return text + (", power off " + how if how else "")
+
+
+def _entries(core: Raft) -> tuple:
+    """Return the log of `core`, which is never compacted here."""
+    return tuple(map(core.log.entry, range(1, core.log.last_index + 1)))

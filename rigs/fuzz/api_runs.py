@@ -29,10 +29,17 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from raftnow.firmware.cluster import Cluster, end_leases, wake_tasks
-from raftnow.firmware.cluster_clock import difference
-from raftnow.firmware.errors import Error, Indeterminate, LockLost, Rejected, StoreFull, Unavailable
-from raftnow.firmware.leases import MARGIN_MS
+from raftnow.firmware.api.cluster import Cluster, end_leases, wake_tasks
+from raftnow.firmware.api.errors import (
+    Error,
+    Indeterminate,
+    LockLost,
+    Rejected,
+    StoreFull,
+    Unavailable,
+)
+from raftnow.firmware.node.cluster_clock import difference
+from raftnow.firmware.services.leases import MARGIN_MS
 from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import message as codes
@@ -320,7 +327,7 @@ class _ApiNode(SimulatedNode):
         self.app = _ApiApp(self)
         self.time_base: tuple | None = None
         self._sample: tuple | None = None  # (time base, local time, cluster time)
-        if self.running.lost is not None:
+        if self.running.persistence.lost is not None:
             self._stepped_us = 0
         # A read from long before the power cut bounds those of this boot: count it as one.
         before = (self.id, self.boots - 1)

@@ -12,12 +12,12 @@ import io
 from collections.abc import Callable, Iterator
 from random import Random
 
-from raftnow.firmware.gateway import entities, gateway
+from raftnow.firmware.services.gateway import entities, gateway
 from raftnow.firmware.storage import nvs
 from raftnow.raft.message import ADMIN_REQUEST, FORWARD, LEADER
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.raft.wire import EPOCH_MS
-from raftnow.tools.boards.apps import pack
+from raftnow.tools.cluster.apps import pack
 from raftnow.tools.demo.gateway import gateway_settings
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim.faults import LIVENESS_MS, RandomFaults, demand, settle
@@ -132,12 +132,11 @@ class _Node(LiveNode):
     def boot(self, now_us: int) -> None:
         super().boot(now_us)
         self._has_waited = False  # as leader, for almost a minute after the end of its epoch
-        assert self.running.gateway is not None
-        self._gateway: gateway.Gateway = self.running.gateway
-        self._gateway._replica = self._gateway._writer._replica = self.world.recorded(self)
-        _after(self._gateway, "_is_appointee_healthy", self._on_verdict)
-        _after(self._gateway, "_set_report", self._on_report)
-        _after(self._gateway, "_run", self._on_attempt)
+        self._gateway = self.service(gateway.Gateway)
+        self._gateway.replica = self._gateway.writer.replica = self.world.recorded(self)
+        _after(self._gateway, "is_appointee_healthy", self._on_verdict)
+        _after(self._gateway, "set_report", self._on_report)
+        _after(self._gateway, "run", self._on_attempt)
 
     def enqueue_frame(self, frame: bytes, rssi: int) -> None:
         if self._router.listens() and frame[1:2] != _LOST_TYPES.get(self.world.outage):
@@ -145,10 +144,10 @@ class _Node(LiveNode):
 
     def run_app(self, driver) -> None:
         note = self.world.note
-        overdue_ms = driver.codec.clock(self.clock_ms()) - EPOCH_MS
+        overdue_ms = driver.transport.codec.clock(self.clock_ms()) - EPOCH_MS
         note("epoch_transfer", self._has_waited and overdue_ms < 0)
         self._has_waited = overdue_ms > _MINUTE_MS and driver.raft.role == LEADER
-        note("app_rollback", driver.apps.rollback_error)
+        note("app_rollback", self.apps.rollback_error)
         super().run_app(driver)
 
     def is_gateway(self) -> bool:
@@ -158,14 +157,14 @@ class _Node(LiveNode):
     def _on_verdict(self, is_healthy: bool, now_ms: int) -> None:
         """Observe the leader's decision whether to keep the active gateway."""
         leader, note = self._gateway, self.world.note
-        if is_healthy or not leader._appointee:
+        if is_healthy or not leader.appointee:
             return
-        if leader._last_report is None:
+        if leader.last_report is None:
             note("gateway_unreported")
-        elif leader._last_report & 0xFF == gateway.ACTIVE:
-            note("gateway_mute" if leader._last_contact_ms == now_ms else "gateway_silent")
-        elif leader._last_report & 0xFF == gateway.NO_BROKER:
-            note("gateway_without_broker", now_ms - leader._reported_ms < gateway._SILENT_MS)
+        elif gateway.kind_of(leader.last_report) == gateway.ACTIVE:
+            note("gateway_mute" if leader.last_contact_ms == now_ms else "gateway_silent")
+        elif gateway.kind_of(leader.last_report) == gateway.NO_BROKER:
+            note("gateway_without_broker", now_ms - leader.reported_ms < gateway.SILENT_MS)
 
     def _on_report(self, _, kind: int, number: int = 0) -> None:
         if kind == gateway.FAILED:
@@ -174,7 +173,7 @@ class _Node(LiveNode):
 
     def _on_attempt(self, _) -> None:
         self._has_connected = False
-        self.world.note("gateway_retry", self._gateway._retry_at_ms)
+        self.world.note("gateway_retry", self._gateway.retry_at_ms)
 
     def _on_connect(self, stream, *address) -> None:
         world = self.world
@@ -182,7 +181,7 @@ class _Node(LiveNode):
 
         def on_close(_) -> None:
             # In these outages the peer does not close the connection, so the gateway has timed out.
-            if self.alive and self._gateway._own_report == gateway.NO_BROKER:
+            if self.alive and self._gateway.own_report == gateway.NO_BROKER:
                 world.note("broker_connect", not stream.sent_ms)
                 world.note("broker_ping", stream.is_stalled)
                 world.note("broker_backlog", world.outage == "no_ping_answers")
@@ -294,7 +293,7 @@ class FuzzedWorld(AppWorld):
             facts = "the gateway of node %d has raised an exception" % self.failed_gateway
             raise self.violation("no node fails", facts)
         broker = self.broker
-        given_up = tuple(RESULT_TEXTS[code] for code in entities._RETRYABLE)
+        given_up = tuple(RESULT_TEXTS[code] for code in entities.RETRYABLE)
         for topic, text in broker.said:
             self.note("late_change", topic == _TOPIC + "result" and text.endswith(given_up))
         broker.said.clear()

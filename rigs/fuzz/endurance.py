@@ -9,10 +9,11 @@ disappears, and throughout the phase one node is down or cannot reach the leader
 from contextlib import AbstractContextManager, nullcontext
 from random import Random
 from types import SimpleNamespace
+from typing import Any
 
 from raftnow.collector.finder import ChannelFinder
-from raftnow.firmware.membership import peers
-from raftnow.firmware.radio import channels
+from raftnow.firmware.node import peers
+from raftnow.firmware.services import channels
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.tools.sim.faults import demand, flood, jump_clock, settle
@@ -30,15 +31,9 @@ _COLLECTOR_MS = 2000
 _CHANGE_MS = 100  # enough to commit a membership change
 
 
-def _proof_ages_ms(node) -> list[int]:
-    """Return the time since the node last verified each of its peers."""
-    clock_ms = node.driver.codec.clock(node.clock_ms())
-    return [clock_ms - peer[peers._VERIFIED_AT_MS] for peer in node.driver.peers._verified.values()]
-
-
 def _has_given_up_collector(node) -> bool:
-    received_ms = node.driver.channels._collector_ms
-    return received_ms is not None and node.clock_ms() - received_ms >= channels._FORGOTTEN_MS
+    received_ms = node.channels.collector_ms
+    return received_ms is not None and node.clock_ms() - received_ms >= channels.FORGOTTEN_MS
 
 
 # Report names of the simulated firmware's timers that last a minute or more.
@@ -107,7 +102,7 @@ class Endurance:
     def _show_collector(self) -> None:
         """Simulate a collector that announces itself briefly and then disappears."""
         world, config = self.world, self.world.nodes[1].config
-        radio = SimpleNamespace(
+        radio: Any = SimpleNamespace(
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
         )
         discovery_key = SecretRing(config.secret).discovery_key(0)
@@ -162,7 +157,9 @@ class Endurance:
         flood(world, self._random, _FLOOD_MS, self._random.choice((10, 100)))
         world.run(_FLOOD_MS)
         hellos = world.checks.counts["hellos"] - before
-        epoch_ages_ms = [node.driver.codec.clock(node.clock_ms()) for node in world.alive()]
+        epoch_ages_ms = [
+            node.driver.transport.codec.clock(node.clock_ms()) for node in world.alive()
+        ]
         if min(epoch_ages_ms) < _FLOOD_MS + _HANDSHAKES_MS:
             return  # a new epoch needs a handshake with every peer
         if hellos > _HELLOS_MAX * len(world.nodes) * _FLOOD_MS / 1000:
@@ -197,13 +194,17 @@ class Endurance:
 
     def _note_timers(self) -> None:
         nodes = self.world.alive()
-        ages_ms = [age_ms for node in nodes for age_ms in _proof_ages_ms(node)]
+        ages_ms = [
+            age_ms
+            for node in nodes
+            for age_ms in node.running.transport.peers.proof_ages_ms(node.clock_ms())
+        ]
         before, self._voters = self._voters, set(self._configuration().voters)
         is_long = self._seconds >= LONG_S  # short runs have short membership timers
         seen = {
-            "epoch": any(node.driver.codec.epoch > node.boot_epoch for node in nodes),
-            "reverification": any(age_ms >= peers._VERIFIED_MS // 2 for age_ms in ages_ms),
-            "verification": any(age_ms >= peers._VERIFIED_MS for age_ms in ages_ms),
+            "epoch": any(node.driver.transport.codec.epoch > node.boot_epoch for node in nodes),
+            "reverification": any(age_ms >= peers.VERIFIED_MS // 2 for age_ms in ages_ms),
+            "verification": any(age_ms >= peers.VERIFIED_MS for age_ms in ages_ms),
             "collector": any(map(_has_given_up_collector, nodes)),
             "promotion": is_long and self._voters - before,
             "replacement": is_long and before - self._voters,

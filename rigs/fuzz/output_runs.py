@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Iterator
 from random import Random
 
-from raftnow.tools.boards.apps import pack
+from raftnow.tools.cluster.apps import pack
 from raftnow.tools.demo.world import AppWorld
 from raftnow.tools.sim.faults import AssumedFaults, RandomFaults, demand, settle
 from raftnow.tools.sim.holders import TTLS_MS

@@ -5,11 +5,12 @@ gateway.
 import gc
 import json
 
-from stub_broker import SETTINGS, stub_gateway
+from stub_broker import stub_gateway, stub_settings
 from stub_hardware import put_modules
 
-from raftnow.firmware.radio.neighbours import Neighbours
-from raftnow.firmware.replica import Replica
+from raftnow.firmware import config  # noqa: F401  # every node loads it
+from raftnow.firmware.node.neighbours import Neighbours
+from raftnow.firmware.node.replica import Replica
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft.core import Raft
 from raftnow.raft.membership import Configuration
@@ -31,18 +32,19 @@ now_ms = 0
 store = KeyValueStore()
 members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, _NODES + 1)])
 raft = Raft(1, 1, members, store, Settings(), lambda n: 0)
-replica = Replica(raft, store, lambda: now_ms, lambda: None)
+replica = Replica(raft, store, lambda: now_ms)
 neighbours = Neighbours()
 for n in range(_KEYS):
     store.apply(set_command("key %d" % n, n))
 before = used()
-from raftnow.firmware.gateway import gateway, wifi  # noqa: E402
+from raftnow.firmware.board import wifi  # noqa: E402
+from raftnow.firmware.services.gateway import gateway  # noqa: E402
 
-settings = gateway.GatewaySettings(SETTINGS, "demo")
+settings = stub_settings()
 part = gateway.Gateway(replica, None, neighbours, settings, wifi.Router(None, "", ""))
 each = used() - before
-part = settings = None
-connection, *parts = stub_gateway(replica)
+part = None
+connection, *parts = stub_gateway(replica, settings)
 for _ in range(_TURNS):
     now_ms += 10
     connection.poll(now_ms)

@@ -15,10 +15,10 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftnow.firmware.apps.runner import APP_KB, GATEWAY_APP_KB
+from raftnow.firmware.api.runner import APP_KB, GATEWAY_APP_KB
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.firmware.store.encoding import LOCK
-from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.kvstore import BYTES_MAX, set_command
 from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.sessions import SESSIONS_MAX
 from raftnow.tools.build import ROOT
@@ -63,7 +63,9 @@ LIMITS = {"idle_alloc_bytes": 128, "gateway_bytes": 3000, "active_gateway_bytes"
 LIMITS |= {name + "_ms": 6.5 for name in "get next_key items records set add delete pack".split()}
 LIMITS |= {"restore_ms": 40}  # a follower is silent for less than a heartbeat interval
 MINIMA = {"largest_block_bytes": _LARGE_BLOCK, "app_bytes": APP_KB * 1024}
-MINIMA |= {"gateway_largest_block_bytes": _LARGE_BLOCK, "gateway_app_bytes": GATEWAY_APP_KB * 1024}
+# An app on the gateway has no room for a large buffer, but `items` may copy the whole store.
+MINIMA |= {"gateway_largest_block_bytes": BYTES_MAX + 16}
+MINIMA |= {"gateway_app_bytes": GATEWAY_APP_KB * 1024}
 
 _APP = """\
 async def main(cluster):
@@ -267,7 +269,7 @@ class MeasuredCluster:
             self._traces[node_id].lock(LOCK + b"pump %d" % node_id, _LOCK_MS)
             if node_id not in self.traces:
                 command = set_command("alive %d" % node_id, True)
-                world.propose(node_id, node.running.replica.load_leases().as_ephemeral(command))
+                world.propose(node_id, node.leases.as_ephemeral(command))
         for _ in range(SESSIONS_MAX):
             world.client(500)
         self._wait(lambda: all(len(b.raft.sessions.ids()) == SESSIONS_MAX for b in world.alive()))
@@ -277,7 +279,7 @@ class MeasuredCluster:
         assert len(far.state_machine.leases()) == 2 * NODES - len(self.traces)
         self._phase("relay")
         world.cut_link(leader, follower)
-        self._write_steadily(until=lambda: far.relay.is_copy)
+        self._write_steadily(until=lambda: far.transport.relay.is_copy)
         self._write_steadily(entries)
         self._phase("snapshot")
         world.partition([[follower], [node_id for node_id in world.nodes if node_id != follower]])

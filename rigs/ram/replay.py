@@ -16,7 +16,7 @@ from binascii import unhexlify
 
 import uctypes
 from memory_flash import SECTOR, MemoryFlash  # of tools/sim
-from stub_broker import stub_gateway
+from stub_broker import stub_gateway, stub_settings
 from stub_hardware import FRAME, Fake, StubESPNow, nothing, put_files, put_modules
 
 MEMORY_AT = 0x20000000  # memory outside the heap: for journal, file system and trace
@@ -184,7 +184,7 @@ def replay_step(node, wait_ms=0):
         left = gc.mem_alloc() - start - chip.spent
         if chip.draws or chip.count or chip.sent != line["sent"]:
             raise ValueError("this node behaves differently from the simulator")
-        _rest(node.driver.journal.storage)
+        _rest(node.driver.persistence.journal.storage)
         tell(phase=line.get("phase"), used=used, left=left, frames=[received, chip.sent])
         if command is None:
             return
@@ -205,7 +205,9 @@ def live_step(node, wait_ms=0):
         if "frames" in line:
             break
         if "lock" in line:
-            driver.replica.load_leases().claim(unhexlify(line["lock"][0]), line["lock"][1])
+            from raftnow.firmware.services.leases import leases_of
+
+            leases_of(driver.replica).claim(unhexlify(line["lock"][0]), line["lock"][1])
         else:
             driver.replica.propose(unhexlify(line["command"]), nothing)
     sent, line = line["sent"], None
@@ -214,17 +216,18 @@ def live_step(node, wait_ms=0):
         if raft.outbox.dropped:
             raise MemoryError("the outbox had to drop a message")
         raise ValueError("this node behaves differently from the simulator")
-    _rest(driver.journal.storage)
+    _rest(driver.persistence.journal.storage)
     if life.gateway is not None:
         life.gateway[0].poll(driver.replica.now_ms())
     if driver.sleep_ms():
-        node._wait(1)
+        node.wait(1)
 
 
 def begin_phase(name, driver):
-    if name == "sessions" and life.has_gateway:
+    if name == "sessions" and life.settings:
         driver.replica.name_of = lambda node_id: ""  # asking for it would leave the trace
-        life.gateway = stub_gateway(driver.replica)
+        gc.collect()  # as Router.make_room does
+        life.gateway = stub_gateway(driver.replica, life.settings)
     elif name == "writes":
         for _ in range(life.app_bytes // _OBJECT_BYTES):
             life.held = (life.held, bytearray(_OBJECT_BYTES - 32))  # both headers have 16 bytes
@@ -251,7 +254,7 @@ def end(node):
         step(node, 0)
         spin = gc.mem_alloc() - start - chip.spent
     frame = bytearray(FRAME)
-    secrets = node.driver.codec.secrets
+    secrets = node.driver.transport.codec.secrets
     start = gc.mem_alloc()
     secrets.seal(frame, 64)
     sealed = gc.mem_alloc() - start
@@ -270,7 +273,7 @@ trace = TraceReader()
 first = trace.next()
 mac = unhexlify(first["mac"])
 fakes_bytes, extra_bytes = first.get("fakes_bytes"), first.get("extra_bytes", 0)
-life = Fake(gateway=None, held=None, has_gateway=first.get("has_gateway"))
+life = Fake(gateway=None, held=None, settings=first.get("has_gateway"))
 life.app_bytes = first.get("app_bytes")
 put_files(partition(SECTOR * SECTORS), first["files"])
 put_fakes()
@@ -283,13 +286,12 @@ if fakes_bytes:
 else:
     weigh_modules()
 
-from raftnow.firmware import node  # noqa: E402
-from raftnow.firmware.health import supervisor  # noqa: E402
-from raftnow.firmware.radio import espnow  # noqa: E402
+from raftnow.firmware.board import espnow, loop, supervisor  # noqa: E402
 
 espnow.random_below = _next_draw  # firmware.start imports it from there
 from raftnow.firmware import start  # noqa: E402
 
-step = node.MainLoop.step
-node.MainLoop.step = live_step if fakes_bytes else replay_step
+life.settings = life.settings and stub_settings()
+step = loop.MainLoop.step
+loop.MainLoop.step = live_step if fakes_bytes else replay_step
 supervisor.run(lambda: start.start(None))

@@ -21,14 +21,21 @@ class StubBroker:
         return said
 
 
-def stub_gateway(replica):
+def stub_settings():
+    """Return the gateway's settings. A board reads them with its config."""
+    from raftnow.firmware.config.gateway import GatewaySettings
+
+    return GatewaySettings(SETTINGS, "demo")
+
+
+def stub_gateway(replica, settings):
     """Load and create all that an active gateway keeps. Its BrokerConnection comes first."""
     sys.modules["socket"] = None  # only a chip has it
-    from raftnow.firmware.gateway import gateway, wifi
-    from raftnow.firmware.gateway.entities import BrokerConnection
+    from raftnow.firmware.board import stream, wifi  # noqa: F401
+    from raftnow.firmware.services.gateway import gateway
+    from raftnow.firmware.services.gateway.entities import BrokerConnection
 
-    settings = gateway.GatewaySettings(SETTINGS, "demo")
     router = wifi.Router(None, settings.wifi, settings.wifi_password)
     idle = gateway.Gateway(replica, None, None, settings, router)
-    connection = BrokerConnection(replica, settings, StubBroker(), idle._writer)
-    return connection, idle, idle._run(), idle._run_connection()
+    connection = BrokerConnection(replica, settings, StubBroker(), idle.writer)
+    return connection, idle, idle.run(), idle.run_connection()

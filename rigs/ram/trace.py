@@ -4,6 +4,8 @@ official image.
 
 from functools import partial
 
+from raftnow.firmware.services.leases import Leases, leases_of
+
 
 class _RecordedRandom:
     """A random number generator that records what it returns."""
@@ -49,7 +51,7 @@ class TraceRecorder:
         """Make the node acquire and keep the lock with the encoded `key`."""
 
         def claim(driver):
-            driver.replica.load_leases().claim(key, ttl_ms)
+            leases_of(driver.replica).claim(key, ttl_ms)
             self._note(self._node.now_us, lock=[key.hex(), ttl_ms])
 
         self._node.calls.append(claim)
@@ -75,6 +77,8 @@ class TraceRecorder:
 
     def _on_propose(self, propose, command, answer):
         propose(command, answer)
+        if isinstance(getattr(answer, "__self__", None), Leases):
+            return  # the replayed node makes this proposal itself
         self._note(self._node.now_us, command=command.hex())
 
     def _note(self, now_us, **what):

@@ -14,8 +14,9 @@ from pathlib import Path
 from random import Random
 from threading import Timer
 
-from raftnow.firmware.admin import GATEWAY_STATUS
-from raftnow.firmware.gateway.mqtt import STATE_OPTIONS, MqttClient, Stream
+from raftnow.firmware.board.stream import Stream
+from raftnow.firmware.node.admin import GATEWAY_STATUS
+from raftnow.firmware.services.gateway.mqtt import STATE_OPTIONS, MqttClient
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.store_text import commands_of, parsed_command
 from raftnow.raft.message import APPEND, COMMITTED, STALE

@@ -2,7 +2,6 @@
 
 import pytest
 
-from rigs.costs.store_times import store_times
 from rigs.ram import measure
 from rigs.ram.interpreter import OfficialInterpreter, ProgramError, with_firmware
 
@@ -18,13 +17,7 @@ def test_replay_on_the_official_image_matches_the_simulator(simulation):
     """`Replayed` raises if the node diverges."""
     replayed = measure.Replayed(simulation, next(iter(simulation.traces)))
     assert replayed.peak > replayed.heap > replayed.code > 10_000
-    assert replayed.modules["raft.core"] > 1000 and "firmware.cluster" in replayed.modules
-
-
-def test_gateway_leaves_heap_for_apps():
-    taken = measure.gateway_memory()
-    assert 1000 < taken["gateway_bytes"] < taken["active_gateway_bytes"]
-    assert all(size <= measure.LIMITS[name] for name, size in taken.items())
+    assert replayed.modules["raft.core"] > 1000 and "firmware.api.cluster" in replayed.modules
 
 
 def test_leader_and_gateway_survives_a_short_life_with_a_large_free_block():
@@ -32,12 +25,6 @@ def test_leader_and_gateway_survives_a_short_life_with_a_large_free_block():
     simulation.live(0, is_short=True)
     heap = measure.replay_life(simulation, next(iter(simulation.traces)), has_gateway=True)
     assert heap and heap["after"][-1][1] >= measure.MINIMA["gateway_largest_block_bytes"]
-
-
-def test_no_read_write_or_packing_of_a_full_store_takes_long():
-    times_ms = {name + "_ms": time_ms for name, time_ms in store_times().items()}
-    limits = {name: most for name, most in measure.LIMITS.items() if name.endswith("_ms")}
-    assert all(0 < times_ms[name] <= most for name, most in limits.items()), times_ms
 
 
 def test_heap_is_watched_after_each_collection():

@@ -13,8 +13,8 @@ import pytest
 from esptool import ESPLoader, FatalError
 from typer.testing import CliRunner
 
-from raftnow.firmware.admin import MEMBERS
 from raftnow.firmware.config import Config
+from raftnow.firmware.node.admin import MEMBERS
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import LEARNER, VOTER
@@ -159,7 +159,8 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
         with Link.to(demo.cluster) as link:
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
             with serial.SerialBoard(connected_ports[2].name) as board:
-                integers = "from raftnow.firmware.storage import nvs; n = nvs.NvsIntegers(); "
+                integers = "from raftnow.firmware.board.nvs import NvsIntegers; n = NvsIntegers(); "
+                integers += "from raftnow.firmware.storage import nvs; "
                 board.run(integers + "n.set(nvs.GOOD_APP, 5)")
                 provision.forget(board)
                 assert board.run(integers + "print(n.get(nvs.GOOD_APP))").strip() == "0"

@@ -26,7 +26,7 @@ def batch(tmp_path):
 def test_boards_of_one_batch_have_different_identities(batch):
     said = {batch.ask(name, "import machine; machine.unique_id()") for name in MACS}
     assert len(said) == 1, "the fake must reproduce the chip's duplicate ids"
-    line = "from raftnow.firmware.membership.identity import ChipIdentity; ChipIdentity().chip"
+    line = "from raftnow.firmware.board.identity import ChipIdentity; ChipIdentity().chip"
     assert len({batch.ask(name, line) for name in MACS}) == 2
     for name, mac in MACS.items():
         with SerialBoard(batch.port(name)) as board:

@@ -58,7 +58,7 @@ def test_power_cut_during_a_measurement_preserves_the_journal():
         name = demo.board(1)
         with SerialBoard(demo.boards.port(name)) as board:
             board.run(measure.CODE.read_text())
-            board.run("ring_storage.RingStorage._erase = None")  # skip the final erase
+            board.run("ring_storage.RingStorage.erase_sector = None")  # skip the final erase
             with pytest.raises(BoardError, match="TypeError"):
                 board.run("flash_us(256)")
         assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34

@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.provision import CONFIG, compiled_app, provision
 
@@ -55,11 +56,11 @@ def test_config_is_written_only_after_all_other_files(tmp_path):
 
 def test_invalid_app_is_rejected_with_its_line(tmp_path):
     path = tmp_path / "lamp.py"
-    with pytest.raises(BoardError, match="cannot read .*lamp.py: No such file"):
+    with pytest.raises(UserError, match="cannot read .*lamp.py: No such file"):
         compiled_app(path)
     path.write_text("async def main(cluster):\n    lamp = = 1\n")
-    with pytest.raises(BoardError, match="lamp.py, line 2: SyntaxError"):
+    with pytest.raises(UserError, match="lamp.py, line 2: SyntaxError"):
         compiled_app(path)
     path.write_text("async def main(cluster):\n    return %r\n" % ("long" * 9000))
-    with pytest.raises(BoardError, match="KB when compiled, and boards accept 18 KB"):
+    with pytest.raises(UserError, match="KB when compiled, and boards accept 18 KB"):
         compiled_app(path)

@@ -6,7 +6,7 @@ import time
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.firmware.admin import COUNTS
+from raftnow.firmware.node.admin import COUNTS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import STALE

@@ -3,9 +3,9 @@
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware import metadata
-from raftnow.firmware.admin import ADMIN_RUN, APP_STATUS
-from raftnow.firmware.apps import app_files
+from raftnow.firmware.node import metadata
+from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
+from raftnow.firmware.storage import app_files
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
@@ -93,7 +93,7 @@ class DeployTestbed(Testbed):
         yield from self.activate(bundle)
 
     def apps(self):
-        return {node.driver.apps.running_app for node in self.on()}
+        return {node.apps.running_app for node in self.on()}
 
     def is_one(self):
         """Return True if all nodes run their leader's app."""
@@ -312,13 +312,13 @@ def test_app_that_fails_on_a_majority_is_rolled_back_once(make_testbed):
         push = testbed.pushes(bundle)
         assert testbed.run(9000, lambda push=push: next(push))
         assert testbed.run(500, testbed.is_one)
-    testbed[1].driver.apps.give_up()
+    testbed[1].apps.give_up()
     testbed.run(5000)
     assert testbed.apps() == {number_of(bad)}, "it fails on only one of three nodes"
-    testbed[2].driver.apps.give_up()
+    testbed[2].apps.give_up()
     assert testbed.run(3000, lambda: testbed.apps() == {number_of(good)})
     for number in testbed.nodes:
-        testbed[number].driver.apps.give_up()
+        testbed[number].apps.give_up()
     testbed.run(5000)
     assert testbed.apps() == {number_of(good)}, "there is nothing to go back to"
 
@@ -337,10 +337,10 @@ def test_rollback_reason_is_reported_until_the_next_push(make_testbed):
         assert testbed.run(9000, lambda push=push: next(push))
         assert testbed.run(500, testbed.is_one)
     for number in (1, 2):
-        testbed[number].driver.apps.failed("t.py line 8: NameError: x")
-        testbed[number].driver.apps.give_up()
+        testbed[number].apps.failed("t.py line 8: NameError: x")
+        testbed[number].apps.give_up()
     assert testbed.run(3000, lambda: testbed.apps() == {number_of(good)})
-    testbed[1].driver.apps.started("door")
+    testbed[1].apps.started("door")
     why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
     testbed.run(70_000)
     assert app_error() == why
@@ -356,8 +356,8 @@ def test_stable_app_is_not_rolled_back(make_testbed):
     push = testbed.pushes(bundle)
     assert testbed.run(9000, lambda: next(push) and testbed.is_one())
     for number in testbed.nodes:
-        testbed[number].driver.apps.mark_stable()
-        testbed[number].driver.apps.give_up()
+        testbed[number].apps.mark_stable()
+        testbed[number].apps.give_up()
     testbed.run(5000)
     assert testbed.apps() == {number_of(bundle)}
 
@@ -426,4 +426,4 @@ def test_corrupt_app_file_does_not_crash_a_node(make_testbed):
         file.close()
         for offset in (0, 1 << 15):
             asked = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
-            testbed[2].driver.apps.deployment().on_chunk_request(asked)
+            testbed[2].apps.deployment().on_chunk_request(asked)

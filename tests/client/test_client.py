@@ -5,9 +5,10 @@ import random
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware.admin import ADMIN_TRANSFER, STORE
-from raftnow.firmware.membership.peers import echo, find_echo
-from raftnow.firmware.radio.airtime import FAR, airtime_us
+from raftnow.firmware.config.values import FAR
+from raftnow.firmware.node.admin import ADMIN_TRANSFER, STORE
+from raftnow.firmware.node.airtime import airtime_us
+from raftnow.firmware.node.peers import echo, find_echo
 from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.host_ui.client import requests

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.gateway.gateway import (
+from raftnow.firmware.services.gateway.gateway import (
     ACTIVE,
     CONNECTING,
     FAILED,

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware.admin import ADMIN_REMOVE
+from raftnow.firmware.node.admin import ADMIN_REMOVE
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import ReceivedFrame

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from raftnow.firmware.admin import MEMBERS
+from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import (
     KeyValueStore,
@@ -20,7 +20,7 @@ from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.store_text import contents, ephemeral_owners, lock_holders, store_of
 from raftnow.raft.message import ACK, COMMITTED, FULL, LINEARIZABLE, POLL, STALE, STATUS
 from raftnow.raft.wire import STATUS_DATA_MAX
-from raftnow.tools.boards import backup
+from raftnow.tools.cluster import backup
 from tests.client.test_client import FakeNode, make_client, poll_in, sent
 from tests.demo_cluster import DemoCluster
 

@@ -5,13 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.firmware.apps.app_files import APP_CHUNK_MAX
-from raftnow.firmware.apps.runner import Platform, Run
-from raftnow.firmware.health.housekeeping import HEALTHY_MS
+from raftnow.firmware.api.runner import Run
+from raftnow.firmware.board.housekeeping import HEALTHY_MS
+from raftnow.firmware.services.apps import AppManager
+from raftnow.firmware.storage.app_files import APP_CHUNK_MAX
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
-from raftnow.tools.boards.apps import pack
+from raftnow.tools.cluster.apps import pack
 from tests import app_endings
 from tests.demo.test_apps import runs, shown
 from tests.demo.test_world import LEADER_MS
@@ -35,15 +36,13 @@ def push(world, name, source):
     app = pack(name + ".py", {name: source.encode()})
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
-    apps = world.nodes[leader].driver.apps
+    apps = world.nodes[leader].apps
     for offset in range(0, len(app.bundle), APP_CHUNK_MAX):
         chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
         chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
         world.touch(
             leader,
-            lambda _, p=chunk: apps.deployment().on_app_chunk(
-                make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
-            ),
+            lambda _, p=chunk: apps.on_app_chunk(make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)),
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
     world.touch(leader, lambda _: apps.activate(app.number))
@@ -52,7 +51,7 @@ def push(world, name, source):
 def reports(world):
     """Return the app status that each running node reports to a client."""
     drivers = [node.driver for node in world.alive()]
-    return [AppStatus.read(driver.apps.status(driver.replica.now_ms())) for driver in drivers]
+    return [AppStatus.read(driver.replica.find(AppManager).status()) for driver in drivers]
 
 
 def texts(output):
@@ -299,7 +298,7 @@ def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
     """Otherwise a board would wait a long pause before each of the cancellations that stop it."""
     testbed = Testbed()
     testbed.boot(1)
-    run = Run(testbed[1].driver.replica, Platform())
+    run = Run(testbed[1].driver.replica, None)
     assert not run.needs_polling()
     run.wind_down(0)
     assert run.needs_polling()

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from raftnow.firmware.admin import GATEWAY_STATUS
+from raftnow.firmware.node.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.store_text import is_same
 from raftnow.raft.message import STALE

@@ -1,4 +1,4 @@
-"""Tests that run on both CPython and MicroPython.
+"""Tests that run on both CPython and MicroPython, in folders named after those of the board code.
 
 Helpers:
     network   Raft cores whose messages the test delivers, for testing protocol rules

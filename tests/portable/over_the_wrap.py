@@ -5,7 +5,7 @@ tests/test_official.py runs this on the chip's interpreter, starting shortly bef
 
 import time
 
-from raftnow.firmware.clock import MonotonicClock
+from raftnow.firmware.board.clock import MonotonicClock
 from raftnow.firmware.store.kvstore import set_command
 from tests.portable.network import LONG_MS, Network
 

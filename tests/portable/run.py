@@ -1,6 +1,6 @@
-"""Run test modules of this folder on either interpreter: `run.py test_wire test_journal ...`.
+"""Run test modules of this folder on either interpreter: `run.py raft.test_wire ...`.
 
-With `run.py --begin MS test_election ...`, each Network starts at MS milliseconds instead of 0.
+With `run.py --begin MS raft.test_election ...`, each Network starts at MS ms instead of 0.
 
 The unix port of MicroPython has neither pytest nor unittest. This runner prints one line per
 failure, then `N passed, M failed`. It exits with 1 if a test failed or none ran.

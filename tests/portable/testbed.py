@@ -1,11 +1,13 @@
 """Nodes with real drivers, for tests that control radio, flash and time."""
 
+from raftnow.firmware.assemble import assemble
 from raftnow.firmware.config import Config
-from raftnow.firmware.driver import Driver
-from raftnow.firmware.faults import FaultyRadio
-from raftnow.firmware.membership.peers import echo
-from raftnow.firmware.radio.airtime import FAST
-from raftnow.firmware.radio.relay import COPY
+from raftnow.firmware.config.values import FAST
+from raftnow.firmware.node.peers import echo
+from raftnow.firmware.node.relay import COPY
+from raftnow.firmware.services.apps import AppManager
+from raftnow.firmware.services.channels import Channels
+from raftnow.firmware.services.leases import leases_of
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.auth import SecretRing, cluster_hash
@@ -33,7 +35,12 @@ CLIENT = client_name(CLIENT_ID, 77, 1)
 
 
 class FakeRadio:
-    """A radio that receives the frames in `inbox`, and calls `send` with each outgoing frame."""
+    """A radio that receives the frames in `inbox`, and calls `send` with each outgoing frame.
+
+    It receives them on any channel. If it has a `router`, that keeps the channel.
+    """
+
+    router = None
 
     def __init__(self, send):
         self.inbox = []
@@ -48,6 +55,13 @@ class FakeRadio:
         frame = self.inbox.pop(0)
         self.frame[:] = frame  # shrinks to the frame's length, as on a board
         return len(frame)
+
+    @property
+    def channel(self):
+        return 1 if self.router is None else self.router.channel
+
+    def tune(self, channel):
+        return self.router is None or self.router.tune(channel)
 
     def sleep_us(self, us):
         pass
@@ -81,38 +95,35 @@ class DriverNode:
         self.boots += 1
         self.storage = MemoryStorage(self.storage.image)
         self.radio = FakeRadio(lambda view: self.testbed.said(self.number, bytes(view)))
+        self.radio.router = self.new_router()
         self.drawn = 0
-        testbed = self.testbed
-        faults = None
-        if self.config.faults:
-            faults = FaultyRadio(
-                self.radio,
-                lambda: testbed.now_ms,
-                lambda n: testbed.now_ms * 7 % n,
-                lambda ms: testbed.done.append((self.number, ms)),
-                lambda why: testbed.done.append((self.number, "restarts")),
-                10000,
-            )
-        router = testbed.routers.get(self.number)
-        self.driver = Driver(
-            self.config,
-            radio=faults or self.radio,
-            journal=Journal(self.storage),
-            state_machine=self.config.new_state_machine(),
-            identity=self.identity,
-            files=self.files,
-            clock_ms=lambda: testbed.now_ms,
-            random_bytes=self._random_bytes,
-            random_below=lambda n: self.number * 40 % n,
-            free_heap=lambda: 100000,
-            restart=lambda why: testbed.done.append((self.number, why)),
-            tuner=router,
-            router=router,
-            faults=faults,
-        )
+        self.driver = assemble(self.config, self)
         self.driver.start()
 
-    def _random_bytes(self, n):
+    # The node's hardware (firmware.interfaces.Hardware).
+
+    def open_storage(self):
+        return self.storage
+
+    def new_router(self):
+        return self.testbed.routers.get(self.number)
+
+    def clock_ms(self):
+        return self.testbed.now_ms
+
+    def random_below(self, n):
+        return self.number * 40 % n
+
+    def free_heap(self):
+        return 100000
+
+    def sleep_ms(self, ms):
+        self.testbed.done.append((self.number, ms))
+
+    def restart(self, reason):
+        self.testbed.done.append((self.number, reason))
+
+    def random_bytes(self, n):
         """Return `n` deterministic bytes that differ between calls, nodes and boots."""
         self.drawn += 1
         return bytes([self.number, self.boots, self.drawn & 0xFF] + [0] * (n - 3))
@@ -126,6 +137,24 @@ class DriverNode:
 
     @property
     def raft(self):
+        return self.driver.raft
+
+    @property
+    def apps(self):
+        return self.driver.replica.find(AppManager)
+
+    @property
+    def channels(self):
+        return self.driver.replica.find(Channels)
+
+    @property
+    def leases(self):
+        """The node's leases, which this loads if necessary."""
+        return leases_of(self.driver.replica)
+
+    def for_update(self):
+        """Return the core to a test that is about to change it, and wake the driver."""
+        self.driver.replica.wake()
         return self.driver.raft
 
     @property
@@ -205,9 +234,6 @@ class Testbed:
             self.now_ms += self.step_ms
             for node in self.on():
                 node.driver.step()
-                if node.driver.gateway is not None:
-                    # Its loop read the clock a bit earlier.
-                    node.driver.gateway.poll(self.now_ms - 1)
 
     def boot(self, *numbers):
         for number in numbers:
@@ -248,7 +274,7 @@ class Testbed:
 
     def at_leader(self, function, *arguments):
         """Call `function` with the leader's core and `arguments`, and let the result replicate."""
-        raft = self.leader().driver.replica.for_update()
+        raft = self.leader().for_update()
         raft.now_ms = self.now_ms
         function(raft, *arguments)
         self.run(300)
@@ -284,7 +310,7 @@ class Testbed:
         for number in answers:
             node = self.nodes[number]
             received = make_message(
-                HELLO, node.config.id, epoch=node.driver.codec.epoch, seq=self.now_ms
+                HELLO, node.config.id, epoch=node.driver.transport.codec.epoch, seq=self.now_ms
             )
             data += echo(received, False)
         fields = {"dst": dst, "state": state, "chip": chip, "data": data}

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from raftnow.firmware.radio import airtime
+from raftnow.firmware.node import airtime
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.air import PROFILES, QUEUE_MAX, SLOT_US, Air, airtime_us

@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftnow.firmware.apps import runner
-from raftnow.firmware.gateway import gateway
+from raftnow.firmware.api import runner
+from raftnow.firmware.services.gateway import gateway
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign

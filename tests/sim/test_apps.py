@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow.raft.core import Busy
-from raftnow.tools.boards import apps
+from raftnow.tools.cluster import apps
 from raftnow.tools.sim.world import World
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
@@ -18,7 +18,7 @@ def led(seed):
 
 
 def running(world):
-    return {node.driver.apps.running_app for node in world.alive()}
+    return {node.apps.running_app for node in world.alive()}
 
 
 def test_a_node_has_the_sources_of_its_app(tmp_path):
@@ -45,7 +45,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
 def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
     """Otherwise all nodes would wait for chunks that possibly no node has."""
     world = led(2)
-    apps = world.nodes[world.leader()].driver.apps
+    apps = world.nodes[world.leader()].apps
     with pytest.raises(Busy):
         apps.activate(7)
 
@@ -59,8 +59,8 @@ def test_an_app_that_fails_on_most_nodes_is_replaced_by_the_previous_one():
     world.run(1000)
     assert len(running(world)) == 1 and running(world) != good
     for node_id in (1, 2, 3):
-        world.nodes[node_id].driver.apps.failed("app.py line 1: NameError: x")
-        world.nodes[node_id].driver.apps.give_up()
+        world.nodes[node_id].apps.failed("app.py line 1: NameError: x")
+        world.nodes[node_id].apps.give_up()
     assert world.run_until_true(lambda: running(world) == good, 5000)
 
 
@@ -69,7 +69,7 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     assert world.run_until_true(world.leader, 5000)
     world.app(1)
     world.run(2000)
-    apps = world.nodes[world.leader()].driver.apps
+    apps = world.nodes[world.leader()].apps
     number = apps.running_app
     for incarnation in range(2, 100):
         apps.note_failure(incarnation << 8 | 2, number)

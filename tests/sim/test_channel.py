@@ -5,7 +5,7 @@ import os
 import pytest
 
 from raftnow.collector.finder import ChannelFinder
-from raftnow.firmware.radio.neighbours import Neighbours, decode
+from raftnow.firmware.node.neighbours import Neighbours, decode
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import ANNOUNCE, COMMITTED, DISCOVER, Message
@@ -69,7 +69,7 @@ def led(seed, **settings):
 def all_on(world, channel, limit_ms):
     """Wait until all nodes are on `channel` and have a leader; return the elapsed ms."""
     begin_ms = world.now_ms
-    channels = lambda: {b.driver.channels.home for b in world.alive()}  # noqa: E731
+    channels = lambda: {b.channels.home for b in world.alive()}  # noqa: E731
     assert world.run_until_true(lambda: channels() == {channel}, limit_ms), channels()
     assert world.run_until_true(lambda: world.leader() is not None, 2000)
     return world.now_ms - begin_ms
@@ -77,7 +77,7 @@ def all_on(world, channel, limit_ms):
 
 def move(world, channel):
     leader = world.nodes[world.leader()]
-    world.touch(leader.id, lambda raft: leader.driver.channels.propose_move(channel))
+    world.touch(leader.id, lambda raft: leader.channels.propose_move(channel))
 
 
 def write(world):
@@ -129,7 +129,7 @@ def test_nodes_on_different_channels_find_each_other():
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
     # Three nodes receive the entry, but only two learn that it is committed.
     move(world, 6)
-    assert world.run_until_true(lambda: world.nodes[leader].driver.channels._next, 1000)
+    assert world.run_until_true(lambda: world.nodes[leader].channels._next, 1000)
     world.partition([[leader, near], far])
     world.crash(far[0])
     world.run(6000)
@@ -212,7 +212,7 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
         for _ in range(1000):
             attacker.send(overheard[world.events % len(overheard)])
             world.run(20)
-    assert {node.driver.channels.home for node in world.alive()} == {3}
+    assert {node.channels.home for node in world.alive()} == {3}
     assert len(overheard) > 20 and world.leader()
 
 
@@ -239,7 +239,7 @@ def test_channel_dwell_time_is_extended_only_once():
     for node_id in (2, 3, 4, 5):
         world.crash(node_id)
     node = world.nodes[1]
-    channels = node.driver.channels
+    channels = node.channels
     assert world.run_until_true(lambda: node.channel != channels.home, 10_000)
     visited, since_ms = node.channel, world.now_ms
     while node.channel == visited:

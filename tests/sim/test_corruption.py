@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.tools.build import ROOT
@@ -54,7 +55,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     store = world.nodes[victim].running.state_machine
     assert store.get("damage") and store.leases()[LOCK + b"pump"]
 
-    world.nodes[victim].running.corruption.repair()
+    world.nodes[victim].service(CorruptionCheck).repair()
     assert world.run_until_true(lambda: not world.nodes[victim].alive, FOUND_MS)
     world.run(6000)
     assert diverged(world) == [] and world.nodes[victim].running.replica.is_current()

@@ -38,7 +38,7 @@ class ErasesAtOnce(RingStorage):
         old = list(self._chain)
         super().begin()
         for sector in old:
-            self._erase(sector)
+            self.erase_sector(sector)
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,8 @@
-"""Nodes that are out of the leader's range (firmware.radio.relay)."""
+"""Nodes that are out of the leader's range (firmware.node.relay)."""
 
 import pytest
 
-from raftnow.firmware.radio.relay import COPY
+from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import original_of
 from raftnow.raft.message import COMMITTED, RELAY_REQUEST, VOTE, VOTE_REQUEST
@@ -40,7 +40,7 @@ def all_follow(world):
 
 def relaying(world):
     """Return the ids of the nodes that relay now."""
-    return [node.id for node in world.alive() if node.id in node.driver.relay.relays]
+    return [node.id for node in world.alive() if node.id in node.driver.transport.relay.relays]
 
 
 def writes(world, node_id):
@@ -214,7 +214,7 @@ def test_far_node_joins_and_receives_a_snapshot():
 
 def test_far_node_follows_a_channel_change():
     world = in_a_row(1, 3)
-    world.touch(1, lambda _: world.nodes[1].driver.channels.propose_move(6))
+    world.touch(1, lambda _: world.nodes[1].channels.propose_move(6))
     world.run(1500)
     assert {node.channel for node in world.alive()} == {6} and writes(world, 3)
 
@@ -253,7 +253,7 @@ def test_disabled_node_neither_asks_nor_relays():
     world = led_by(1, 3)
     for disabled in (3, 2):
         for node in world.nodes.values():
-            node.driver.relay._is_enabled = node.id != disabled
+            node.driver.transport.relay._is_enabled = node.id != disabled
         world.row()
         world.run(1500)
         assert not world.checks.counts["relayed"] and bool(world.relays()) == (disabled == 2)

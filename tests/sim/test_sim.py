@@ -173,7 +173,7 @@ def test_a_full_receive_buffer_drops_the_newest():
     for number in range(100):
         node.enqueue_frame(bytes([number]) * 250, -50)
     assert node.rxbuf_drops == 100 - node_module.RXBUF_BYTES // 263
-    radio = (ROOT / "firmware" / "radio" / "espnow.py").read_text()
+    radio = (ROOT / "firmware" / "board" / "espnow.py").read_text()
     assert "\nRXBUF_BYTES = const(%d)" % node_module.RXBUF_BYTES in radio
     assert node.receive() == 250 and node.frame[0] == 0
 
@@ -187,7 +187,7 @@ def test_replay_attack_does_no_harm():
         proposal.code is not None and proposal.code != INDETERMINATE
         for proposal in world.proposals[:-5]
     )
-    assert sum(node.driver.drops["replay"] for node in world.nodes.values()) > 20
+    assert sum(node.driver.transport.drops["replay"] for node in world.nodes.values()) > 20
     with pytest.raises(ValueError, match="choose from: loss,"):
         campaign.prepare(1, only="rain")
 
@@ -258,7 +258,7 @@ def test_wiped_node_rejoins_quickly():
     world.wipe(node_id)
     world.run(500)
     world.restart(node_id)
-    is_in = lambda: world.nodes[node_id].driver.joining.is_participating()  # noqa: E731
+    is_in = lambda: world.nodes[node_id].driver.joining.is_participating  # noqa: E731
     assert world.run_until_true(is_in, 500)
 
 

@@ -38,8 +38,8 @@ def test_simulated_idle_load_is_that_of_the_emulated_chip():
 
 
 def test_cost_table_is_not_stale():
-    ratio = python_calls() / costs().observed["python_calls"]
-    assert 2 / 3 < ratio < 3 / 2, "the firmware has changed a lot: run 'make costs'"
+    measured_with = costs().observed["python_calls"]
+    assert python_calls() == pytest.approx(measured_with, rel=0.03), "run 'make costs'"
 
 
 def test_every_kind_of_work_is_charged(monkeypatch):
@@ -81,7 +81,7 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
 
 def test_sectors_are_erased_in_the_background_when_idle():
     built = world()
-    storage = built.nodes[built.leader()].driver.journal.storage
+    storage = built.nodes[built.leader()].driver.persistence.journal.storage
     assert storage.ready == SECTORS - 1 and not storage.dirty
     for _ in range(300):
         write_ms(built)

@@ -7,8 +7,8 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.viewer import tables
 from raftnow.host_ui.web_ui.presenter import Presenter
-from raftnow.tools.boards import status
 from raftnow.tools.build import ROOT
+from raftnow.tools.cluster import status
 from tests.demo_cluster import DemoCluster
 
 NAMES = ["house", "shed", "gate"]

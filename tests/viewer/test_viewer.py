@@ -234,7 +234,7 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
 
     def lose_frames():
         for node in cluster.nodes.values():
-            node.driver.codec.count += 1  # simulates a lost frame
+            node.driver.transport.codec.count += 1  # simulates a lost frame
         return "closer to the nodes" in window.error_banner.label.text()
 
     qtbot.waitUntil(lose_frames)

@@ -4,12 +4,12 @@ import re
 
 import pytest
 
-from raftnow.firmware.admin import ADMIN_MOVE, WEAR
+from raftnow.firmware.node.admin import ADMIN_MOVE, WEAR
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.raft.message import ACK, STALE
 from raftnow.tools.boards.provision import logs
-from raftnow.tools.boards.status import collect
 from raftnow.tools.build import ROOT, modules, start_files
+from raftnow.tools.cluster.status import collect
 from rigs.virtual.cluster import VirtualCluster
 from tests import app_endings
 from tests.documents import python_files
@@ -184,7 +184,7 @@ def test_app_that_raises_is_restarted():
             console = running.wait_for(node, "restarts in 2 s")
             assert 'File "app.py", line 2, in main' in console
             assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
-        assert re.search(r'File "raftnow/firmware/cluster.py", line \d+, in set', console)
+        assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1
         log = logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
@@ -495,7 +495,7 @@ def test_examples_with_peripherals_run_on_micropython(name):
 def test_slow_step_of_the_node_is_not_blamed_on_an_app_that_has_just_started():
     source = """
 import asyncio, time
-from raftnow.firmware.node import MainLoop
+from raftnow.firmware.board.loop import MainLoop
 
 step = MainLoop.step
 

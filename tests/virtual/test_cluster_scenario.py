@@ -11,7 +11,7 @@ import sys
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.firmware.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
+from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER

@@ -9,7 +9,7 @@ import pytest
 from raftnow.collector import protocol
 from raftnow.collector.bridge import Collector
 from raftnow.collector.serial import unwrap, wrap
-from raftnow.firmware.admin import ADMIN_MOVE
+from raftnow.firmware.node.admin import ADMIN_MOVE
 from raftnow.host_ui.client import bridge
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.subscription import Subscription

@@ -2,10 +2,10 @@
 
 import pytest
 
-from raftnow.firmware.admin import GATEWAY_STATUS
+from raftnow.firmware.node.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import STALE
-from raftnow.tools.boards import status
+from raftnow.tools.cluster import status
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.mqtt import Mosquitto, MqttUser, until
 from tests.waiting import REAL_WAIT_S

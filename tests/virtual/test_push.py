@@ -6,15 +6,15 @@ from hashlib import sha256
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.firmware.admin import ADMIN_RUN
-from raftnow.firmware.apps.app_files import number_of
+from raftnow.firmware.node.admin import ADMIN_RUN
+from raftnow.firmware.storage.app_files import number_of
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK
-from raftnow.tools.boards.apps import PackedApp
-from raftnow.tools.boards.apps import push as send
 from raftnow.tools.cli import apps
 from raftnow.tools.cli.main import app
+from raftnow.tools.cluster.apps import PackedApp
+from raftnow.tools.cluster.apps import push as send
 from rigs.clock import call_later
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.waiting import WAIT_S, wait_until

@@ -1,4 +1,4 @@
-"""firmware.radio.espnow on a fake ESP-NOW that reproduces the quirks of the real one."""
+"""firmware.board.espnow on a fake ESP-NOW that reproduces the quirks of the real one."""
 
 import itertools
 import os
@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from raftnow.firmware.admin import COUNTS
+from raftnow.firmware.node.admin import COUNTS
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import EVERYONE, STALE
 from raftnow.tools.build import modules
@@ -34,13 +34,13 @@ def boards(tmp_path):
 
 
 def start(boards, name, **options):
-    """Start a board at the REPL, with `r` bound to a firmware.radio.espnow.EspNowRadio."""
+    """Start a board at the REPL, with `r` bound to a firmware.board.espnow.EspNowRadio."""
     boards.add(name, modules=modules(), **options)
     boards.start(name)
     boards.wait_for(name, ">>> ")
     for line in (
         "import time",
-        "from raftnow.firmware.radio.espnow import EspNowRadio",
+        "from raftnow.firmware.board.espnow import EspNowRadio",
         "r=EspNowRadio(6)",
         FRAME,
     ):
@@ -95,7 +95,7 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
     """Regression: the wait for the first frame to leave was counted from boot."""
     start(boards, "A")
     boards.air.call("jam", WAIT_S)
-    boards.ask("A", "import raftnow.firmware.radio.espnow as m")
+    boards.ask("A", "import raftnow.firmware.board.espnow as m")
     boards.ask("A", "m.time=type('T', (), dict(ticks_ms=lambda: 5000, ticks_diff=time.ticks_diff))")
     assert answer(boards, "A", "sum([r.send(f) for i in range(30)]), r.resets") == "(24, 0)"
 

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from raftnow.firmware.health.crashes import CRASHES_MAX, LOG, OLD_LOG
+from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, OLD_LOG
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.build import ROOT, compiled, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
@@ -69,17 +69,17 @@ def repair_and_restart(boards, files=None):
 
 def in_step(text):
     """Return a driver that runs `text` at the start of each step while the node is leader."""
-    source = (ROOT / "firmware/driver.py").read_text()
-    head = "        is_idle = not self._read_frames()\n"
+    source = (ROOT / "firmware/node/driver.py").read_text()
+    head = "        frames = self.transport.read_frames()\n"
     assert source.count(head) == 1
     planted = "        if self.raft.role == codes.LEADER:\n            %s\n" % text
-    return {"firmware/driver.py": source.replace(head, planted + head)}
+    return {"firmware/node/driver.py": source.replace(head, planted + head)}
 
 
 def raising(text):
     """Return a module that runs `text` when it is imported."""
     return {
-        "firmware/radio/espnow.py": (ROOT / "firmware/radio/espnow.py").read_text()
+        "firmware/board/espnow.py": (ROOT / "firmware/board/espnow.py").read_text()
         + "\n"
         + text
         + "\n"
@@ -138,8 +138,8 @@ def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
     "broken,why",
     [
         (None, "ImportError"),  # the official MicroPython
-        ({"firmware/health/crashes.py": "raise SystemExit\n"}, "SystemExit"),
-        ({"firmware/clock.py": "1/0\n"}, "ZeroDivisionError"),
+        ({"firmware/board/crashes.py": "raise SystemExit\n"}, "SystemExit"),
+        ({"firmware/board/clock.py": "1/0\n"}, "ZeroDivisionError"),
     ],
 )
 def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why):
@@ -217,7 +217,7 @@ def test_safe_mode_button_pin_is_configurable(boards):
     }
     for name, pin in names.items():
         asked = (
-            "from raftnow.firmware.health.supervisor import default_button; default_button(%r)"
+            "from raftnow.firmware.board.supervisor import default_button; default_button(%r)"
             % name
         )
         output = boards.ask("board", asked)

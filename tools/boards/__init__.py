@@ -4,6 +4,7 @@ Boards connected by USB:
     flash.py            creates a cluster from new boards
     update.py           performs a rolling firmware update
     secret_rotation.py  rotates the cluster secret
+    recovery.py         recovers from a permanent loss of quorum
     ports.py            finds the serial ports of boards
     chip.py             reads and writes flash through the bootloader (esptool)
     serial.py           accesses files and runs code through the MicroPython REPL (mpremote)
@@ -17,17 +18,7 @@ MicroPython images:
     firmware.py         builds an official image with the raftnow firmware frozen in
     freeze.py           freezes modules into an image
     application.py      reads and patches the ESP-IDF application in an image
-
-A running cluster:
-    source.py           checks and compiles a user's app
-    apps.py             bundles an app and pushes it to the nodes
-    status.py           reports cluster health, with advice
-    radio.py            reports link quality between the nodes
-    backup.py           backs up and restores the store
-    recovery.py         recovers from a permanent loss of quorum
 """
-
-from collections.abc import Iterator
 
 from raftnow.host_ui.client.errors import UserError
 
@@ -46,11 +37,3 @@ class ImageError(BoardError):
         " ESP32, S2, S3, C3, C5 and C6, from micropython.org/download",
     ):
         super().__init__("%s: %s" % (why, instead))
-
-
-def table(rows: list[list]) -> Iterator[str]:
-    """Format `rows` as lines with right-aligned columns."""
-    widths = [max(len(str(cell)) for cell in column) for column in zip(*rows, strict=True)]
-    for row in rows:
-        cells = ["%*s" % (width, cell) for width, cell in zip(widths, row, strict=True)]
-        yield "  ".join(cells).rstrip()

@@ -16,7 +16,7 @@ import time
 from multiprocessing.pool import ThreadPool
 
 from raftnow.firmware.config import Config, ConfigError
-from raftnow.firmware.radio.airtime import FARTHEST
+from raftnow.firmware.config.values import FARTHEST
 from raftnow.host_ui.client import files
 from raftnow.host_ui.client.cluster_config import (
     BoardEntry,

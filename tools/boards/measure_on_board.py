@@ -10,14 +10,13 @@ import time
 import esp32
 import machine
 
+from raftnow.firmware.assemble import assemble
+from raftnow.firmware.board.espnow import BROADCAST, EspNowRadio, random_below
+from raftnow.firmware.board.housekeeping import GARBAGE_MAX
 from raftnow.firmware.config import Config
-from raftnow.firmware.driver import Driver
-from raftnow.firmware.health.housekeeping import GARBAGE_MAX
-from raftnow.firmware.radio.airtime import FAST
-from raftnow.firmware.radio.espnow import BROADCAST, EspNowRadio, random_below
+from raftnow.firmware.config.values import FAST
 from raftnow.firmware.storage import ring_storage
-from raftnow.firmware.storage.base import JournalStorage
-from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.storage.base import WearCounters
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import LEADER
 
@@ -32,7 +31,7 @@ _STEP_MS = 10  # of the clock that the two nodes share
 _ENTER, _LEAVE, _SWITCH = range(3)  # as in tools.sim.probes
 
 
-class _Forgetful(JournalStorage):
+class _Forgetful(WearCounters):
     """A journal storage that discards everything."""
 
     def find(self):
@@ -69,11 +68,14 @@ class _Identity:
     def mark_joined(self):
         pass
 
+    def keep_channel(self, channel):
+        pass
+
 
 class _Loopback:
     """A radio whose frames reach only `peer`, on the same board."""
 
-    rate, rssi = FAST, -50
+    rate, rssi, channel = FAST, -50, 1
 
     def __init__(self):
         self.frame = bytearray(250)
@@ -88,6 +90,12 @@ class _Loopback:
     def send(self, frame):
         self.peer.waiting.append(bytes(frame))
         return True
+
+    def tune(self, channel):
+        return True
+
+    def sleep_us(self, us):
+        pass
 
 
 class _Stopwatch:
@@ -118,21 +126,27 @@ class _Stopwatch:
         self._since_us = time.ticks_us()
 
 
+class _Hardware:
+    """The hardware of a node that has neither an app nor a gateway."""
+
+    identity, files, restart = _Identity(), None, None
+
+    def __init__(self, radio, clock_ms):
+        self.radio = radio
+        self.clock_ms = clock_ms
+        self.open_storage = _Forgetful
+        self.random_bytes = os.urandom
+        self.random_below = random_below
+
+    def new_router(self):
+        return None
+
+    def free_heap(self):
+        return 0
+
+
 def _new_driver(node_id, radio, clock_ms):
-    config = Config(dict(_OWN, id=node_id))
-    return Driver(
-        config,
-        radio=radio,
-        journal=Journal(_Forgetful()),
-        state_machine=config.new_state_machine(),
-        identity=_Identity(),
-        files=None,  # it has no app
-        clock_ms=clock_ms,
-        random_bytes=os.urandom,
-        random_below=random_below,
-        free_heap=lambda: 0,
-        restart=None,
-    )
+    return assemble(Config(dict(_OWN, id=node_id)), _Hardware(radio, clock_ms))
 
 
 def work_us(attach):
@@ -187,13 +201,13 @@ def flash_us(size):
     partition = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0]
     storage = ring_storage.RingStorage(partition)
     storage.find()
-    sector = storage._take()
-    storage._invalidate(sector)
+    sector = storage.take_sector()
+    storage.invalidate_sector(sector)
     erase_us = _time_us(partition.ioctl, _ERASE, sector)
     # The first write after an erase is much slower than those that a node meets.
     offsets = range(ring_storage.SECTOR // 2, ring_storage.SECTOR, 256)
     write_us = _median([_time_us(partition.writeblocks, sector, bytes(size), at) for at in offsets])
-    storage._erase(sector)
+    storage.erase_sector(sector)
     return erase_us, write_us
 
 

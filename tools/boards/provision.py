@@ -9,10 +9,10 @@ import json
 import re
 from typing import NamedTuple
 
-from raftnow.firmware.apps import app_files
-from raftnow.firmware.storage import nvs
-from raftnow.tools.boards import BoardError, apps, partitions
+from raftnow.firmware.storage import app_files, nvs
+from raftnow.tools.boards import BoardError, partitions
 from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.cluster import apps
 
 CONFIG = "/config.json"
 _APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"

@@ -1,14 +1,14 @@
 """Disaster recovery after the permanent loss of a quorum.
 
 The node with the most up-to-date log becomes the only member of a new generation of the cluster
-(firmware.membership.recovery). It must be connected by USB. The other nodes then rejoin
+(firmware.node.recovery). It must be connected by USB. The other nodes then rejoin
 automatically.
 """
 
 import json
 from dataclasses import dataclass, replace
 
-from raftnow.firmware.admin import MEMBERS
+from raftnow.firmware.node.admin import MEMBERS
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import STALE, STATUS, VOTER

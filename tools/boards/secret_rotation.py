@@ -2,7 +2,7 @@
 
 1. Each node stores the new secret next to the old one, and keeps using the old one.
 2. The collector is updated last, and uses the new secret. A node that receives a frame under the
-   new secret switches to it and deletes the old one (firmware.membership.secret_rotation).
+   new secret switches to it and deletes the old one (firmware.node.secret_rotation).
 3. The old secret is deleted from the cluster file. Running clients reload the new one from there.
 
 The file records which board has which secret, so an interrupted rotation can be run again.

@@ -36,7 +36,7 @@ _ATTEMPTS = (True, True, False)
 _PROMPT_S = 2
 _STOPPED_S = 0.5  # time for interrupted code to print its traceback
 _REOPENED_S = 5  # longer than a boot takes
-_ENDED = "The firmware is not running"  # firmware.health.supervisor
+_ENDED = "The firmware is not running"  # firmware.board.supervisor
 
 
 class NotRunning(BoardError):

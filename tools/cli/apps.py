@@ -7,14 +7,12 @@ from typing import Annotated
 
 import typer
 
-from raftnow.firmware.admin import ADMIN_RUN, APP_STATUS
+from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client.apps import AppStatus, app_error_texts
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.model.node_state import node_label
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
-from raftnow.tools.boards.apps import load
-from raftnow.tools.boards.apps import push as send
 from raftnow.tools.cli.common import (
     ClusterFile,
     ClusterName,
@@ -24,6 +22,8 @@ from raftnow.tools.cli.common import (
     find_cluster,
     progress,
 )
+from raftnow.tools.cluster.apps import load
+from raftnow.tools.cluster.apps import push as send
 
 group = typer.Typer()
 commands = typer.Typer()

@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
-from raftnow.firmware.admin import ADMIN_MOVE, ADMIN_REMOVE
-from raftnow.firmware.admin_names import ADMIN_TEXTS
+from raftnow.firmware.node.admin import ADMIN_MOVE, ADMIN_REMOVE
+from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.printing import echo
@@ -38,7 +38,7 @@ def status(cluster: ClusterFile = "", as_json: Json = False):
     The exit code is 0 if the cluster is healthy, 3 if it works but has a
     problem, and 1 if it cannot accept writes.
     """
-    from raftnow.tools.boards import status as cluster_status
+    from raftnow.tools.cluster import status as cluster_status
 
     found = cluster_status.collect(ClusterConfig.load(cluster))
     echo(json.dumps(found) if as_json else "\n".join(cluster_status.lines(found)))
@@ -52,7 +52,7 @@ def radio(
     as_json: Json = False,
 ):
     """Show the radio link quality between nodes, and how to improve it."""
-    from raftnow.tools.boards import radio as radios
+    from raftnow.tools.cluster import radio as radios
 
     found = radios.listen(ClusterConfig.load(cluster), seconds)
     echo(json.dumps(found) if as_json else "\n".join(radios.lines(found)))

@@ -22,10 +22,10 @@ from raftnow.host_ui.client.store_text import (
     to_json,
     value_text,
 )
-from raftnow.tools.boards import backup as backups
-from raftnow.tools.boards import table
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Json, Yes, connect, fail, progress
+from raftnow.tools.cluster import backup as backups
+from raftnow.tools.cluster import table
 
 group = typer.Typer()
 T = TypeVar("T")

@@ -89,7 +89,7 @@ def demo(
     ] = "",
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
-    from raftnow.tools.boards.apps import sources
+    from raftnow.tools.cluster.apps import sources
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
     from raftnow.tools.demo.gateway import gateway_settings_at
@@ -197,13 +197,14 @@ def _window(instead):
 def load(path, is_source):
     """Load an app file that was dropped on the viewer. Raises ValueError if it is invalid.
 
-    See tools.boards.apps.load for `is_source`.
+    See tools.cluster.apps.load for `is_source`.
     """
-    from raftnow.tools.boards import BoardError, apps
+    from raftnow.host_ui.client.errors import UserError
+    from raftnow.tools.cluster import apps
 
     try:
         return apps.load(pathlib.Path(path), is_source)
-    except BoardError as error:
+    except UserError as error:
         raise ValueError(str(error)) from None
 
 

@@ -1,6 +1,6 @@
 """Runs an app on a simulated node.
 
-The app life cycle is implemented in firmware.apps.runner. This module is its Platform for CPython:
+The app life cycle is implemented in firmware.api.runner. This module is its Platform for CPython:
 each run has its own fake chip, and its own asyncio loop on the simulated clock.
 """
 
@@ -12,11 +12,11 @@ from collections.abc import Callable
 from traceback import walk_tb
 from types import CoroutineType
 
-from raftnow.firmware.apps.runner import BLOCKED, Platform, Run, Runner
-from raftnow.firmware.cluster import wake_tasks
+from raftnow.firmware.api.cluster import wake_tasks
+from raftnow.firmware.api.runner import BLOCKED, Run, Runner
 from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset
 
-STEP_MS = 10  # interval at which an app is scheduled, as in firmware.node
+STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
 _ROUNDS = 8  # maximum number of asyncio loop iterations per step
 
 
@@ -58,7 +58,7 @@ class Loop(asyncio.BaseEventLoop):
             asyncio._set_running_loop(outer)
 
 
-class SimulatedPlatform(Platform):
+class SimulatedPlatform:
     """Runs the current app on `node`, a tools.demo.world.LiveNode.
 
     Attributes:
@@ -149,18 +149,18 @@ class SimulatedPlatform(Platform):
 
     def _current_runner(self, own: dict[str, bytes]) -> Runner | None:
         """Return the Runner to step. It is replaced only after the previous app has stopped."""
-        driver, runner = self._node.driver, self._runner
+        runner = self._runner
         if runner is not None:
-            if own != self._own and not driver.apps.running_app:
+            if own != self._own and not self._node.apps.running_app:
                 runner.retire()  # the built-in app was edited in the browser
             if runner.run or not runner.is_replaced():
                 return runner
         self._own, self._runner = own, None
-        if driver.apps.running_app or own:
+        if self._node.apps.running_app or own:
             replica = self._node.world.recorded(self._node)
-            self._runner = Runner(replica, driver.apps, self, self._node.crashes, self._is_boot)
+            self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
         else:
-            driver.apps.started("")
+            self._node.apps.started("")
         self._is_boot = False
         return self._runner
 
@@ -185,6 +185,15 @@ class SimulatedPlatform(Platform):
             sys.settrace(before)
 
     # Platform interface.
+
+    def log(self, error: BaseException, prefix: str) -> None:
+        pass  # a simulated node has no crash log
+
+    def log_line(self, text: str) -> None:
+        pass
+
+    def on_stable(self) -> None:
+        pass
 
     def load(self, number: int) -> list[str]:
         self._sources = self._node.modules() if number else self._own

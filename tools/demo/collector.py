@@ -19,7 +19,7 @@ _ACTIONS = ("kill", "start", "set_input", "part", "heal", "run_at", "run_example
 
 
 class CollectorRadio:
-    """The collector's radio in `world`, with the interface of firmware.radio.espnow.EspNowRadio."""
+    """The collector's radio in `world`, with the interface of firmware.board.espnow.EspNowRadio."""
 
     def __init__(self, world: LiveWorld):
         self.frame = bytearray(FRAME_MAX)

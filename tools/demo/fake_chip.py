@@ -20,7 +20,7 @@ from random import Random
 from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
 
-from raftnow.firmware.apps.runner import BLOCKED, INTERRUPTS_MAX, LOCK_OVERDUE, WATCH_MS, Runner
+from raftnow.firmware.api.runner import BLOCKED, INTERRUPTS_MAX, LOCK_OVERDUE, WATCH_MS, Runner
 from raftnow.tools.demo import framebuf
 from raftnow.tools.demo.part_names import name_in_caller
 
@@ -153,7 +153,7 @@ class FakeChip:
             self.held_us += part_us
             self._spend(part_us)
 
-    # The counterpart of firmware.apps.stopper. It counts lines, because simulated time does not
+    # The counterpart of firmware.board.stopper. It counts lines, because simulated time does not
     # advance during a step.
 
     def begin_step(self, app_files: set[str], now_ms: int) -> None:

@@ -37,7 +37,7 @@ def gateway_settings_at(broker: str) -> dict:
 
 
 class HostStream:
-    """A stand-in for firmware.gateway.mqtt.Stream, which needs `select.poll`. Windows lacks it."""
+    """A stand-in for firmware.board.stream.Stream, which needs `select.poll`. Windows lacks it."""
 
     def __init__(self, host: str, port: int):
         self._socket = socket.socket()
@@ -67,7 +67,7 @@ class HostStream:
 
 
 class SimulatedRouter:
-    """A stand-in for firmware.gateway.wifi.Router on a simulated `node`."""
+    """A stand-in for firmware.board.wifi.Router on a simulated `node`."""
 
     def __init__(self, node):
         self._node = node
@@ -87,6 +87,9 @@ class SimulatedRouter:
 
     def leave(self, channel):
         self._is_connected = False
+
+    def make_room(self):
+        pass
 
     def connect(self, host, port):
         return HostStream(host, port)

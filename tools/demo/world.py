@@ -11,8 +11,8 @@ from collections.abc import Callable
 from io import BytesIO
 from random import Random
 
-from raftnow.firmware.health.crashes import Crashes
-from raftnow.firmware.health.housekeeping import HEALTHY_MS
+from raftnow.firmware.board.crashes import Crashes
+from raftnow.firmware.board.housekeeping import HEALTHY_MS
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
@@ -72,9 +72,7 @@ class LiveNode(SimulatedNode):
         return SimulatedRouter(self)
 
     def run_app(self, driver):
-        """Run one step of the MQTT gateway and of the app."""
-        if driver.gateway is not None:
-            driver.gateway.poll(driver.replica.now_ms())
+        """Run one step of the app."""
         if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
             self.crashes.forget()
         self.platform.step(self.world.own_app)
@@ -205,7 +203,7 @@ class AppWorld(World):
         self._boot_after(node_id, 0)
 
     def reset_after_crash(self, node_id: int, why: str) -> None:
-        """Restart the node, and count that as a crash, as firmware.health.supervisor does."""
+        """Restart the node, and count that as a crash, as firmware.board.supervisor does."""
         self.reset(node_id, why, is_crash=True)
 
     def sleep(self, node_id: int, ms: float) -> None:
@@ -278,7 +276,7 @@ class LiveWorld(AppWorld):
     @property
     def example(self) -> str:
         """The key of EXAMPLES that the nodes run, or "" if they run another app."""
-        is_deployed = any(node.running.apps.running_app for node in self.alive())
+        is_deployed = any(node.apps.running_app for node in self.alive())
         name, app = self._example
         return name if self.own_app == app and not is_deployed else ""
 

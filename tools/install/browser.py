@@ -13,6 +13,7 @@ from pyodide.ffi import run_sync, to_js
 
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, firmware, flash, images
 from raftnow.tools.boards.ports import Port
@@ -122,7 +123,7 @@ def _run_and_report(do):
     result = {"error": ""}
     try:
         do()
-    except (BoardError, ClusterError, webserial.Stopped) as error:
+    except (UserError, ClusterError, webserial.Stopped) as error:
         result["error"] = str(error)
     with contextlib.suppress(ClusterError):
         cluster = ClusterConfig.load(FILE)

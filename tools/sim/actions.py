@@ -13,9 +13,10 @@ from random import Random
 from struct import pack
 from typing import Any, cast
 
-from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, number_of
 from raftnow.firmware.config import Config
-from raftnow.firmware.replica import Replica
+from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.services.leases import Leases, leases_of
+from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, number_of
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
@@ -280,7 +281,11 @@ class Actions:
         def read(done, level=LINEARIZABLE):
             replica.read(_both(self._begin_read(node, level), done), level)
 
-        return cast(Replica, _Proxy(replica, propose=propose, read=read))
+        def find(kind):
+            # The leases are a part of the node, and their requests are not the app's.
+            return leases_of(replica) if kind is Leases else replica.find(kind)
+
+        return cast(Replica, _Proxy(replica, propose=propose, read=read, find=find))
 
     def begin_proposal(self, who: int, command: bytes) -> Proposal:
         """Record that `who`, the id of a node or client, proposes `command`."""
@@ -327,7 +332,7 @@ class Actions:
         self.push(b"app 500\n" + b"%500d" % number)
 
     def push(self, bundle: bytes):
-        """Deploy `bundle` (see tools.boards.apps) as `raftnow app push` does.
+        """Deploy `bundle` (see tools.cluster.apps) as `raftnow app push` does.
 
         Send it to all running nodes, then ask the leader to activate it. Retry for a few seconds.
         """
@@ -337,8 +342,7 @@ class Actions:
         for node in self.alive():
             for message.offset in range(0, len(bundle), APP_CHUNK_MAX):
                 message.data = bundle[message.offset : message.offset + APP_CHUNK_MAX]
-                node.apps.deployment().on_app_chunk(message)
-            node.running.replica.wake(services=True)
+                node.apps.on_app_chunk(message)
             self._wake(node)
         self._run_app((message.digest, self.now_us + _REQUEST_TIMEOUT_US))
 

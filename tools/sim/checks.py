@@ -46,7 +46,7 @@ The checker sees all nodes at once and trusts none of them: it inspects the fram
 from collections import Counter, deque
 from math import inf
 
-from raftnow.firmware import metadata
+from raftnow.firmware.node import metadata
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.client.store_text import contents
 from raftnow.host_ui.model.trace_checker import format_identity
@@ -144,6 +144,7 @@ class Checks(SafetyChecks):
         self._accepted = {}  # node id -> the frame that it accepted last, until it has relayed it
         self._asked_ms = {}  # (node id, boot) -> its clock at the last request that it should relay
         self._jumped_us = 0  # sum of all clock jumps: a frame may appear newer by this much
+        self._lead_us = 0
         self._reads_before = 0  # number of client reads before the current second
         self._second = 0
         self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
@@ -273,7 +274,7 @@ class Checks(SafetyChecks):
         if node.raft.term < min_term:
             template = "node %d voted or wrote in term %d, but restarts in term %d"
             self.broken("monotonicity", template, node.id, min_term, node.raft.term)
-        floor = self._seen[node.id].restart_index if node.driver.lost is None else 0
+        floor = self._seen[node.id].restart_index if node.driver.persistence.lost is None else 0
         if node.raft.applied_index < floor:
             template = "node %d restarts at applied index %d, but had applied %d long before"
             self.broken("fresh after restart", template, node.id, node.raft.applied_index, floor)
@@ -288,6 +289,13 @@ class Checks(SafetyChecks):
             del self._sent_at[next(iter(self._sent_at))]
         self._sent_at[frame] = self.world.now_us + self.world.skipped_us, set()
 
+    def seq_leads(self, ms: int) -> None:
+        """Record that a frame's `seq`, by which its age is judged, is `ms` ahead of its sender.
+
+        In a burst, each frame's `seq` is one higher than the last, although no time passes.
+        """
+        self._lead_us = max(self._lead_us, 1000 * ms)
+
     def clock_jumped(self, ms: float) -> None:
         """Record that a node's clock has gained `ms`, or lost time if `ms` is negative."""
         self._jumped_us += round(1000 * abs(ms))
@@ -300,7 +308,7 @@ class Checks(SafetyChecks):
         age_us = self.world.now_us + self.world.skipped_us + node.elapsed_us - sent_us
         drift_us = 2 * self.world.drift_ppm * min(self.world.now_us, _KNOWN_US) // 1_000_000
         limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
-        if age_us - drift_us - self._jumped_us > (
+        if age_us - drift_us - self._jumped_us - self._lead_us > (
             _CLIENT_AGE_US if message.src >= FIRST_CLIENT_ID else limit_us
         ):
             template = "node %d accepts a %s of node %d that is %d ms old"
@@ -364,13 +372,13 @@ class Checks(SafetyChecks):
             log.last_index,
             log.last_term,
             node.durable.writes,
-            node.driver.apps.running_app,
+            node.apps.running_app,
         )
         # Fast path: most heartbeats change nothing that is checked.
         if state != seen.state or self.answers:
             seen.state = state
             self._changed(node, raft, log, seen)
-        if node.driver.drops["contradiction"]:
+        if node.driver.transport.drops["contradiction"]:
             template = "node %d has received a frame that contradicts its own state"
             self.broken("no node fails", template, node.id)
         if node.driver.replica.is_diverged:
@@ -563,9 +571,9 @@ class Checks(SafetyChecks):
                 values = contents(node.driver.state_machine)
                 self.broken("store", template, node.id, values, raft.applied_index)
 
-        if node.driver.apps.running_app not in self._apps:
+        if node.apps.running_app not in self._apps:
             template = "node %d runs app %d, which was never committed"
-            self.broken("apps", template, node.id, node.driver.apps.running_app)
+            self.broken("apps", template, node.id, node.apps.running_app)
 
     def _answered(self, proposal):
         if proposal.code == COMMITTED:

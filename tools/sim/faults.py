@@ -615,7 +615,7 @@ def settle(world):
 
     def one_app():
         # Agreeing on the app takes one more entry, which may not be on all nodes yet.
-        return len({b.driver.apps.running_app for b in world.alive()}) == 1 and quiet()
+        return len({b.apps.running_app for b in world.alive()}) == 1 and quiet()
 
     demand(world, one_app, "one app")
     world.checks.finish()

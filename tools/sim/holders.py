@@ -1,12 +1,12 @@
 """Simulated apps that compete for one lock, and the check of their mutual exclusion.
 
-They drive firmware.leases as firmware.lock does, but without asyncio. A holder that loses the lock
-stays inside for the whole margin, so each loss tests the worst case that is guaranteed.
+They drive firmware.services.leases as firmware.api.lock does, but without asyncio. A holder that
+loses the lock stays inside for the whole margin, so each loss tests the guaranteed worst case.
 """
 
 from random import Random
 
-from raftnow.firmware.leases import CHECK_MS, MARGIN_MS, LockClaim
+from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, LockClaim
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command, while_held
 
@@ -35,7 +35,7 @@ class Holder:
         self._random = Random("%d/holder %d" % (world.seed, node.id))
         self._claim: LockClaim | None = None
         self._boot = 0  # in which `_claim` was made
-        self._valid_us = 0  # when it last found its lease valid, on `_real_us`
+        self.valid_us = 0  # when it last found its lease valid, on `_real_us`
         self._leave_us = 0  # likewise
         self._is_lost = False
         world.at(world.now_us, self._poll, True)
@@ -65,7 +65,7 @@ class Holder:
             return
         if node.alive:
             node.wake_up(world.now_us)
-            self._run(node.running.replica.load_leases())
+            self._run(node.leases)
             if node.running.idle_ms() <= 0:
                 world.touch(node.id, lambda raft: None)
         if repeats and self.keeps_running:
@@ -75,22 +75,22 @@ class Holder:
         claim, now_us = self._claim, self._real_us()
         if not self.keeps_running:
             leases.release_all()
-        elif claim is None or claim not in leases._claims:  # after a restart, or the end of an app
+        elif claim is None or claim not in leases.claims:  # after a restart, or the end of an app
             self._claim = leases.claim(KEY, self._random.choice(self._ttls_ms), self._wake)
             self._boot, self._is_lost = self.node.boots, False
         elif not claim.token and not claim.is_full:
             if leases.enter(claim):
                 self._check_entry()
-                self._valid_us = now_us
+                self.valid_us = now_us
                 self._leave_us = now_us + int(1e6 * self._random.expovariate(1 / self.hold_mean_s))
         elif claim.is_full or now_us >= self._leave_us:
             leases.release(claim)
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):
             self._world.checks.counts["locks lost"] += not self._is_lost
-            self._is_lost, self._leave_us = True, self._valid_us + _GRACE_US
+            self._is_lost, self._leave_us = True, self.valid_us + _GRACE_US
         else:
-            self._valid_us = now_us
+            self.valid_us = now_us
             if self._random.random() < self.write_share:
                 self._write(leases, claim)
 
@@ -117,6 +117,6 @@ class Holder:
             template = "node %d enters with token %d, after a holder with token %d"
             checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, highest)
         for other in world.holders:
-            if other is not self and other.token and self._real_us() < other._valid_us + _GRACE_US:
+            if other is not self and other.token and self._real_us() < other.valid_us + _GRACE_US:
                 template = "node %d enters while node %d holds the lock"
                 checks.broken(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)

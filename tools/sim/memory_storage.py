@@ -3,10 +3,10 @@
 import errno
 import io
 
-from raftnow.firmware.storage.base import JournalStorage
+from raftnow.firmware.storage.base import FULL, WearCounters
 
 
-class MemoryStorage(JournalStorage):
+class MemoryStorage(WearCounters):
     """Journal storage in memory. `image` is what survives a power cut."""
 
     def __init__(self, image=b""):
@@ -75,7 +75,7 @@ class MemoryStorage(JournalStorage):
 
 
 class MemoryFiles:
-    """A fake `firmware.storage.files.Files` with a capacity of `free_kb` KB."""
+    """A fake `firmware.board.files.Files` with a capacity of `free_kb` KB."""
 
     def __init__(self, free_kb=1000):
         self._free_kb = free_kb
@@ -103,6 +103,9 @@ class MemoryFiles:
     def keep_reserve(self):
         return ()
 
+    def release_reserve(self):
+        raise OSError(FULL)
+
 
 class _New:
     """A file open for writing. Its contents become visible when it is closed."""
@@ -124,7 +127,7 @@ class _New:
 
 
 class MemoryIntegers:
-    """A fake `firmware.storage.nvs.NvsIntegers`."""
+    """A fake `firmware.board.nvs.NvsIntegers`."""
 
     def __init__(self):
         self._numbers = {}
@@ -138,7 +141,7 @@ class MemoryIntegers:
 
 
 class MemoryIdentity:
-    """A fake `firmware.membership.identity.ChipIdentity`."""
+    """A fake `firmware.board.identity.ChipIdentity`."""
 
     def __init__(self, chip, joined=False):
         self.chip = chip

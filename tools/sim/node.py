@@ -7,12 +7,16 @@ from binascii import crc32
 from collections import deque
 from functools import lru_cache, partial
 from random import Random
+from typing import TypeVar
 
-from raftnow.firmware.apps.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, AppFileSystem, load
-from raftnow.firmware.apps.current import AppManager
+from raftnow.firmware.assemble import assemble
+from raftnow.firmware.board.housekeeping import Watchdog
 from raftnow.firmware.config import Config
-from raftnow.firmware.driver import Driver
-from raftnow.firmware.faults import FaultyRadio
+from raftnow.firmware.node.driver import Driver
+from raftnow.firmware.services.apps import AppManager
+from raftnow.firmware.services.channels import Channels
+from raftnow.firmware.services.leases import Leases, leases_of
+from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, AppFileSystem, load
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.client import original_of
@@ -22,10 +26,12 @@ from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from raftnow.tools.sim.timing import FlashTime, Processor, erased_partition
 
-RXBUF_BYTES = 4096  # what firmware.radio.espnow asks ESP-NOW for
+RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
 RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
 FREE_HEAP = 100_000  # bytes that the node reports as free
 _DRIFT = 1_000_000
+_UNFED_STEPS_MAX = 100  # not a time, because an injected stall must not count
+S = TypeVar("S")
 
 
 class PowerCut(Exception):
@@ -216,7 +222,7 @@ def reader(config):
 
 
 def chip_of(mac):
-    """Return a node's chip id, computed as in firmware.membership.identity."""
+    """Return a node's chip id, computed as in firmware.board.identity."""
     return crc32(mac) & 0x3FFFFFFF
 
 
@@ -325,8 +331,22 @@ class SimulatedNode:
     @property
     def apps(self) -> AppManager:
         """The app manager. The node must be powered on."""
-        assert self.running.apps is not None
-        return self.running.apps
+        return self.service(AppManager)
+
+    @property
+    def channels(self) -> Channels:
+        return self.service(Channels)
+
+    @property
+    def leases(self) -> Leases:
+        """The node's leases, which this loads if necessary."""
+        return leases_of(self.running.replica)
+
+    def service(self, kind: type[S]) -> S:
+        """Return the service of the class `kind`. The node must be powered on."""
+        service = self.running.replica.find(kind)
+        assert service is not None
+        return service
 
     @property
     def raft(self):
@@ -352,40 +372,42 @@ class SimulatedNode:
         self._rxbuf_bytes = 0
         checks = self.world.checks
         state_machine = watched(self.config.new_state_machine(), partial(checks.commanded, self))
-        faults = None
-        if self.config.faults:
-            actions = partial(self._soon, self.world.stall), partial(self._soon, self.world.reset)
-            faults = FaultyRadio(
-                self, self.clock_ms, self.random_below, *actions, self.config.watchdog_s * 500
-            )
         self.channel = self.identity.channel() or self.config.channel
         self.rate = self.config.rate
         epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
         self.shift_clock(epoch_age_ms)
-        driver = Driver(
-            self.config,
-            radio=faults or self,
-            journal=WatchedJournal(self.open_storage(), self),
-            state_machine=state_machine,
-            identity=self.identity,
-            files=self.files,
-            clock_ms=self.clock_ms,
-            random_bytes=self.random.randbytes,
-            random_below=self.random_below,
-            free_heap=lambda: FREE_HEAP,
-            restart=partial(self._soon, self.world.reset),
-            tuner=self,
-            router=self.new_router(),
-            faults=faults,
-        )
-        self.boot_epoch = driver.codec.epoch
-        driver.codec.began_ms -= epoch_age_ms
-        driver.codec.decode = self._decode
-        driver._dispatch = partial(self._take, driver._dispatch)
+        driver = assemble(self.config, self, partial(WatchedJournal, node=self), state_machine)
+        self.boot_epoch = driver.transport.codec.epoch
+        driver.transport.codec.began_ms -= epoch_age_ms
+        driver.transport.codec.decode = self._decode
+        driver.transport.on_accepted = self._on_accepted
         if self.world.timing is not None:
             self.processor = Processor(self, driver, self.world.timing)
+        self._unfed_steps = 0
+        self._watchdog = Watchdog(self._feed_watchdog, lambda: None, self.clock_ms())
         self.driver = driver
         driver.start()
+
+    def _feed_watchdog(self) -> None:
+        self._unfed_steps = 0
+
+    # The node's hardware (firmware.interfaces.Hardware), with `open_storage` and `clock_ms`
+
+    @property
+    def radio(self) -> "SimulatedNode":
+        return self
+
+    def random_bytes(self, n: int) -> bytes:
+        return self.random.randbytes(n)
+
+    def free_heap(self) -> int:
+        return FREE_HEAP
+
+    def sleep_ms(self, ms: int) -> None:
+        self._soon(self.world.stall, ms)
+
+    def restart(self, reason: str) -> None:
+        self._soon(self.world.reset, reason)
 
     def new_router(self):
         """Return the router for the MQTT gateway, or None. Only the demo simulates one."""
@@ -432,6 +454,9 @@ class SimulatedNode:
             call(self.driver)
         self._stale_us, self._paused_us = self._paused_us, None
         deadline_ms = self.running.step()
+        self._unfed_steps += 1
+        self._watchdog.check(deadline_ms, self.clock_ms())
+        assert self._unfed_steps < _UNFED_STEPS_MAX, "the watchdog would restart the board"
         if processor:
             processor.after_step()
         return deadline_ms
@@ -505,13 +530,12 @@ class SimulatedNode:
         known = self.world.message_of(self._raw)
         if known is None:
             # To get the drop reason.
-            return Codec.decode(self.running.codec, frame, length, message)
+            return Codec.decode(self.running.transport.codec, frame, length, message)
         vars(message).update(vars(known), entries=list(known.entries))
         return None
 
-    def _take(self, take, message, length, now_ms):
+    def _on_accepted(self, message: Message) -> None:
         self.world.checks.check_accepted(self, self._raw, message)
-        take(message, length, now_ms)
 
     def counts(self):
         """Return the counters of EspNowRadio. Only receive buffer overflows are simulated."""
@@ -531,6 +555,9 @@ class SimulatedNode:
         return True
 
     def send(self, view):
+        codec = self.running.transport.codec
+        if codec.seq > codec.clock(codec.now_ms):
+            self.world.checks.seq_leads(codec.seq - codec.clock(codec.now_ms))
         self.world.transmit(self, bytes(view))
         return True
 

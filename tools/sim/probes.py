@@ -50,8 +50,8 @@ def attach(driver, mark) -> None:
     _attach_frames(driver, mark)
     _attach_state_machine(driver, mark)
     _attach_proposals(driver.replica, mark)
-    raft, journal = driver.raft, driver.journal
-    step, run_core, tick, persist = driver.step, driver._run_core, driver._tick, driver._save
+    raft, persistence, journal = driver.raft, driver.persistence, driver.persistence.journal
+    step, run_core, tick, persist = driver.step, driver.run_core, driver.tick, persistence.save
     entry, sync, save = journal.entry, journal.sync, journal.snapshot
 
     def marked_step():
@@ -75,9 +75,9 @@ def attach(driver, mark) -> None:
             mark(LABEL, "broadcast", 0, len(raft.configuration.members))
         mark(LEAVE, None, 0, 0)
 
-    def marked_persist(ready):
+    def marked_persist():
         mark(ENTER, "persist", 0, 0)
-        persist(ready)
+        persist()
         mark(LEAVE, None, 0, 0)
 
     def marked_entry(index, log_entry, applied_index=0):
@@ -95,14 +95,14 @@ def attach(driver, mark) -> None:
         save(snapshot)
         mark(LEAVE, None, 0, 0)
 
-    driver.step, driver._run_core = marked_step, marked_run_core
-    driver._tick, driver._save = marked_tick, marked_persist
+    driver.step, driver.run_core = marked_step, marked_run_core
+    driver.tick, persistence.save = marked_tick, marked_persist
     journal.entry, journal.sync, journal.snapshot = marked_entry, marked_sync, marked_save
 
 
 def _attach_proposals(replica, mark) -> None:
     proposals = replica.proposals
-    propose, send, collect = replica.propose, proposals._send, proposals._collect_results
+    propose, send, collect = replica.propose, proposals.send_batch, proposals.complete_applied
 
     def marked_propose(command, answer, fence=b""):
         mark(ENTER, "propose", 0, 0)
@@ -117,20 +117,20 @@ def _attach_proposals(replica, mark) -> None:
 
     def marked_collect():
         mark(ENTER, None, 0, 0)
-        count = len(proposals._pending)
-        collect()
-        mark(LABEL, "results", 0, max(0, count - len(proposals._pending)))
+        count = collect()
+        mark(LABEL, "results", 0, count)
         mark(LEAVE, None, 0, 0)
+        return count
 
-    replica.propose, proposals._send = marked_propose, marked_send
-    proposals._collect_results = marked_collect
+    replica.propose, proposals.send_batch = marked_propose, marked_send
+    proposals.complete_applied = marked_collect
 
 
 def _attach_frames(driver, mark) -> None:
-    radio, codec = driver.radio, driver.codec
+    radio, codec = driver.transport.radio, driver.transport.codec
     # Taken from the class, because a simulated radio outlives its driver and is attached again.
     receive, send = type(radio).receive, type(radio).send
-    decode, to_radio = codec.decode, driver._to_radio
+    decode, to_radio = codec.decode, driver.transport.send
 
     def marked_receive():
         length = receive(radio)
@@ -152,7 +152,7 @@ def _attach_frames(driver, mark) -> None:
         return send(radio, frame)
 
     radio.receive, radio.send = marked_receive, marked_send
-    codec.decode, driver._to_radio = marked_decode, marked_to_radio
+    codec.decode, driver.transport.send = marked_decode, marked_to_radio
 
 
 def _attach_state_machine(driver, mark) -> None:

@@ -3,7 +3,7 @@
 from functools import cache
 from typing import NamedTuple
 
-from raftnow.firmware.radio.airtime import FAR, FARTHEST, FAST
+from raftnow.firmware.config.values import FAR, FARTHEST, FAST
 
 MBITS = {FAST: 6, FAR: 1, FARTHEST: 0.25}  # Mbit/s, by the rate in a node's config
 

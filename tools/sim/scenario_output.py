@@ -145,7 +145,11 @@ class ScenarioOutput(ABC):
         return _together(
             (
                 b.id,
-                "x" if not b.alive else "!" if b.running.lost else _spelled(b.raft.configuration),
+                "x"
+                if not b.alive
+                else "!"
+                if b.running.persistence.lost
+                else _spelled(b.raft.configuration),
             )
             for b in self.world.nodes.values()
         )

@@ -119,10 +119,11 @@ _CONDITIONS = {
     "equal": lambda runner: _all_equal(runner.world),
     "A leads": lambda runner, a: _has_role(runner.world.nodes[a], LEADER),
     "A votes": lambda runner, a: all(
-        b.driver.lost or b.raft.configuration.find(a)[1] == VOTER for b in runner.world.alive()
+        b.driver.persistence.lost or b.raft.configuration.find(a)[1] == VOTER
+        for b in runner.world.alive()
     ),
     "A belongs": lambda runner, a: (
-        runner.world.nodes[a].alive and not runner.world.nodes[a].driver.lost
+        runner.world.nodes[a].alive and not runner.world.nodes[a].driver.persistence.lost
     ),
     "A commits N": lambda runner, a, index: (
         runner.world.nodes[a].alive and runner.world.nodes[a].raft.commit_index >= index

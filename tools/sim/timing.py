@@ -13,7 +13,7 @@ from bisect import bisect
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from raftnow.firmware.health.housekeeping import GARBAGE_MAX, IdleGc
+from raftnow.firmware.board.housekeeping import GARBAGE_MAX, IdleGc
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft.message import APPEND, LEADER

@@ -175,7 +175,7 @@ class World(Actions):
     def is_quiescent(self):
         """Return True if no node is busy or has flash sectors left to erase."""
         return not any(
-            node.busy_until_us > self.now_us or node.running.journal.storage.dirty
+            node.busy_until_us > self.now_us or node.running.persistence.journal.storage.dirty
             for node in self.alive()
         )
 
@@ -186,7 +186,11 @@ class World(Actions):
 
     def relays(self) -> dict[int, int]:
         """Return {far node's id: id of the node that it asks to relay}, for the running nodes."""
-        return {node.id: node.running.relay.via for node in self.alive() if node.running.relay.via}
+        return {
+            node.id: node.running.transport.relay.via
+            for node in self.alive()
+            if node.running.transport.relay.via
+        }
 
     def stores(self) -> dict[int, Any]:
         """Return {id: store contents} for the running nodes."""
@@ -195,7 +199,8 @@ class World(Actions):
     def touch(self, node_id: int, change: Callable):
         """Call `change(core)` on node `node_id`, then let the node run."""
         node = self.nodes[node_id]
-        raft = node.running.replica.for_update()
+        raft = node.raft
+        node.running.replica.wake()
         raft.set_time(node.local_ms(self.now_us))
         change(raft)
         self._wake(node)

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from random import Random, SystemRandom
 
-from raftnow.firmware.admin import MEMBERS
+from raftnow.firmware.node.admin import MEMBERS
 from raftnow.host_ui.client.link import Link, LinkError, clock_ms
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import APPEND, COMMITTED, LEASE, LINEARIZABLE, STALE, VOTER

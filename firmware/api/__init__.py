@@ -1,0 +1,1 @@
+"""What an app sees (`cluster`), and the rules by which it is run (`runner`)."""

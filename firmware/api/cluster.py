@@ -1,0 +1,371 @@
+"""The app API: the `cluster` object that is passed to `async def main(cluster)`.
+
+Invariant: nothing that an app passes in can make the node's loop raise. Arguments are validated and
+encoded in the caller's task, and all that the loop does for an app is to set events.
+"""
+
+import asyncio
+
+from raftnow.firmware.api.errors import raise_unless_committed
+from raftnow.firmware.api.store import StoreApi
+from raftnow.firmware.node.cluster_clock import difference
+from raftnow.firmware.store import kvstore
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any
+
+    from raftnow.firmware.api.lock import Lock
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.services.leases import Leases
+    from raftnow.firmware.store.kvstore import KeyValueStore
+    from raftnow.raft.interfaces import Key, Value
+
+_JUMP_MS = const(1000)  # a larger step back means a new time base, not a synchronisation error
+
+
+class Node:
+    """A member of the cluster. There is one object per id, so nodes can be compared with `==`."""
+
+    def __init__(self, replica: "Replica", node_id: int) -> None:
+        self._replica = replica
+        self._id = node_id
+
+    def __repr__(self) -> str:
+        return "<Node %s>" % self.name
+
+    @property
+    def id(self) -> int:
+        """The node's number, from 1 to 223."""
+        return self._id
+
+    @property
+    def name(self) -> str:
+        """The node's name, as set by `raftnow flash --name`; by default "node3" for id 3.
+
+        This node's own name is always known. Another node has its default name until the two have
+        been in contact since this node booted.
+        """
+        return self._replica.name_of(self._id) or "node%d" % self._id
+
+    @property
+    def voter(self) -> bool:
+        """True while the node counts towards the quorum, False while it is a learner."""
+        return self._replica.raft.configuration.role_of(self._id) == codes.VOTER
+
+    @property
+    def online(self) -> bool:
+        """True if the node answers the leader, as far as this node knows. Always True for itself.
+
+        A node is offline once the leader has had no answer from it for 1.5 s. The leader reports
+        that every 1.5 s, so the value is right within 4 s of a change, also of a change of leader
+        or of this node's boot. It takes longer if reports are lost. When this node has been without
+        a leader for 1.5 s, all others are offline. If `rate` is `farthest`, multiply by four.
+        """
+        return self._replica.is_online(self._id)
+
+
+class _Call:
+    """A write of `command`, or a linearizable read if that is None."""
+
+    code = 0  # the result code; 0 while there is none
+    output = 0
+    pending = None  # the raft.proposals.PendingCommand of a write
+
+    def __init__(self, command: bytes | None, deadline_ms: int) -> None:
+        self.command = command
+        self.deadline_ms = deadline_ms
+        self.finished = asyncio.Event()
+
+    def begin(self, replica: "Replica") -> bool:
+        """Pass the call to the replica. Return False if that is busy, and it is to be retried."""
+        if self.command is None:
+            replica.read(self.finish)
+        else:
+            self.pending = replica.propose(self.command, self.finish)
+        if self.code == codes.BUSY and replica.now_ms() < self.deadline_ms:
+            self.code = 0
+            return False
+        return True
+
+    def finish(self, code: int, index: int = 0, term: int = 0, output: int = 0) -> None:
+        self.code, self.output = code, output
+        self.finished.set()
+
+
+class Cluster(StoreApi):
+    """The cluster as seen from one node: its members, its clock and its store.
+
+    An app receives it as the argument of `main`. Up to 32 writes and 8 reads of a node are in
+    progress at a time. Further calls first wait for their turn, for up to 3 s.
+    """
+
+    def __init__(self, replica: "Replica") -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self._leases: Leases | None = None  # once the app uses a lock or an ephemeral key
+        self._store: KeyValueStore = replica.state_machine
+        self._nodes: dict[int, Node] = {}
+        self._clock_ms = 0
+        self._backlog: list[_Call] = []  # calls that wait for their turn, oldest first
+        self._changed = asyncio.Event()
+        self._watched_revision = 0  # a watcher waits for the store to leave it; 0 if none does
+        self._locks: list[Lock] = []  # those that are awaited or held
+        self._is_stopping = False  # all tasks of the app have been cancelled
+
+    @property
+    def node(self) -> Node:
+        """This node."""
+        return self._node(self._raft.id)
+
+    @property
+    def nodes(self) -> list[Node]:
+        """The members of the cluster as far as this node knows, sorted by id."""
+        members = sorted(self._raft.configuration.members)
+        return [self._node(node_id) for node_id, _, role, _ in members if role != codes.REMOVED]
+
+    @property
+    def leader(self) -> Node | None:
+        """The leader as far as this node knows: one of `nodes`, or None.
+
+        A leader that is cut off believes for up to 2 s that it still leads, while the others elect
+        a new one. So if only one node may do something, use `lock`.
+        """
+        leader = self._raft.leader
+        if self.has_quorum and self._raft.configuration.role_of(leader) != codes.REMOVED:
+            return self._node(leader)
+        return None
+
+    @property
+    def has_quorum(self) -> bool:
+        """True while this node is in contact with a majority, and its copy of the store keeps up.
+
+        It becomes False within 2 s of losing the leader or the majority, and within 4 s if the
+        others no longer hear this node. While it is True, stale reads and watches lack no write
+        that was committed over 4 s ago. If `rate` is `farthest`, multiply by four.
+        """
+        return self._replica.is_current()
+
+    def clock_ms(self) -> int:
+        """Return the cluster time in ms, for doing things in step on all nodes.
+
+        Nodes that are in contact with the leader share its time, give or take the delay of a frame.
+        It is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms (12.4 days).
+
+        It can jump, forwards or backwards: when this node first hears a leader, when a node becomes
+        leader without having heard one since it booted, and when a node's own clock has gone wrong
+        by a second, as after hours without contact. So measure durations with `time.ticks_ms()`.
+        It never steps back by less than a second; it pauses instead.
+        """
+        now_ms = self._replica.cluster_clock.at(self._replica.now_ms())
+        if not -_JUMP_MS < difference(now_ms, self._clock_ms) <= 0:
+            self._clock_ms = now_ms
+        return self._clock_ms
+
+    def lock(self, name: str, *, ttl: float | None = None) -> "Lock":
+        """Return a lock for `async with`, which waits until no other task of any node holds it.
+
+            async with cluster.lock("pump"):
+                try:
+                    pump.on()
+                    await asyncio.sleep(60)
+                finally:
+                    pump.off()
+
+        If this node loses contact with the leader, the body is cancelled half a second before
+        another node can enter, and `async with` raises LockLost. If the body has not left a quarter
+        of a second later, the board restarts, to release its pins. The lock is neither fair nor
+        reentrant. docs/how-to/one-active-controller.md says what is guaranteed. To limit the
+        wait, put the `async with` into a task, and cancel that if it has not entered in time.
+
+        Args:
+            name: 1 to 32 bytes. Locks have their own namespace, so a key may have the same name.
+            ttl: How long the others wait for a holder that has died, from 1 to 3600 seconds. The
+                default of 2 outlasts an election; it is 6.5 if `rate` is `farthest`.
+
+        Raises:
+            StoreFull: From `async with`: the store has no space for the lock.
+            RuntimeError: Another task was to enter it, as in `wait_for(lock.__aenter__(), 5)`.
+        """
+        from raftnow.firmware.api.lock import Lock
+
+        return Lock(self, name, ttl)
+
+    async def set(self, key: "Key", value: "Value", *, ephemeral: bool = False) -> None:
+        """Set `key` to `value`, and return when that is committed.
+
+        Args:
+            key: The key to change.
+            value: Its new value.
+            ephemeral: Delete the key when this app is stopped, or this node has been out of contact
+                for 5 s (the setting `ephemeral_s`). It then stays deleted until it is set again.
+                While it exists, it stays ephemeral, and only this app can change it. There is no
+                `ttl`: a key does not expire while its app runs.
+
+        Raises:
+            Unavailable: There is no quorum. Nothing was changed.
+            Indeterminate: The write may or may not be committed.
+            StoreFull: There is no space for the value.
+            Rejected: The key is an ephemeral key of another node.
+        """
+        command = kvstore.set_command(key, value)
+        if not ephemeral:
+            raise_unless_committed((await self._write(command))[0])
+            return
+        if not codes.incarnation_of(
+            self._raft.identity
+        ):  # a lease names its node, which has not joined yet
+            await self._read(None, "", False)
+        command = self._load_leases().as_ephemeral(command)
+        raise_unless_committed((await self._call(command))[0])
+
+    async def update(
+        self,
+        changes: "Mapping[Any, Value | None]",
+        *,
+        expect: "Mapping[Any, Value | None] | None" = None,
+        lock: "Lock | None" = None,
+    ) -> bool:
+        """Change several keys at once: all of them, or none.
+
+        Args:
+            changes: The new value of each key, or None to delete it.
+            expect: The value that each of these keys must have, as for `cas`.
+            lock: Commit only before any later holder has acquired this lock, however late the
+                write arrives.
+
+        Returns:
+            True if the keys were changed, False if an expectation did not hold.
+
+        Raises:
+            ValueError: The keys and values do not fit into one radio frame together.
+            LockLost: `lock` is not held. Nothing was changed.
+            Error: As for `set`.
+        """
+        command = kvstore.update_command(changes, expect)
+        if lock is not None:
+            from raftnow.firmware.api.lock import guarded
+
+            command = guarded(command, lock)
+        return await self._write_if(command)
+
+    def _load_leases(self) -> "Leases":
+        if self._leases is None:
+            from raftnow.firmware.services.leases import leases_of
+
+            self._leases = leases_of(self._replica)
+        return self._leases
+
+    def _node(self, node_id: int) -> Node:
+        if node_id not in self._nodes:
+            self._nodes[node_id] = Node(self._replica, node_id)
+        return self._nodes[node_id]
+
+    async def _call(self, command: bytes | None) -> tuple[int, int]:
+        """Make a _Call, and return its (result code, output)."""
+        replica = self._replica
+        call = _Call(command, replica.now_ms() + self._raft.settings.proposal_ms)
+        if self._backlog or not call.begin(replica):
+            self._backlog.append(call)
+        try:
+            if call.code:
+                await asyncio.sleep(0)
+            while not call.code:
+                call.finished.clear()  # an attempt that was answered with BUSY has set it
+                await call.finished.wait()
+        except asyncio.CancelledError:
+            if call in self._backlog:
+                self._backlog.remove(call)
+            elif call.pending is not None:
+                call.pending.cancel()
+            raise
+        return call.code, call.output
+
+    async def _write(self, command: bytes) -> tuple[int, int]:
+        leases = self._leases
+        return await self._call(command if leases is None else leases.as_owner(command))
+
+    async def _read(self, key: str | None, prefix: str, stale: bool) -> "KeyValueStore":
+        if stale:
+            await asyncio.sleep(0)
+        else:
+            raise_unless_committed((await self._call(None))[0])
+        # The store may have applied more since. Those writes were committed during the call, so
+        # the read is still linearizable.
+        return self._store
+
+    async def _follow(self, revision: int) -> "KeyValueStore":
+        if self._store.revision != revision:
+            await asyncio.sleep(0)
+        else:
+            self._watched_revision = self._watched_revision or revision
+            await self._changed.wait()
+        return self._store
+
+
+def needs_polling(cluster: Cluster) -> bool:
+    """Return True if `wake_tasks` may have work although no entry was applied."""
+    return bool(cluster._locks or cluster._backlog or cluster._leases)
+
+
+def wake_tasks(cluster: Cluster) -> None:
+    """Wake the app's tasks that wait for a change or their turn, or have lost a lock.
+
+    Call it before each time slice of the app, and at least every 50 ms while `needs_polling`.
+    """
+    for lock in cluster._locks:
+        lock._check()
+    if cluster._leases is not None:
+        cluster._leases.retry_renewal()
+    revision = cluster._watched_revision
+    if revision and revision != cluster._store.revision:
+        cluster._watched_revision = 0
+        cluster._changed.set()
+        cluster._changed.clear()
+    while cluster._backlog and cluster._backlog[0].begin(cluster._replica):
+        cluster._backlog.pop(0)
+
+
+def held_lock(cluster: Cluster) -> "Lock | None":
+    """Return a lock that the app has entered and not left, or None."""
+    for lock in cluster._locks:
+        if lock._task is not None:
+            return lock
+    return None
+
+
+def abandoned_lock(cluster: Cluster) -> "Lock | None":
+    """Return a lock whose task has ended without leaving it, or None."""
+    for lock in cluster._locks:
+        if lock._task is not None and lock._task.done():
+            return lock
+    return None
+
+
+def overdue_lock(cluster: Cluster, now_ms: int) -> "Lock | None":
+    """Return a lock whose body must be ended by force, or None. A timer callback may call this."""
+    for lock in cluster._locks:
+        if lock._is_overdue(now_ms):
+            return lock
+    return None
+
+
+def begin_stopping(cluster: Cluster) -> bool:
+    """Let no task enter a lock any more. If this returns True, the caller must cancel all tasks.
+
+    It returns False, and does nothing, while the cancelled body of a lost lock is still leaving.
+    """
+    for lock in cluster._locks:
+        if lock._task is not None and lock._is_cancelled:
+            return False
+    cluster._is_stopping = True
+    return True
+
+
+def end_leases(cluster: Cluster) -> None:
+    """Release the locks and ephemeral keys of an app that has been stopped."""
+    if cluster._leases is not None:
+        cluster._leases.release_all()

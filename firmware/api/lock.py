@@ -1,0 +1,164 @@
+"""The app's lock. Its holder leaves before its lease (firmware.services.leases) can expire."""
+
+import asyncio
+
+from raftnow.firmware.api.errors import LockLost, raise_unless_committed
+from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS
+from raftnow.firmware.store.encoding import LOCK, encode_key
+from raftnow.firmware.store.kvstore import while_held
+from raftnow.raft.message import FULL, NOT_HELD
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Coroutine
+    from typing import Any, Protocol
+
+    from raftnow.firmware.services.leases import Leases, LockClaim
+
+    class _Cluster(Protocol):
+        """What a lock uses of the firmware.api.cluster.Cluster that has made it."""
+
+        _locks: "list[Lock]"
+        _is_stopping: bool
+
+        def _load_leases(self) -> Leases: ...
+
+    from raftnow.raft.settings import Settings
+
+# How long the body of a lost lock has to leave. The rest of the margin is for ending it by force.
+LEAVE_MS = MARGIN_MS // 2
+
+
+def default_ttl_ms(settings: "Settings") -> int:
+    """Return the TTL that lets a holder outlast an election, given the raft.settings.Settings."""
+    return MARGIN_MS + settings.quorum_ms
+
+
+class _Lost(asyncio.CancelledError):
+    """What cancels the body of a lost lock on MicroPython."""
+
+
+class Lock:
+    """A cluster-wide lock, from `Cluster.lock`. One task at a time may use this object.
+
+    Attributes:
+        name: The name of the lock.
+        token: The fencing token of the last acquisition, or 0 before the first. Each holder has a
+            higher one than all earlier holders.
+    """
+
+    def __init__(self, cluster: "_Cluster", name: str, ttl: float | None):
+        leases = cluster._load_leases()
+        if type(name) is not str:
+            raise TypeError("the name of a lock must be a string, not %s" % type(name).__name__)
+        if ttl is None:
+            ttl = default_ttl_ms(leases.replica.raft.settings) / 1000
+        elif type(ttl) is not int and type(ttl) is not float:
+            raise TypeError("ttl must be a number of seconds, not %s" % type(ttl).__name__)
+        elif not 1 <= ttl <= 3600:
+            raise ValueError("ttl must be 1 to 3600 seconds, not %r" % ttl)
+        self.name = name
+        self.token = 0
+        self._leases = leases
+        self._cluster = cluster
+        self._key = LOCK + encode_key(name)
+        self._ttl_ms = round(1000 * ttl)
+        self._claim: LockClaim | None = None
+        self._acquired = asyncio.Event()
+        self._task: Any = None  # the one that runs the body
+        self._leave_ms: int | None = None  # when that must have left; None until the lock is lost
+        self._is_cancelled = False  # that task, because the lock is lost
+        self._cancelling = 0  # its count of cancellations when it entered (CPython)
+
+    def __aenter__(self) -> "Coroutine[Any, Any, Lock]":
+        return self._enter(asyncio.current_task())
+
+    async def _enter(self, task: "Any") -> "Lock":
+        if task is not asyncio.current_task():  # as with wait_for: that task ends at once
+            raise RuntimeError("a lock must be entered by the task that uses it: use `async with`")
+        if self._claim is not None:
+            raise RuntimeError("this Lock is in use: call cluster.lock() once per `async with`")
+        if self._cluster._is_stopping:
+            await asyncio.sleep(0)  # the caller may retry in a loop
+            raise RuntimeError("this app has been stopped, so it cannot enter a lock")
+        claim = self._claim = self._leases.claim(self._key, self._ttl_ms, self._acquired.set)
+        self._cluster._locks.append(self)
+        try:
+            while not self._leases.enter(claim):
+                if claim.is_full:
+                    raise_unless_committed(FULL)
+                self._acquired.clear()
+                await self._acquired.wait()
+        except BaseException:
+            self._release()
+            raise
+        self.token, self._leave_ms, self._is_cancelled = claim.token, None, False
+        self._task = task
+        if hasattr(task, "uncancel"):
+            self._cancelling = task.cancelling()
+        return self
+
+    async def __aexit__(
+        self, kind: type | None, error: BaseException | None, traceback: object
+    ) -> None:
+        task, is_ours = self._task, kind is _Lost
+        self._release()
+        if self._is_cancelled and hasattr(task, "uncancel"):  # as in asyncio.timeout
+            task.uncancel()
+            is_ours = kind is asyncio.CancelledError and task.cancelling() <= self._cancelling
+        if self._is_cancelled and (kind is None or is_ours):
+            raise LockLost("the lock %r could not be renewed in time" % self.name)
+
+    def _release(self) -> None:
+        assert self._claim is not None
+        self._leases.release(self._claim)
+        self._cluster._locks.remove(self)
+        self._claim = self._task = None
+
+    def _is_lost(self, now_ms: int) -> bool:
+        """Return True if the body is inside and must leave. A timer callback may call this."""
+        if self._task is None:
+            return False
+        if self._leave_ms is None:
+            assert self._claim is not None
+            lost_ms = self._leases.valid_until_ms(self._claim)
+            if now_ms < lost_ms:
+                return False
+            # After a pause of the node, the body still gets a turn: that is faster than force.
+            self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
+        return True
+
+    def _is_overdue(self, now_ms: int) -> bool:
+        """Return True if only force can still end the body in time."""
+        return self._is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
+
+    def _check(self) -> None:
+        """Cancel the body if the lock is lost. A second cancellation could cut `finally` short."""
+        is_cancelled = self._is_cancelled or self._cluster._is_stopping
+        if self._is_lost(self._leases.replica.now_ms()) and not is_cancelled:
+            self._is_cancelled = True
+            _cancel(self._task)
+
+
+def _cancel(task: "Any") -> None:
+    """Cancel `task`, so that a cancellation from outside at the same time is not hidden.
+
+    CPython counts cancellations. MicroPython keeps only the last, in `data` of the innermost task.
+    """
+    if hasattr(task, "uncancel"):
+        task.cancel()
+        return
+    while isinstance(task.data, asyncio.Task):
+        task = task.data
+    if task.data is not asyncio.CancelledError and task.cancel():
+        task.data = _Lost
+
+
+def guarded(command: bytes, lock: Lock) -> bytes:
+    """Return an update that is rejected unless `lock` is still held when it is applied."""
+    if not isinstance(lock, Lock):
+        raise TypeError("lock must come from `async with cluster.lock(name) as lock`")
+    if lock._claim is None or not lock._claim.token:
+        raise_unless_committed(NOT_HELD)
+    assert lock._claim is not None
+    return while_held(lock._key, lock._claim.lease, command)

@@ -1,0 +1,524 @@
+"""The life cycle of an app, shared by boards and simulated nodes.
+
+The node keeps running whatever the app does. If any of its tasks raises, the app is restarted, with
+exponential backoff unless an outage was the cause. If it blocks the node for a second, or uses the
+memory that Wi-Fi needs, it is stopped and not restarted. If the node crashes repeatedly, it boots
+without the app, so that a new one can be deployed by radio. Each error of the app is printed,
+logged, and sent to clients.
+
+A lock's body must have left before another node can enter. If it has not, or was interrupted, the
+node restarts in a way that releases its pins. However the firmware ends, the app is stopped first.
+
+This module neither uses hardware nor drives the event loop. An `interfaces.Platform` does both
+(firmware.board.board_runner, tools.demo.apps), in this order:
+
+    while not runner.is_replaced():
+        if runner.start_if_due():
+            while runner.supervise():
+                ...  # wake_tasks(runner.run.cluster), one time slice of the app
+                runner.check_locks()
+                ...  # one node step
+            runner.finish()
+
+Meanwhile it calls `watch_locks` from a timer. Before the firmware ends, it calls `halt`,
+continues the inner loop, and calls `confirm_stopped`.
+"""
+
+import asyncio
+
+from raftnow.firmware.api.cluster import (
+    Cluster,
+    abandoned_lock,
+    begin_stopping,
+    end_leases,
+    held_lock,
+    needs_polling,
+    overdue_lock,
+)
+from raftnow.firmware.api.errors import Indeterminate, LockLost, Unavailable
+from raftnow.firmware.storage.base import FULL
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from raftnow.firmware.api.lock import Lock
+    from raftnow.firmware.interfaces import CrashCounter, Platform
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.services.apps import AppManager
+
+# The violations for which a platform stops an app.
+BLOCKED = "blocked this node for a second"
+MEMORY_EXCEEDED = "took the memory that Wi-Fi needs"
+LOCK_OVERDUE = "did not leave the lock %r in time: look for a bare `except:` or a slow `finally`"
+WATCH_MS = const(100)  # between two calls of `watch_locks`; two fit into half of a lock's margin
+INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
+# The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
+POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
+
+# The heap that an app may hold. `make ram` checks that on a busy node with a full store.
+APP_KB = 8
+GATEWAY_APP_KB = 2  # on a node that can be the MQTT gateway
+_ADVICE = {BLOCKED: "use await asyncio.sleep", MEMORY_EXCEEDED: "it may use %d KB" % APP_KB}
+# These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
+_OUTAGES = (Unavailable, Indeterminate, LockLost)
+_BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
+_BACKOFF_MAX_MS = const(60_000)
+_STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
+_GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
+_FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
+_UPDATE_MS = const(30_000)  # how long a node postpones deep sleep to fetch a newer app
+# A forced restart has no time to write to flash, so it leaves a note in RTC memory: this prefix,
+# one byte for what the next boot does, and the reason. Each action includes logging the reason.
+_NOTE = b"raftnow:"
+_LOG = const(0)
+_REPORT = const(1)
+_COUNT_CRASH = const(2)
+_DISABLE = const(3)
+
+
+class _SleepRequest(BaseException):
+    """Raised to terminate an app that calls machine.deepsleep. Carries that call's arguments."""
+
+
+class _ResetRequest(BaseException):
+    """Raised to terminate an app that calls machine.reset."""
+
+
+class Run:
+    """One run of an app, from its import until its last task has finished.
+
+    Attributes:
+        cluster: The argument for the app's `main`.
+        error: The first exception that terminated the app, or None.
+        violation: The violation for which the platform raised that exception, otherwise None.
+        interrupt: The first exception that the platform raised to stop the app, or None.
+        interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
+    """
+
+    def __init__(self, replica: "Replica", platform: "Platform"):
+        self.cluster = Cluster(replica)
+        self.error: BaseException | None = None
+        self.violation: str | None = None
+        self.interrupt: BaseException | None = None
+        self.interrupted: tuple[Lock, str, int] | None = None
+        self._platform = platform
+        self._tasks = []
+        self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
+        self._forced_turns = 0
+
+    async def main(self, module: str) -> None:
+        """Import the app and run its `main`. Its other tasks outlive this task."""
+        try:
+            await self._platform.import_module(module).main(self.cluster)
+        except Exception as error:
+            self.fail(error)
+
+    def create_task(self, coroutine: "Any") -> "asyncio.Task":
+        """Replace asyncio.create_task to track the app's tasks, which MicroPython does not do."""
+        if not hasattr(coroutine, "send"):
+            raise TypeError("coroutine expected")
+        self._tasks = [task for task in self._tasks if not task.done()]
+        self._tasks.append(self._platform.create_task(self._guard(coroutine)))
+        return self._tasks[-1]
+
+    async def _guard(self, coroutine: "Any"):
+        """Convert an interrupt or sys.exit() into a cancellation.
+
+        It would otherwise break out of MicroPython's event loop, and tasks that await this one
+        would never resume.
+        """
+        try:
+            return await coroutine
+        except (Exception, asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:
+            self.fail(error, self._platform.classify(error))
+        raise asyncio.CancelledError
+
+    def power_functions(self) -> dict:
+        """Return {name: replacement} for each of POWER_FUNCTIONS."""
+        functions: dict = {name: _reject_power_down for name in POWER_FUNCTIONS}
+        functions["deepsleep"] = lambda *time_ms: self._terminate(_SleepRequest(*time_ms))
+        functions["reset"] = lambda: self._terminate(_ResetRequest())
+        return functions
+
+    def _terminate(self, request: BaseException) -> None:
+        """Terminate the app, so that its `finally` blocks run before the Runner takes `request`."""
+        self.fail(request)  # even if the app catches it
+        raise request
+
+    def fail(self, error: BaseException, violation: str | None = None) -> None:
+        """Fail the entire app with `error`: its other tasks may depend on the one that raised."""
+        if self.error is None:
+            self.error, self.violation = error, violation
+        if violation is not None and self.interrupt is None:
+            self.interrupt = error
+
+    def on_interrupt(self, violation: str, now_ms: int) -> None:
+        """Call this before interrupting the app: that may cut a lock's `finally` block short."""
+        lock = held_lock(self.cluster)
+        if lock is not None and self.interrupted is None:
+            self.interrupted = lock, violation, now_ms
+
+    def stuck_lock(self, now_ms: int) -> "Lock | None":
+        """Return a lock whose body has had its time to leave, or has ended without leaving."""
+        lock = abandoned_lock(self.cluster)
+        if lock is not None:
+            return lock
+        if self._deadline_ms is not None and now_ms >= self._deadline_ms:
+            return held_lock(self.cluster)
+        return overdue_lock(self.cluster, now_ms)
+
+    def needs_polling(self) -> bool:
+        """Return True if the app needs frequent time slices even while none of its tasks is due."""
+        is_ending = self.error is not None or self._deadline_ms is not None
+        return is_ending or needs_polling(self.cluster)
+
+    def wind_down(self, now_ms: int) -> bool:
+        """Cancel the app. Call this before each time slice until it returns False.
+
+        Tasks are first cancelled only once, so that their `finally` blocks can await. Those that
+        outlive the grace period are cancelled in every time slice, and eventually dropped. A task
+        inside a lock is neither: see `stuck_lock`.
+        """
+        if self._deadline_ms is None:
+            if not begin_stopping(self.cluster):
+                return True
+            # The node cannot send until a greedy app has freed its memory.
+            self._deadline_ms = now_ms + (0 if self.violation == MEMORY_EXCEEDED else _GRACE_MS)
+            self._cancel()
+        elif held_lock(self.cluster) is not None:
+            return True
+        elif now_ms >= self._deadline_ms:
+            self._forced_turns += 1
+            self._cancel()
+        return self._forced_turns <= _FORCED_TURNS and not all([t.done() for t in self._tasks])
+
+    def _cancel(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+
+    def close(self) -> bool:
+        """Drop what is left of the app. Return False if its memory could not be reclaimed."""
+        self._cancel()  # detach the tasks from events that the node's loop may still set
+        self._tasks = []
+        end_leases(self.cluster)
+        return self._platform.close()
+
+
+class Runner:
+    """The supervisor of a node's current app, until that app is replaced.
+
+    Args:
+        replica: The node's firmware.node.replica.Replica.
+        apps: The node's firmware.services.apps.AppManager.
+        platform: The board or simulated node.
+        crashes: The node's firmware.board.crashes.Crashes.
+        is_boot: True if this is the first app since boot.
+
+    Attributes:
+        run: The Run between `start_if_due` and `finish`, otherwise None.
+    """
+
+    def __init__(
+        self,
+        replica: "Replica",
+        apps: "AppManager",
+        platform: "Platform",
+        crashes: "CrashCounter",
+        is_boot: bool,
+    ):
+        self.run: Run | None = None
+        self._replica = replica
+        self._apps = apps
+        self._platform = platform
+        self._crashes = crashes
+        self._number = self._apps.running_app
+        self._modules = ["app"]  # the one with `main` first
+        self._start_ms: int | None = replica.now_ms()  # of the current or next run; None: never
+        self._backoff_ms = _BACKOFF_MIN_MS
+        self._is_stable = False
+        self._is_retired = False
+        self._is_suspended = False  # until the node is repaired, which restarts it
+        self._is_halting = False
+        self._sleep: tuple[_SleepRequest, int] | None = None  # (request, latest time to sleep)
+        problem = None
+        try:
+            self._modules = platform.load(self._number)
+        except Exception as error:  # whatever is in the file, the node keeps running
+            problem = "the new app cannot be read: %r" % error
+        self._apps.started(self._modules[0])
+        if is_boot:
+            problem = self._read_note() or self._why_left_out() or problem
+        else:
+            crashes.forget()  # crashes with the previous app do not count against this one
+        if problem:
+            self._give_up(problem)
+
+    @property
+    def file(self) -> str:
+        """The name of the file that has `main`."""
+        return self._modules[0] + ".py"
+
+    def retire(self) -> None:
+        """Stop the app permanently, to make way for the next one."""
+        self._is_retired = True
+
+    def is_replaced(self) -> bool:
+        """Return True once the node must switch to another app.
+
+        This stays True if the same app is requested again while it is being stopped: the next
+        Runner then starts it afresh.
+        """
+        if self._apps.running_app != self._number:
+            self.retire()
+        return self._is_retired
+
+    def start_if_due(self) -> Run | None:
+        """Start the app if it is due, and return its Run or None. Poll this between runs."""
+        now_ms = self._replica.now_ms()
+        if self._replica.is_diverged and not self._is_suspended:
+            self._is_suspended, self._start_ms, self._sleep = True, None, None
+            self._report("%s is stopped, because this node's store has diverged" % self.file)
+        if self._sleep is not None:
+            request, latest_ms = self._sleep
+            if now_ms >= latest_ms or not self._apps.is_outdated():
+                self._sleep = None
+                self._sleep_unless_voter(request)
+        if self._start_ms is None or now_ms < self._start_ms:
+            return None
+        self._start_ms = now_ms
+        self._is_stable = False
+        self.run = Run(self._replica, self._platform)
+        self._platform.open(self.run)
+        self.run.create_task(self.run.main(self._modules[0]))
+        return self.run
+
+    def supervise(self) -> bool:
+        """Check the app before each of its time slices. Return False when `finish` is due."""
+        now_ms = self._replica.now_ms()
+        must_stop = self._is_halting or self._replica.is_diverged
+        if self.run.error is not None or self.is_replaced() or must_stop:
+            return self.run.wind_down(now_ms)
+        assert self._start_ms is not None  # the app is running
+        if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
+            self._is_stable = True
+            self._backoff_ms = _BACKOFF_MIN_MS
+            self._apps.mark_stable()
+            self._platform.on_stable()
+        return True
+
+    def check_locks(self) -> None:
+        """End the app by force if that is due. Call this before the node can release a lock."""
+        run = self.run
+        if run.interrupted is not None:
+            self._end_interrupted(run.interrupted)
+        lock = run.stuck_lock(self._replica.now_ms())
+        if lock is not None:
+            self._end_stuck(lock)
+
+    def watch_locks(self, now_ms: int) -> bool:
+        """Do the work of `check_locks` while the app or the node blocks. Call it every WATCH_MS.
+
+        Returns:
+            True if a blocking app must be interrupted for LOCK_OVERDUE. That runs its `finally`
+            blocks, and shows its line. The next call no longer waits for `check_locks`.
+        """
+        run = self.run
+        if run is None:
+            return False
+        if run.interrupted is not None and now_ms - run.interrupted[2] >= WATCH_MS // 2:
+            self._end_interrupted(run.interrupted)
+        if overdue_lock(run.cluster, now_ms) is None:
+            return False
+        lock = overdue_lock(run.cluster, now_ms - WATCH_MS)
+        if lock is not None:
+            self._end_by_force(lock, [])
+        return True
+
+    def halt(self, crash: Exception | None) -> None:
+        """Begin to stop the app, because the firmware ends: with the error `crash`, or on request.
+
+        The platform then gives it time slices as usual, but no longer steps the node.
+        """
+        self._is_halting = True
+        self.run.error = crash
+
+    def confirm_stopped(self) -> None:
+        """End the app by force if stopping it has failed, for example for lack of memory."""
+        run = self.run
+        lock = held_lock(run.cluster) if run.interrupted is None else run.interrupted[0]
+        if lock is not None:
+            self._end_by_force(lock, [])
+
+    def finish(self) -> None:
+        """Unload the app, report why it terminated, and decide whether to restart it."""
+        error, violation = self.run.error, self.run.violation
+        is_reclaimed = self.run.close()
+        self.run = self._start_ms = None
+        if not is_reclaimed:
+            self.restart_without_app(MEMORY_EXCEEDED)
+        elif isinstance(error, SystemExit):
+            self._platform.print_line("%s has ended" % self.file)
+        elif isinstance(error, _SleepRequest):
+            self._prepare_sleep(error)
+        elif isinstance(error, _ResetRequest):
+            self._platform.reset()
+        elif error is not None:
+            if not isinstance(error, _OUTAGES):
+                self._log(error)
+            if self.is_replaced():
+                return  # do not report it: clients would blame the next app
+            if violation is None:
+                self._retry(error)
+            else:
+                details = self._locate(error), violation, _ADVICE[violation]
+                self._give_up("%s %s and was stopped: %s" % details)
+
+    def restart_without_app(self, violation: str) -> None:
+        """Restart the node without the app, which could not be stopped."""
+        text = "%s %s and could not be stopped: it is disabled until the next boot"
+        self._force_restart(_DISABLE, text, self.file, violation)
+
+    def _end_interrupted(self, interrupted: "tuple[Lock, str, int]") -> None:
+        lock, violation, _ = interrupted
+        interrupt = self.run.interrupt
+        frames = [] if interrupt is None else self._platform.traceback(interrupt)
+        if violation == LOCK_OVERDUE:
+            self._force_restart(_COUNT_CRASH, "%s " + violation, self._line_of(frames), lock.name)
+        text = "%s %s inside the lock %r: it is disabled until the next boot"
+        self._force_restart(_DISABLE, text, self._line_of(frames), violation, lock.name)
+
+    def _end_stuck(self, lock: "Lock") -> None:
+        if lock._task.done():
+            text = "%s has a task that ended inside the lock %r: use `async with`"
+            self._force_restart(_COUNT_CRASH, text, self.file, lock.name)
+        self.run.on_interrupt(LOCK_OVERDUE, self._replica.now_ms())  # the task may block now
+        self._end_by_force(lock, self._platform.suspended_at(lock._task))
+
+    def _end_by_force(self, lock: "Lock", frames: list[tuple[str, int]]) -> None:
+        """Restart the node, whose app is still inside `lock` at `frames`."""
+        error = self.run.error
+        # What would happen again after each boot must count, or it would never end.
+        action = _REPORT if error is None or isinstance(error, _OUTAGES) else _COUNT_CRASH
+        self._force_restart(action, "%s " + LOCK_OVERDUE, self._line_of(frames), lock.name)
+
+    def _force_restart(self, action: int, text: str, *details: str) -> None:
+        """Release the pins and restart the node, which then does `action` with `text % details`."""
+        try:
+            text %= details
+            # Clients would blame the next app.
+            action = _LOG if self.is_replaced() else action
+            self._platform.rtc_memory(_NOTE + bytes((action,)) + text.encode())
+        finally:
+            self._platform.force_restart(text)
+
+    def _read_note(self) -> str | None:
+        """Act on the note of a forced restart. Return the reason to disable the app, or None."""
+        memory = self._platform.rtc_memory()
+        if not memory.startswith(_NOTE):
+            return None
+        self._platform.rtc_memory(b"")
+        action, text = memory[len(_NOTE)], str(memory[len(_NOTE) + 1 :], "utf8")
+        self._platform.log_line("was restarted by force: " + text)
+        if action == _DISABLE:
+            return text
+        if action == _COUNT_CRASH:
+            self._crashes.count()
+        if action == _LOG:
+            self._platform.print_line(text)
+        else:
+            self._report(text)
+        return None
+
+    def _why_left_out(self) -> str | None:
+        """Return the reason not to start the app after this boot, or None."""
+        if self._crashes.is_last_try():
+            text = "%s is disabled until the next boot: this node has crashed repeatedly with it"
+            return text % self.file
+        return None
+
+    def _retry(self, error: BaseException) -> None:
+        text = "%s: %s" % (self._locate(error), _describe(error))
+        if isinstance(error, _OUTAGES):
+            self._platform.print_line(text)
+            delay_ms = _BACKOFF_MIN_MS
+        else:
+            self._report(text)
+            delay_ms = self._backoff_ms
+            self._backoff_ms = min(2 * delay_ms, _BACKOFF_MAX_MS)
+        if delay_ms > _BACKOFF_MIN_MS:
+            self._apps.give_up()  # the second failure in a row is a vote for a rollback
+        self._platform.print_line("%s restarts in %d s" % (self.file, delay_ms // 1000))
+        self._start_ms = self._replica.now_ms() + delay_ms
+
+    def _give_up(self, text: str) -> None:
+        """Do not start the app again before the next boot, and vote for a rollback."""
+        self._start_ms = None
+        self._report(text)
+        self._apps.give_up()
+
+    def _report(self, text: str) -> None:
+        self._platform.print_line(text)
+        self._apps.failed(text)
+
+    def _log(self, error: BaseException) -> None:
+        try:
+            self._platform.log(error, self.file + ": ")
+        except Exception as reason:  # it needs memory, and calls the app's __repr__
+            self._platform.print_line(
+                "%s: the error cannot be logged: %s" % (self.file, type(reason))
+            )
+
+    def _locate(self, error: BaseException) -> str:
+        """Return the location in the app where `error` was raised, like "app.py line 6"."""
+        return self._line_of(self._platform.traceback(error))
+
+    def _line_of(self, frames: list[tuple[str, int]]) -> str:
+        for file, line in reversed(frames):
+            if file[:-3] in self._modules:
+                return "%s line %d" % (file, line)
+        return self.file
+
+    def _prepare_sleep(self, request: _SleepRequest) -> None:
+        """Catch up with the leader through a linearizable read before sleeping.
+
+        A node that always sleeps before it learns of a newer app could never be fixed by radio.
+        """
+
+        def done(code: int):  # sleep even without a leader, to save the battery
+            self._sleep = request, self._replica.now_ms() + _UPDATE_MS
+
+        self._replica.read(done)
+
+    def _sleep_unless_voter(self, request: _SleepRequest) -> None:
+        raft = self._replica.raft
+        if raft.identity in raft.configuration.voters:
+            text = "%s: a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
+            self._give_up(text % self._locate(request))
+            return
+        self._crashes.forget()  # a sleeping node is never up long enough to reset the count
+        try:
+            self._platform.deepsleep(*request.args)
+        except Exception as error:  # invalid arguments or wake-up sources
+            self._give_up("%s: %s" % (self._locate(request), _describe(error)))
+
+
+def _reject_power_down(*arguments: object) -> None:
+    """Reject a call that stops the radio and the watchdog: the node could not be fixed remotely."""
+    raise RuntimeError("this would switch off the radio: use asyncio.sleep or machine.deepsleep")
+
+
+def _describe(error: BaseException) -> str:
+    """Return the type and message of an app's exception, even if its methods raise."""
+    name = type(error).__name__
+    try:
+        if isinstance(error, OSError) and error.errno == FULL:
+            return name + ": the flash is full, so delete old files"
+        text = "%s: %s" % (name, getattr(error, "msg", error))  # `msg` lacks the file and line
+        text.encode()  # raises for lone surrogates
+        return text
+    except Exception:
+        return name

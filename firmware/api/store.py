@@ -1,0 +1,175 @@
+"""The store methods of the public API, which are the same for apps and for scripts on a host."""
+
+import asyncio
+
+from raftnow.firmware.api.errors import raise_unless_committed
+from raftnow.firmware.api.watcher import Watcher
+from raftnow.firmware.store import kvstore
+from raftnow.firmware.store.encoding import encode_key, encode_prefix
+from raftnow.raft.message import MISMATCH, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any
+
+    from raftnow.raft.interfaces import Key, Value
+
+_PAIRS_PER_TURN = const(16)  # decoding a full store at once would block the node
+
+
+class StoreApi:
+    """Reads and writes of the replicated key-value store.
+
+    A key is a string of 1 to 32 bytes; an integer stands for its decimal string. A value is an
+    `int` (32 bits, signed), a `float` (32 bits, finite), a `bool`, or a `str` or `bytes` of at most
+    128 bytes. Anything else raises TypeError or ValueError, before anything is sent.
+
+    A call waits up to 3 s for a quorum, and retries while the leader is busy. Every call lets other
+    tasks run. A write that is cancelled, also by `asyncio.wait_for`, is not sent again, but may
+    still be committed, at most once.
+    """
+
+    async def get(self, key: "Key", default: "Any" = None, *, stale: bool = False) -> "Any":
+        """Read the value of a key. It reflects every write that was committed before this call.
+
+        Args:
+            key: The key to read.
+            default: What to return if the key does not exist.
+            stale: Read the local copy instead. That needs no quorum, but may be out of date. On a
+                node, it is at most 4 s old while `has_quorum` is True.
+
+        Raises:
+            Unavailable: There is no quorum. A stale read on a node never raises this.
+        """
+        encode_key(key)
+        value = (await self._read(str(key), "", stale)).get(key)
+        return default if value is None else value
+
+    async def items(self, prefix: str = "", *, stale: bool = False) -> "list[tuple[str, Any]]":
+        """Read all keys that begin with `prefix`, at one moment. See `get` for `stale`.
+
+        Returns:
+            The (key, value) pairs, sorted by key.
+
+        Raises:
+            Unavailable: There is no quorum.
+        """
+        encode_prefix(prefix)
+        pairs = []
+        for pair in (await self._read(None, prefix, stale)).items(prefix):
+            pairs.append(pair)
+            if len(pairs) % _PAIRS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        return pairs
+
+    async def set(self, key: "Key", value: "Value") -> None:
+        """Set `key` to `value`, and return when that is committed.
+
+        Raises:
+            Unavailable: There is no quorum. Nothing was changed.
+            Indeterminate: The write may or may not be committed.
+            StoreFull: There is no space for the value.
+        """
+        raise_unless_committed((await self._write(kvstore.set_command(key, value)))[0])
+
+    async def delete(self, key: "Key") -> None:
+        """Delete `key`, if it exists. Raises Unavailable and Indeterminate as `set` does."""
+        raise_unless_committed((await self._write(kvstore.delete_command(key)))[0])
+
+    async def add(self, key: "Key", delta: int = 1) -> int:
+        """Atomically add `delta` to the integer at `key`. A missing key counts as 0.
+
+        Returns:
+            The sum that this call produced, so concurrent increments return different numbers.
+
+        Raises:
+            Rejected: The key does not hold an integer, or the sum does not fit into 32 bits.
+            Error: As for `set`.
+        """
+        code, total = await self._write(kvstore.add_command(key, delta))
+        raise_unless_committed(code)
+        return total
+
+    async def cas(self, key: "Key", expected: "Value | None", value: "Value | None") -> bool:
+        """Compare and set: atomically set `key` to `value` if its current value is `expected`.
+
+        Values are compared as in Python (`1 == 1.0 == True`), after floats are rounded to 32 bits.
+
+        Args:
+            key: The key to change.
+            expected: The value that the key must have, or None if it must not exist.
+            value: The new value, or None to delete the key.
+
+        Returns:
+            True if the key was set, False if it had another value.
+
+        Raises:
+            Error: As for `set`.
+        """
+        return await self._write_if(kvstore.cas_command(key, expected, value))
+
+    async def update(
+        self,
+        changes: "Mapping[Any, Value | None]",
+        *,
+        expect: "Mapping[Any, Value | None] | None" = None,
+    ) -> bool:
+        """Change several keys at once: all of them, or none.
+
+        Args:
+            changes: The new value of each key, or None to delete it.
+            expect: The value that each of these keys must have, as for `cas`.
+
+        Returns:
+            True if the keys were changed, False if an expectation did not hold.
+
+        Raises:
+            ValueError: The keys and values do not fit into one radio frame together.
+            Error: As for `set`.
+        """
+        return await self._write_if(kvstore.update_command(changes, expect))
+
+    def watch(self, key: "Key | None" = None, *, prefix: str = "") -> Watcher:
+        """Follow one key, the keys that begin with `prefix`, or all keys.
+
+            async for key, value in cluster.watch("lamp"):
+                lamp.value(value)
+
+        It yields the current values first, and then each change. The value is None for a deleted
+        key, and at first if the one `key` does not exist. It follows the local copy, so it needs no
+        quorum, and it never yields an older value of a key after a newer one. On a node that is cut
+        off it just waits, so check `has_quorum` if an old value could do harm.
+
+        It reports state, not events: of several changes in quick succession, it may yield only the
+        last. So count button presses with `add`. The keys of an `update` arrive one by one; `items`
+        reads them at one moment.
+        """
+        encode_prefix(prefix)
+        if key is not None:
+            encode_key(key)
+            if prefix:
+                raise TypeError("watch takes a key or a prefix, not both")
+            key = str(key)
+        return Watcher(self._follow, key, prefix)
+
+    async def _write_if(self, command: bytes) -> bool:
+        code, _ = await self._write(command)
+        if code == MISMATCH:
+            return False
+        raise_unless_committed(code)
+        return True
+
+    # The transport, which a subclass provides. Each of these methods must yield to the event loop.
+
+    async def _write(self, command: bytes) -> tuple[int, int]:
+        """Propose `command`, and return (result code, output)."""
+        raise NotImplementedError
+
+    async def _read(self, key: str | None, prefix: str, stale: bool) -> kvstore.KeyValueStore:
+        """Return a store that is up to date for `key`, or if that is None for `prefix`."""
+        raise NotImplementedError
+
+    async def _follow(self, revision: int) -> kvstore.KeyValueStore:
+        """Return the local copy, always the same object, once its revision is not `revision`."""
+        raise NotImplementedError

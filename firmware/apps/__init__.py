@@ -1,1 +1,0 @@
-"""User apps: deployment to all nodes by radio, and execution."""

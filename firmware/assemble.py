@@ -1,0 +1,130 @@
+"""The one function that builds a node: on a board, in the simulator and in tests."""
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.airtime import Airtime
+from raftnow.firmware.node.corruption import CorruptionCheck
+from raftnow.firmware.node.driver import Driver
+from raftnow.firmware.node.join import Joining
+from raftnow.firmware.node.neighbours import Neighbours
+from raftnow.firmware.node.peers import Peers
+from raftnow.firmware.node.persistence import Persistence
+from raftnow.firmware.node.recovery import LaterGenerations
+from raftnow.firmware.node.relay import Relay
+from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.node.requests import Requests
+from raftnow.firmware.node.restore import restore
+from raftnow.firmware.node.status import Status
+from raftnow.firmware.node.transport import Transport
+from raftnow.firmware.services import add_leases
+from raftnow.firmware.services.apps import AppManager
+from raftnow.firmware.services.channels import Channels
+from raftnow.firmware.services.restarts import Restarts
+from raftnow.firmware.storage.journal import Journal
+from raftnow.raft.auth import SecretRing, cluster_hash, network_name
+from raftnow.raft.message import incarnation_of
+from raftnow.raft.wire import Codec
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.config import Config
+    from raftnow.firmware.interfaces import Hardware, JournalStorage
+    from raftnow.firmware.store.kvstore import KeyValueStore
+    from raftnow.raft.core import Raft
+
+
+def assemble(
+    config: "Config",
+    hardware: "Hardware",
+    new_journal: "Callable[[JournalStorage], Journal]" = Journal,
+    state_machine: "KeyValueStore | None" = None,
+) -> Driver:
+    """Restore a node from its journal, and connect its parts. The caller must `start` the result.
+
+    Args:
+        config: The node's settings.
+        hardware: Its board, or a simulated one.
+        new_journal: Makes the journal on the board's storage. The simulator watches its writes.
+        state_machine: The state machine, or None for the one that `config` describes.
+
+    Raises:
+        firmware.storage.base.JournalDamaged: The journal belongs to a different state machine.
+    """
+    settings, identity, radio = config.settings, hardware.identity, hardware.radio
+    journal = new_journal(hardware.open_storage())
+    if state_machine is None:
+        state_machine = config.new_state_machine()
+    raft, join_state, lost = restore(config, hardware, journal, state_machine)
+    codec = _new_codec(config, hardware, raft, journal.generation)
+    nonce = int.from_bytes(hardware.random_bytes(3), "little")
+    replica = Replica(raft, state_machine, hardware.clock_ms, nonce)
+    replica.names[config.id] = config.name
+    replica.generation, replica.ephemeral_s = journal.generation, config.ephemeral_s
+
+    # These two services come first, because they stand between the node and its radio.
+    inject = None
+    if config.faults:
+        from raftnow.firmware.services.faults import FaultyRadio
+
+        radio = FaultyRadio(replica, hardware, pause_max_ms=config.watchdog_s * 500)
+        inject = radio.inject
+    channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
+
+    # What a node needs to elect and commit. Each part depends only on those above it.
+    persistence = Persistence(replica, raft, journal, identity, lost)
+    peers = Peers(codec, settings.election_max_ms, raft.random_below)
+    joining = Joining(
+        replica, raft, peers, persistence, join_state, identity.chip, channels.postpone_scan
+    )
+    airtime = Airtime(settings.airtime_percent, radio.rate)
+    neighbours = Neighbours()
+    replica.on_poll(admin.NEIGHBOURS, neighbours.encode)
+    status = Status(replica, raft, hardware.free_heap)
+    corruption = CorruptionCheck(replica, raft, identity.numbers, hardware.restart)
+    transport = Transport(
+        replica,
+        raft,
+        radio=radio,
+        codec=codec,
+        peers=peers,
+        joining=joining,
+        relay=Relay(replica, raft, radio, peers, airtime, config.relay),
+        airtime=airtime,
+        neighbours=neighbours,
+        status=status,
+        corruption=corruption,
+        persistence=persistence,
+        later_generations=LaterGenerations(
+            config.cluster, identity.chip, raft, codec, radio, journal, channels.extend_visit
+        ),
+    )
+    Requests(replica, raft, status, transport, journal.storage).inject = inject
+    for service in (transport, persistence, joining, corruption):
+        replica.add(service)
+
+    # The services. Those that are imported late use no memory in a cluster without them.
+    replica.add(channels)
+    replica.add(AppManager(replica, status, hardware.files, identity.numbers))
+    replica.add(Restarts(replica, identity.numbers, hardware.restart))
+    replica.on_first_lease = add_leases
+    router = hardware.new_router()
+    if router is not None and config.gateway is not None:
+        from raftnow.firmware.services.gateway.gateway import Gateway
+
+        replica.add(Gateway(replica, channels, neighbours, config.gateway, router))
+    return Driver(replica, raft, transport, persistence, joining, corruption)
+
+
+def _new_codec(config: "Config", hardware: "Hardware", raft: "Raft", generation: int) -> Codec:
+    """Create the codec for the epoch that `raft` has just begun."""
+    if config.next_secret is None:
+        secrets = SecretRing(config.secret, config.secret_number)
+    else:
+        from raftnow.firmware.node.secret_rotation import RotatingSecretRing
+
+        secrets = RotatingSecretRing(config, hardware.identity.numbers)
+    cluster = cluster_hash(network_name(config.cluster, generation))
+    codec = Codec(cluster, secrets, raft.id, incarnation_of(raft.identity), raft.epoch)
+    codec.began_ms = hardware.clock_ms()
+    return codec

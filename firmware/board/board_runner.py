@@ -1,0 +1,341 @@
+"""The MicroPython platform for firmware.api.runner, which defines the rules for running apps.
+
+It runs the app that was deployed to the cluster. If there is none, it runs the board's local app:
+an /app.py that the user has copied there, or else the one from `raftnow flash --app`.
+"""
+
+import asyncio
+import gc
+import io
+import os
+import sys
+import time
+
+import machine
+import micropython
+import vfs
+
+from raftnow.firmware.api.cluster import wake_tasks
+from raftnow.firmware.api.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Run, Runner
+from raftnow.firmware.board import stopper, supervisor
+from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+    from raftnow.firmware.board.loop import MainLoop
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.services.apps import AppManager
+
+_SLOW_MS = const(100)  # two heartbeats: warn if the app runs longer than this without `await`
+_PAUSE_MS = const(250)  # an idle app is supervised this often
+_WARN_MS = const(10000)  # minimum interval between warnings
+_FOLDER = "/program"  # where the modules of a deployed app are mounted
+_FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
+
+# The originals of the functions that are replaced while an app runs.
+_create_task = asyncio.create_task
+_run_until_complete = asyncio.core.run_until_complete  # type: ignore[not in the stubs]
+_power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
+# All sleeps share this object. If an interrupt leaves its `state` set, every later sleep fails.
+_sleeper: "Any" = asyncio.sleep_ms(0)
+_sleeper.state = None
+
+
+class BoardPlatform:
+    """The platform that runs the current app alongside the node on a board.
+
+    Args:
+        node: The firmware.board.loop.MainLoop.
+        replica: The node's firmware.node.replica.Replica.
+        apps: The node's firmware.services.apps.AppManager.
+        is_boot: True if this is the first app since boot.
+    """
+
+    def __init__(self, node: "MainLoop", replica: "Replica", apps: "AppManager", is_boot: bool):
+        self._node = node
+        self._raft = replica.raft
+        self._files = apps.files
+        self._modules = _app_modules()
+        self._is_mounted = False
+        self._stopper: stopper.Stopper | None = None
+        self._ctrl_c: BaseException | None = None  # the user's, if it has hit the app
+        self._is_halting = False
+        self._runner = Runner(replica, apps, self, supervisor.get_crashes(), is_boot)
+
+    def run_until_replaced(self) -> None:
+        """Run the node and the app until the app is replaced."""
+        runner = self._runner
+        self._keep_reserve()
+        while not runner.is_replaced():
+            run = runner.start_if_due()
+            if run is not None:
+                self._node.has_run_app = True
+                self._run_tasks(run)
+                runner.finish()
+            else:
+                self._node.step()
+        if self._is_mounted:
+            _unmount()
+
+    def _run_tasks(self, run: Run) -> None:
+        """Run the app until it terminates. If the firmware ends first, stop the app."""
+        watch = self._stopper = stopper.Stopper(self._runner)
+        try:
+            self._run_loop(run, watch)
+        except BaseException as error:
+            micropython.kbd_intr(-1)  # a second Ctrl-C would cut a `finally` block short
+            self._is_halting, self._ctrl_c = True, None
+            self._runner.halt(error if isinstance(error, Exception) else None)
+            self._run_loop(run, watch)
+            raise
+        finally:
+            self._runner.confirm_stopped()
+            watch.close()
+            _replace(_create_task, _run_until_complete, _power_functions)
+            if self._is_halting:
+                micropython.kbd_intr(3)
+
+    def _run_loop(self, run: Run, watch: stopper.Stopper) -> None:
+        """Run the event loop until the app terminates."""
+        while True:
+            main_task = self._alternate(run, watch)
+            try:
+                _run_until_complete(_create_task(main_task))
+                return
+            except BaseException as error:
+                main_task.close()
+                _requeue_current_task()
+                if not (watch.is_running or watch.is_interrupting):
+                    raise  # an error in the node, a restart, or the user's Ctrl-C
+                run.fail(error, self.classify(error))  # an interrupt between tasks
+                watch.end_slice()
+
+    async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
+        """Alternate between the node and the app. This task does not belong to the app."""
+        warning = SlowWarning(self._runner.file)
+        began_ms = None  # the app's first time slice, which imports it, came before this task
+        while True:
+            violation = watch.end_slice()
+            _chdir_root()
+            if self._ctrl_c is not None:
+                raise self._ctrl_c
+            if violation is not None:
+                run.fail(KeyboardInterrupt(), violation)
+            self._runner.check_locks()
+            if violation is None and began_ms is not None:
+                warning.check(began_ms)
+            # Sending needs the memory that a greedy app holds.
+            if not self._is_halting and run.violation != MEMORY_EXCEEDED:
+                self._run_node(_longest_pause_ms(run))
+            if not self._runner.supervise():
+                return
+            began_ms = time.ticks_ms()
+            watch.begin_slice()
+            wake_tasks(run.cluster)
+            await asyncio.sleep_ms(0)
+
+    def _run_node(self, pause_ms: int) -> None:
+        """Step the node until the app may have work: a turn of asyncio costs as much as a frame."""
+        raft = self._raft
+        applied_index, leader = raft.applied_index, raft.leader
+        end = time.ticks_add(time.ticks_ms(), pause_ms)
+        wait_ms = _until_next_task_ms(end)
+        while True:
+            self._node.step(wait_ms)
+            wait_ms = _until_next_task_ms(end)
+            if wait_ms <= 0 or raft.applied_index != applied_index or raft.leader != leader:
+                return
+
+    def _keep_reserve(self) -> None:
+        """Reserve flash for the next app, as this one may fill the rest."""
+        for _ in self._files.keep_reserve():
+            self._node.step(0)
+
+    # The Platform interface.
+
+    def load(self, number: int) -> list[str]:
+        if not number and "app.py" in os.listdir("/"):
+            return ["app"]
+        from raftnow.firmware.storage import app_files
+
+        self._is_mounted = True
+        folder = app_files.AppFileSystem(app_files.load(self._files, number))
+        vfs.mount(folder, _FOLDER)
+        sys.path.insert(0, _FOLDER)
+        return folder.names
+
+    def open(self, run: Run) -> None:
+        loop = asyncio.new_event_loop()
+        loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
+        _replace(run.create_task, _reject_nested_loop, run.power_functions())
+
+    def close(self) -> bool:
+        asyncio.new_event_loop()
+        for name in _app_modules() - self._modules:
+            del sys.modules[name]
+        gc.collect()
+        return not stopper.is_wifi_short()
+
+    def create_task(self, coroutine: "Any") -> "asyncio.Task":
+        return _create_task(coroutine)
+
+    def import_module(self, name: str):
+        self._stopper.begin_slice(is_loading=True)
+        module = __import__(name)
+        self._stopper.begin_slice()
+        return module
+
+    def classify(self, error: BaseException) -> str | None:
+        if not isinstance(error, KeyboardInterrupt):
+            return None
+        _sleeper.state = None
+        violation = self._stopper.acknowledge()
+        if violation is None and stopper.is_ctrl_c(error):
+            self._ctrl_c = error
+        return violation
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        text = io.StringIO()
+        try:
+            sys.print_exception(error, text)  # type: ignore[unknown to the stubs]
+        except Exception:
+            pass  # the app's __repr__ has raised; the frames were printed before that
+        frames = []
+        for line in text.getvalue().split("\n")[1:]:  # type: ignore[unknown to the stubs]
+            if not line.startswith('  File "'):
+                break  # the exception message follows, and may contain anything
+            _, file, rest = line.split('"')
+            frames.append((file, int(rest.split(",")[1].split()[1])))
+        return frames
+
+    def suspended_at(self, task: "asyncio.Task") -> list[tuple[str, int]]:
+        # A MicroPython coroutine does not show its line, but an exception records it.
+        while isinstance(task.data, asyncio.Task):  # type: ignore[not in the stubs]
+            task = task.data  # type: ignore[not in the stubs]
+        probe = asyncio.CancelledError()
+        try:
+            task.coro.throw(probe)  # type: ignore[not in the stubs]
+        except BaseException:
+            pass
+        return self.traceback(probe)
+
+    def print_line(self, text: str) -> None:
+        print("raftnow:", text)
+
+    def rtc_memory(self, *data: bytes):
+        return machine.RTC().memory(*data)
+
+    def force_restart(self, why: str) -> None:
+        # A reset leaves an ESP32's pins as they are. Deep sleep switches their drivers off.
+        try:
+            _power_functions["deepsleep"](1)
+        finally:  # the app has configured an invalid wake-up source
+            _power_functions["reset"]()
+
+    def reset(self) -> None:
+        machine.reset()
+
+    def deepsleep(self, *time_ms: int) -> None:
+        machine.deepsleep(*time_ms)
+
+    def log(self, error: BaseException, prefix: str) -> None:
+        supervisor.log_error(error, prefix)
+
+    def log_line(self, text: str) -> None:
+        supervisor.log(text)
+
+    def on_stable(self) -> None:
+        self._keep_reserve()  # the app may have deleted files meanwhile
+
+
+def _unmount() -> None:
+    """Make the modules of the deployed app unavailable. Does nothing if they are not mounted."""
+    if _FOLDER in sys.path:
+        sys.path.remove(_FOLDER)
+    try:
+        vfs.umount(_FOLDER)
+    except OSError:
+        pass
+
+
+def _longest_pause_ms(run: Run) -> int:
+    """Return how long the app may go without a time slice while none of its tasks is due."""
+    if asyncio.core._io_queue.map:  # type: ignore[not in the stubs]
+        return TICK_MS  # a task waits for a stream or a ThreadSafeFlag
+    return WAIT_MAX_MS if run.needs_polling() else _PAUSE_MS
+
+
+def _until_next_task_ms(end: int) -> int:
+    """Return the time until a task is due, but at most until `end` (ticks)."""
+    task = asyncio.core._task_queue.peek()  # type: ignore[not in the stubs]
+    if task is not None and time.ticks_diff(task.ph_key, end) < 0:
+        end = task.ph_key
+    return time.ticks_diff(end, time.ticks_ms())
+
+
+def _requeue_current_task() -> None:
+    """Put back the task that an interrupted event loop may have taken from its queue."""
+    core: Any = asyncio.core  # type: ignore[not in the stubs]
+    task = core.cur_task
+    if task is None or task.done():
+        return
+    data = task.data
+    if not (hasattr(data, "remove") or isinstance(data, asyncio.Task)):  # it is in no other queue
+        core._task_queue.remove(task)
+        core._task_queue.push(task, task.ph_key)
+        task.data = data
+
+
+def _reject_nested_loop(*arguments: object) -> None:
+    """Reject a nested event loop, as CPython does: it might never return to the node's task."""
+    raise RuntimeError("the event loop is already running: use await instead of asyncio.run")
+
+
+def _replace(
+    create_task: "Callable", run_until_complete: "Callable", power_functions: dict
+) -> None:
+    """Install these functions where apps and asyncio look them up.
+
+    On the ESP32, `machine` is a Python wrapper around the built-in module, so it can be patched.
+    """
+    asyncio.create_task = asyncio.core.create_task = create_task  # type: ignore[not in the stubs]
+    asyncio.core.run_until_complete = run_until_complete  # type: ignore[not in the stubs]
+    for name, function in power_functions.items():
+        setattr(machine, name, function)
+    sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
+
+
+def _app_modules():
+    """Return the names of the loaded modules that are not part of the firmware."""
+    return {name for name in sys.modules if name.split(".")[0] not in _FIRMWARE_MODULES}
+
+
+def _chdir_root():
+    """Return to the root directory, in case the app left it: the firmware uses relative paths."""
+    os.chdir("/")
+
+
+class SlowWarning:
+    """A rate-limited warning that app `name` runs for too long without `await`."""
+
+    def __init__(self, name: str):
+        self._name = name
+        self.slowest_ms = 0  # since the last warning
+        self._warned_ms = None
+
+    def check(self, began_ms: int):
+        """Warn if the app, which has been running since `began_ms` (ticks), took too long."""
+        now_ms = time.ticks_ms()
+        took_ms = time.ticks_diff(now_ms, began_ms)
+        if took_ms < _SLOW_MS:
+            return
+        self.slowest_ms = max(self.slowest_ms, took_ms)
+        if self._warned_ms is None or time.ticks_diff(now_ms, self._warned_ms) >= _WARN_MS:
+            self._warned_ms = now_ms
+            text = "raftnow: %s blocked this node for %d ms: use await"
+            print(text % (self._name, self.slowest_ms))
+            self.slowest_ms = 0

@@ -1,0 +1,166 @@
+"""The crash log and the count of consecutive crashes.
+
+The count is kept in NVS. The log rotates between two files of limited size. This module imports
+nothing from raftnow, so that logging works even if other modules are broken.
+"""
+
+import io
+import os
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+    from raftnow.firmware.interfaces import Integers
+
+LOG = "crash.log"
+OLD_LOG = "crash.old"
+LOG_MAX = 4096  # bytes in each file
+_ENTRY_MAX = 1500  # bytes; truncates the repetitive traceback of a deep recursion
+
+CRASHES_MAX = 3  # after this many consecutive crashes, the board enters safe mode
+
+CAUSES = ("unknown", "power on", "reset", "watchdog", "deep sleep", "soft reset")
+_RESET = 2
+_WATCHDOG = 3
+
+
+class Crashes:
+    """Boot and crash counters in `numbers`, a firmware.board.nvs.NvsIntegers.
+
+    If `numbers` is None, nothing is counted.
+    """
+
+    def __init__(self, numbers: "Integers | None"):
+        self._numbers = numbers
+        self._was_reset = False  # this boot follows a reset, not a power cut or deep sleep
+        self._can_count = True
+
+    def starts(self):
+        """Return how often the firmware has started on this board."""
+        return self.get("starts")
+
+    def record_start(self):
+        """Record that the firmware is starting."""
+        self._can_count = self.set("starts", (self.starts() + 1) & 0x3FFFFFFF)
+        self.set("running", 1)
+
+    def record_clean_stop(self):
+        """Record that the firmware has stopped without a crash."""
+        self.set("running", 0)
+
+    def crashed(self):
+        """Record a crash. Return False if the count could not be saved."""
+        self.set("running", 0)
+        return self.count()
+
+    def count(self) -> bool:
+        """Count a crash that has ended an earlier start. Return False if that was not saved."""
+        return self.set("crashes", self.get("crashes") + 1)
+
+    def forget(self):
+        """Reset the count of consecutive crashes."""
+        self.set("crashes", 0)
+
+    def count_unlogged(self, cause: int):
+        """Count a crash that the firmware could not log itself. Call this first at boot.
+
+        Args:
+            cause: The result of machine.reset_cause().
+
+        Returns:
+            A description of the crash, or None if there was none.
+        """
+        self._was_reset = cause in (_RESET, _WATCHDOG)
+        if not self.get("running"):
+            return None
+        if cause == _WATCHDOG:
+            self.crashed()
+            return "the watchdog has restarted the board: the firmware was blocked"
+        if cause == _RESET:
+            self.crashed()
+            return "the chip was reset, or has panicked"
+        self.record_clean_stop()
+        return None
+
+    def consecutive(self):
+        """Return the number of crashes since the firmware last ran stably."""
+        return self.get("crashes")
+
+    def is_last_try(self) -> bool:
+        """Return True if one more crash would put the board in safe mode.
+
+        If NVS is full, so that crashes cannot be counted, this is assumed after any reset.
+        """
+        return self.consecutive() >= CRASHES_MAX - 1 or (self._was_reset and not self._can_count)
+
+    def limit_reached(self):
+        """Return True after CRASHES_MAX consecutive crashes, but only once: next boot retries."""
+        if self.consecutive() < CRASHES_MAX:
+            return False
+        self.forget()
+        return True
+
+    def get(self, name: str):
+        """Return the stored integer `name`, or 0 if there is none."""
+        return 0 if self._numbers is None else self._numbers.get(name)
+
+    def set(self, name: str, value: int):
+        """Store the integer `name`. Return False on failure."""
+        return self._numbers is not None and self._numbers.set(name, value)
+
+
+def write(head: str, write_details: "Callable[[Any], object] | None" = None):
+    """Append an entry of bounded size to the log. If the flash is full, delete older entries.
+
+    Args:
+        head: The entry's first line.
+        write_details: If given, `write_details(stream)` writes details, such as a traceback.
+
+    Raises:
+        OSError: The entry could not be written even after deleting the old ones.
+    """
+    try:
+        if os.stat(LOG)[6] > LOG_MAX - _ENTRY_MAX:
+            os.rename(LOG, OLD_LOG)
+    except OSError:
+        pass  # there is no log yet
+    for path in (OLD_LOG, LOG):
+        try:
+            _append(head, write_details)
+            return
+        except OSError:
+            _remove(path)
+    _append(head, write_details)
+
+
+def _append(head: str, write_details: "Callable[[Any], object] | None"):
+    with open(LOG, "ab") as file:
+        stream = _Bounded(file, _ENTRY_MAX - 1)
+        stream.write(head.encode())
+        stream.write(b"\n")
+        if write_details is not None:
+            write_details(stream)
+        file.write(b"\n")
+
+
+def _remove(path: str):
+    try:
+        os.remove(path)
+    except OSError:
+        pass
+
+
+class _Bounded(io.IOBase):
+    """A stream that writes at most `free_bytes` bytes to `file`, and discards the rest."""
+
+    def __init__(self, file: "Any", free_bytes: int):
+        self._file = file
+        self._free_bytes = free_bytes
+
+    def write(self, data: bytes):
+        chunk = data[: self._free_bytes]
+        self._free_bytes -= len(chunk)
+        self._file.write(chunk)
+        return len(data)

@@ -1,0 +1,286 @@
+"""The radio driver, built on MicroPython's `espnow`.
+
+All frames are broadcast, so that every node and the collector overhear all traffic.
+
+This module works around the following pitfalls of `espnow` (measured on v1.27.0):
+
+- Any call before a WLAN object exists crashes the chip, so the WLAN is created first.
+- The default receive buffer holds one frame. A larger one must be set before `active(True)`.
+- On dual-core chips, a frame can be read before it is complete, after which every read raises
+  ValueError. So only frames that the statistics have already counted are read.
+- A foreign frame of over 250 bytes has the same effect, and ESP-NOW is then restarted. Firmware
+  with ESP-NOW v2 accepts such a frame if the buffer has space for it.
+- `active(False)` forgets all peers, so the broadcast peer must be added again.
+- A soft reset leaves Wi-Fi as it was, and power saving loses frames. So the Wi-Fi state and the
+  power mode are always set explicitly.
+- If the transmit queue is full, `send` blocks for 2 seconds, so the queue is checked first.
+- MicroPython records every sender in a locked table, with which anyone could exhaust the board's
+  memory. So the table is unlocked and cleared.
+- The transmit queue may stay full forever (reported once, esp-idf #18682). Only a chip reset helps,
+  which `is_silent` signals.
+"""
+
+import random
+import time
+
+import espnow
+import machine
+import network
+
+from raftnow.firmware.config.values import FAR, FARTHEST, FAST, RATES
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+
+BROADCAST = b"\xff\xff\xff\xff\xff\xff"
+RXBUF_BYTES = const(4096)  # 15 full frames or 50 acks: enough while a sector is erased
+_QUEUE_MAX = const(24)  # frames in the transmit queue; the Wi-Fi driver has space for about 32
+_SENDERS_MAX = const(64)  # limit for MicroPython's sender table, at 74 bytes per entry
+_FAILURES_MAX = const(20)  # restart ESP-NOW after this many consecutive failures
+_RECOVERIES_MAX = const(3)  # after this many restarts of ESP-NOW, only a chip reset helps
+_STUCK_MS = const(1000)  # far longer than it takes to send or discard a frame
+_NO_MEM = const(-12391)
+_COUNT = const(0x3FFFFFFF)  # mask that keeps a counter within a small integer
+_LOCKED = const(2)
+_READ_ERRORS = (ValueError, OSError)
+
+
+class EspNowRadio:
+    """An ESP-NOW broadcast radio.
+
+    Args:
+        channel: The Wi-Fi channel (1..13).
+        rxbuf_bytes: The size of the receive buffer.
+        txpower: The maximum transmit power in dBm.
+        rate: One of firmware.config.values.RATES. The ESP32-C5 and C6 always send at FAR.
+
+    Attributes:
+        frame: The buffer that `receive` fills. It and the next three attributes are valid until the
+            next call of `receive`.
+        mac: The sender's MAC address (6 bytes).
+        rssi: The frame's signal strength in dBm.
+        ticks_ms: The frame's arrival time.
+    """
+
+    def __init__(
+        self, channel: int, rxbuf_bytes: int = RXBUF_BYTES, txpower: int = 20, rate: str = FAST
+    ):
+        self.frame = bytearray(espnow.MAX_DATA_LEN)
+        self.received = 0
+        self.resets = 0
+        self.sent = 0
+        self.busy = 0
+        self.failed = 0
+        self.is_silent = False  # transmission has failed, and only a chip reset helps
+        self._rxbuf_bytes = rxbuf_bytes
+        self._ahead = 0  # upper bound on the frames in the transmit queue
+        self._answered = 0  # frames that the Wi-Fi driver has sent or discarded
+        self._answered_ms = 0  # when `_answered` last changed, or the queue was last empty
+        self._failures = 0  # consecutive failures of `send`
+        self._recoveries = 0  # restarts of ESP-NOW since a frame was last sent
+        # recvinto fills in MAC, message, RSSI and ticks, and reuses the bytearray.
+        self._slot = [None, self.frame, 0, 0]
+        self._wlan = network.WLAN(network.STA_IF)
+        self._wlan.active(False)
+        network.WLAN(network.AP_IF).active(False)
+        self._wlan.active(True)
+        self._wlan.disconnect()
+        self._wlan.config(pm=network.WLAN.PM_NONE)
+        self._wlan.config(txpower=txpower)
+        self.rate = rate
+        if rate == FARTHEST:
+            # This node still receives the other rates, but nodes with those rates cannot receive
+            # its frames.
+            both = network.WLAN.PROTOCOL_DEFAULT | network.WLAN.PROTOCOL_LR
+            self._wlan.config(protocol=both)
+        self.espnow = espnow.ESPNow()
+        self._senders = self.espnow.peers_table  # type: ignore[unknown to the stubs]
+        self._wlan.config(channel=channel)
+        self.channel = channel
+        self._start()
+
+    def tune(self, channel: int):
+        """Switch to `channel`, which also affects frames that are queued for sending.
+
+        Returns:
+            False if that is impossible, because the app is connected to a router on another
+            channel, or is scanning for one.
+        """
+        try:
+            if self._wlan.isconnected():
+                self.follow()
+            else:
+                self._wlan.config(channel=channel)
+                self.channel = channel
+        except RuntimeError:  # Wi-Fi is scanning for a router
+            return False
+        return self.channel == channel
+
+    def follow(self):
+        """Follow a router to its channel, and return True if the channel has changed.
+
+        ESP-NOW is then restarted, as it would receive nothing on the new channel (esp-idf #18661).
+        """
+        channel = self._wlan.config("channel")
+        if channel == self.channel:
+            return False
+        self.channel = channel
+        self._start()
+        return True
+
+    def return_to(self, channel: int):
+        """Return to the cluster's `channel` after scanning for a router or leaving its network."""
+        try:
+            self._wlan.config(channel=channel)
+            self.channel = channel
+        except RuntimeError:
+            pass  # firmware.services.channels retries when it loses the leader
+        self._start()
+
+    def _start(self):
+        self.espnow.active(False)
+        self._complete = 0
+        self._is_odd = False
+        self._lost = self.espnow.stats()[3] - self.received
+        self.espnow.config(rxbuf=self._rxbuf_bytes)
+        self.espnow.active(True)
+        numbers = espnow.RATE_6M, espnow.RATE_1M, espnow.RATE_LORA_250K
+        try:
+            self.espnow.config(rate=numbers[RATES.index(self.rate)])
+        except OSError:
+            self.rate = FAR
+        self.espnow.add_peer(BROADCAST)
+        self._ahead = _QUEUE_MAX  # so that the first `send` starts the timer for a stuck queue
+
+    def off(self):
+        """Switch ESP-NOW off, which frees its receive buffer."""
+        self.espnow.active(False)
+
+    def _restart(self):
+        self.resets += 1
+        self._failures = 0
+        self._start()
+
+    @property
+    def mac(self):
+        return self._slot[0]
+
+    @property
+    def rssi(self):
+        return self._slot[2]
+
+    @property
+    def ticks_ms(self):
+        # `espnow` returns a 32-bit counter, but ticks_diff expects 30 bits.
+        return self._slot[3] & 0x3FFFFFFF
+
+    def receive(self):
+        """Read the next frame and return its length, or 0 if none. Never blocks or raises."""
+        try:
+            if not self._complete and not self._count_complete():
+                return 0
+            length = self.espnow.recvinto(self._slot, 0)
+        except _READ_ERRORS:
+            length = 0
+        if length:
+            self.received += 1
+            self._complete -= 1
+            if len(self._senders) > _SENDERS_MAX:
+                self._forget_senders()
+        else:
+            self._restart()
+        return length
+
+    def _count_complete(self):
+        """Return the number of complete frames in the receive buffer."""
+        if not self.espnow.any():  # does not allocate, unlike stats()
+            return 0
+        self._complete = (self.espnow.stats()[3] - self.received - self._lost) & _COUNT
+        if self._complete:
+            self._is_odd = False
+        elif self._is_odd:
+            raise ValueError  # still incomplete, so this is the remainder of an oversized frame
+        else:
+            self._is_odd = True
+        return self._complete
+
+    def _forget_senders(self):
+        """Unlock and clear the sender table.
+
+        The second word of a MicroPython dict holds a lock bit and, from bit 3 up, the length.
+        """
+        word = id(self._senders) + 4
+        if machine.mem32[word] == len(self._senders) << 3 | _LOCKED:
+            machine.mem32[word] -= _LOCKED
+            self._senders.clear()
+
+    def send(self, frame: "Any"):
+        """Broadcast `frame`, a memoryview of at most 250 bytes. Return True if it was queued.
+
+        This does not wait for space in the queue: Raft retransmits what is lost.
+        """
+        if self.is_silent or not self._has_space():
+            self.busy += 1
+            return False
+        try:
+            self.espnow.send(BROADCAST, frame, False)
+        except OSError as error:
+            self.failed += 1
+            self._failures += 1
+            if error.args[0] == _NO_MEM:
+                # The Wi-Fi driver failed for 2 seconds, although its queue had space.
+                self.is_silent = True
+            elif self._failures >= _FAILURES_MAX:
+                self._recover()
+            return False
+        self._failures = 0
+        self.sent += 1
+        return True
+
+    def sleep_us(self, us: int) -> None:
+        """Wait for `us` microseconds, so that a frame is sent in its time slot."""
+        time.sleep_us(us)
+
+    def _has_space(self):
+        self._ahead += 1
+        if self._ahead <= _QUEUE_MAX:
+            return True
+        packets, answered, _, _, _ = self.espnow.stats()
+        self._ahead = packets - answered + 1
+        now_ms = time.ticks_ms()
+        if answered != self._answered:
+            self._answered = answered
+            self._answered_ms = now_ms
+            self._recoveries = 0
+        elif packets == answered:
+            self._answered_ms = now_ms
+        elif time.ticks_diff(now_ms, self._answered_ms) > _STUCK_MS:
+            self._answered_ms = now_ms
+            self._recover()  # stuck frames would otherwise block the queue forever
+        return self._ahead <= _QUEUE_MAX
+
+    def _recover(self):
+        self._recoveries += 1
+        self.is_silent = self._recoveries > _RECOVERIES_MAX
+        self._restart()
+
+    def counts(self):
+        """Return the counters since boot, in the order of firmware.node.counts.RADIO."""
+        full = self.espnow.stats()[4]  # frames dropped because the receive buffer was full
+        return (
+            self.received,
+            full,
+            max(0, self._lost),
+            self.resets,
+            self.sent,
+            self.busy,
+            self.failed,
+        )
+
+
+def random_below(n: int):
+    """Return a random integer from 0 to n - 1. The radio, the entropy source, must be on."""
+    return random.getrandbits(16) * n >> 16

@@ -1,0 +1,125 @@
+"""Housekeeping between two steps: feeding the watchdog, checking the radio, collecting garbage."""
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.board.espnow import EspNowRadio
+
+HEALTHY_MS = 60_000  # uptime after which the crash count is reset
+_DEAF_MS = 60_000
+_CLUSTER_FRAMES = 1000  # a cluster sends this many in minutes, an unrelated sensor in days
+# The threshold for automatic collection, in bytes. MicroPython allocates at the lowest free
+# address, so the free heap beyond this much stays in one block, which `make ram` measures.
+GARBAGE_MAX = 18_000
+# With more heap in use than this, as on the active gateway, an ESP32 needs a lower threshold.
+_CROWDED_BYTES = 84_000
+_CROWDED_GARBAGE_MAX = 8000
+_GARBAGE_FRAMES = 16  # their garbage and that of one write stay below GARBAGE_MAX
+_MEASURE_FRAMES = 512  # between two measurements of the heap
+_OVERDUE_FRAMES = 64  # a measurement waits this long for a quiet moment
+
+
+class Watchdog:
+    """A feeder for the hardware watchdog, which feeds it only while the loop makes progress.
+
+    A stuck node would otherwise remain a member of the cluster while doing nothing. A watchdog
+    reset counts as a crash (firmware.board.supervisor).
+
+    Args:
+        feed: Feeds the hardware watchdog.
+        forget_crashes: Called once, after HEALTHY_MS.
+        now_ms: The current time. All times here are milliseconds that never wrap.
+    """
+
+    def __init__(
+        self, feed: "Callable[[], object]", forget_crashes: "Callable[[], object]", now_ms: int
+    ):
+        self.feed = feed
+        self._forget_crashes = forget_crashes
+        self._healthy_at_ms = now_ms + HEALTHY_MS
+        self._due_ms = None
+
+    def check(self, due_ms: int, now_ms: int):
+        """Feed the watchdog after a step whose next deadline is `due_ms`.
+
+        If that deadline has passed and is unchanged since the previous step, the loop made no
+        progress, and the watchdog is not fed.
+        """
+        if due_ms <= now_ms and due_ms == self._due_ms:
+            return
+        self._due_ms = due_ms
+        self.feed()
+        if self._forget_crashes is not None and now_ms >= self._healthy_at_ms:
+            self._forget_crashes()
+            self._forget_crashes = None
+
+
+class RadioCheck:
+    """A detector for faults of `radio` (an EspNowRadio) that only a restart can fix.
+
+    When ESP-NOW is short of memory, it may stop receiving without an error (micropython #18224).
+    """
+
+    def __init__(self, radio: "EspNowRadio"):
+        self._radio = radio
+        self._received = 0
+        self._received_ms = 0
+
+    def failure(self, now_ms: int, may_be_alone: bool = False):
+        """Return a description of the radio's fault, or None if it is healthy.
+
+        `may_be_alone` means that receiving nothing is normal right now. A board that really is
+        alone restarts only once, because the check starts only after _CLUSTER_FRAMES frames.
+        """
+        radio = self._radio
+        if radio.is_silent:
+            return "its radio has stopped sending"
+        if radio.received != self._received:
+            self._received = radio.received
+            self._received_ms = now_ms
+        if self._received < _CLUSTER_FRAMES or may_be_alone:
+            return None
+        if now_ms - self._received_ms >= _DEAF_MS:
+            return "it has received nothing for a minute"
+        return None
+
+
+def garbage_max(used_bytes: int) -> int:
+    """Return the threshold for automatic collection, given the heap in use after a collection."""
+    return GARBAGE_MAX if used_bytes < _CROWDED_BYTES else _CROWDED_GARBAGE_MAX
+
+
+class IdleGc:
+    """Garbage collection in idle periods, so that it rarely delays a response.
+
+    If GARBAGE_MAX is reached earlier, MicroPython still collects automatically.
+
+    Args:
+        collect: Runs a garbage collection.
+        measure: Returns the free heap in bytes. This scans the heap, and takes milliseconds.
+    """
+
+    def __init__(self, collect: "Callable[[], object]", measure: "Callable[[], int]"):
+        self._collect = collect
+        self._measure = measure
+        self._measure_at = 0
+        self._collect_now(0)
+
+    def free(self) -> int:
+        """Return the free heap in bytes after a recent collection."""
+        return self._free
+
+    def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
+        """Collect if that is due after `frames` since boot and `is_quiet()`; return True if so."""
+        if frames < self._due or frames < self._measure_at + _OVERDUE_FRAMES and not is_quiet():
+            return False
+        self._collect_now(frames)
+        return True
+
+    def _collect_now(self, frames: int):
+        self._collect()
+        self._due = frames + _GARBAGE_FRAMES
+        if frames >= self._measure_at:
+            self._free = self._measure()
+            self._measure_at = frames + _MEASURE_FRAMES

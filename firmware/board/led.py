@@ -1,0 +1,69 @@
+"""The status LED. Each state has a blink pattern that repeats every two seconds."""
+
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import RaftView
+
+STEP_MS = const(125)
+STEPS = const(16)
+
+# A pattern has one bit per step, least significant bit first.
+_LEADS = const(0xFFFF)
+_FOLLOWS = const(0x0001)
+_CAMPAIGNS = const(0x5555)
+_ALONE = const(0x0005)
+PATTERNS = (
+    ("is the leader", _LEADS),
+    ("follows a leader", _FOLLOWS),
+    ("campaigns", _CAMPAIGNS),
+    ("has no leader, or is not a member", _ALONE),
+)
+
+
+def pattern_of(raft: "RaftView", is_participating: bool):
+    """Return the pattern for `raft`. `is_participating` is False until the node has joined."""
+    if not is_participating or raft.configuration.role_of(raft.id) not in (
+        codes.VOTER,
+        codes.LEARNER,
+    ):
+        return _ALONE
+    if raft.role == codes.LEADER:
+        return _LEADS
+    if raft.role != codes.FOLLOWER:
+        return _CAMPAIGNS
+    return _ALONE if raft.leader == codes.NOBODY else _FOLLOWS
+
+
+def is_on(pattern: int, now_ms: int):
+    """Return True if `pattern` lights the LED at `now_ms`."""
+    return pattern >> now_ms // STEP_MS % STEPS & 1 == 1
+
+
+class Led:
+    """The status LED, which `switch(level)` drives. `is_low` means active low."""
+
+    def __init__(self, switch: "Callable[[bool], object]", is_low: bool = False):
+        self._is_low = is_low
+        self._switch = switch
+        self._step = -1
+        self._on = None
+
+    def show(self, raft: "RaftView", is_participating: bool, now_ms: int):
+        """Update the LED (see `pattern_of`). Call at least every STEP_MS."""
+        step = now_ms // STEP_MS
+        if step == self._step:
+            return
+        self._step = step
+        on = is_on(pattern_of(raft, is_participating), now_ms)
+        if on != self._on:
+            self._on = on
+            self._switch(on != self._is_low)
+
+    def off(self):
+        """Switch the LED off at shutdown."""
+        self._switch(self._is_low)

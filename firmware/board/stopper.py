@@ -1,0 +1,187 @@
+"""Interruption of an app that blocks the board for a second, or uses memory that Wi-Fi needs.
+
+A timer checks the app, even while it sleeps or computes, and sends it a Ctrl-C, so the traceback
+shows where the app was. The Ctrl-C comes from a second console that is attached only for that
+moment. If the app catches it, another one is sent. The same timer watches the app's locks.
+"""
+
+import io
+import os
+import time
+
+import esp32
+import machine
+
+from raftnow.firmware.api.runner import (
+    BLOCKED,
+    INTERRUPTS_MAX,
+    LOCK_OVERDUE,
+    MEMORY_EXCEEDED,
+    WATCH_MS,
+    Runner,
+)
+from raftnow.firmware.board import supervisor
+from raftnow.raft.message import const
+
+_BLOCKED_MS = const(800)  # leaves time for the next check, so an app is stopped within a second
+_LOADING_MS = const(5000)  # a large app takes seconds to compile
+_ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
+_WAITS_MAX = const(7)  # consecutive checks during which the node does not let the app run
+# In bytes. MicroPython's heap grows into ESP-IDF's memory in large steps: one leaves 40 KB, the
+# next only 1.5 KB. Of the 40 KB, queued frames may use 10, and an active gateway on Wi-Fi 13.
+_WIFI_NEEDS = const(12_000)
+_COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
+
+
+class _CtrlC(io.IOBase):
+    """A console that delivers one Ctrl-C each time `is_pending` is set.
+
+    It must then report no input: if the app has disabled Ctrl-C, dupterm_notify reads until then.
+    """
+
+    is_pending = False
+
+    def readinto(self, buffer: bytearray):
+        if not self.is_pending:
+            return None
+        self.is_pending = False
+        buffer[0] = 3
+        return 1
+
+
+_console = _CtrlC()
+
+
+def send_ctrl_c() -> None:
+    """Interrupt the code that is running. The KeyboardInterrupt may arrive a moment later."""
+    _console.is_pending = True
+    previous = os.dupterm(_console)
+    os.dupterm_notify(_console)
+    os.dupterm(previous)
+
+
+def is_ctrl_c(error: BaseException) -> bool:
+    """Return True if `error` came from a console, or False if Python code created it.
+
+    MicroPython raises the same preallocated object for every Ctrl-C, so send one and compare.
+    """
+    try:
+        send_ctrl_c()
+        # The interpreter raises it at the next jump at the latest.
+        for _ in range(_ARRIVES_MS // 10):
+            time.sleep_ms(10)
+    except KeyboardInterrupt as ctrl_c:
+        return error is ctrl_c
+    return False  # the app has disabled Ctrl-C
+
+
+class Stopper:
+    """A watchdog for the current run of `runner`."""
+
+    def __init__(self, runner: Runner):
+        self._why = None  # a violation, until the end of that time slice
+        self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
+        self._interrupts = 0  # in this time slice
+        self.is_interrupting = False  # an interrupt was sent, and may not have arrived yet
+        self._waits = 0
+        self._runner = runner
+        self._began_ms = 0
+        self._due_ms = None  # when to interrupt the app; None while it is not running
+        self._timer = _last_timer()
+        self._timer.init(mode=machine.Timer.PERIODIC, period=WATCH_MS, callback=self._check)
+
+    def close(self):
+        """Stop watching, because the app has terminated."""
+        self._timer.deinit()
+
+    @property
+    def is_running(self):
+        """True during the app's time slice, between `begin_slice` and `end_slice`."""
+        return self._due_ms is not None
+
+    def begin_slice(self, is_loading: bool = False):
+        """Begin a time slice of the app. `is_loading` allows more time, for an import."""
+        self._began_ms = time.ticks_ms()
+        allowed_ms = _LOADING_MS if is_loading else _BLOCKED_MS
+        self._due_ms = time.ticks_add(self._began_ms, allowed_ms)
+
+    def acknowledge(self) -> str | None:
+        """Acknowledge a KeyboardInterrupt in the app, and return the violation that caused it.
+
+        Returns None if we sent no interrupt. The violation may be from an earlier time slice, if a
+        `finally` block has awaited in the meantime.
+        """
+        self.is_interrupting = False
+        return self._why or self._earlier_why
+
+    def end_slice(self) -> str | None:
+        """End the app's time slice. Return the violation if it must be stopped, else None.
+
+        The stopper keeps watching, because the app's `finally` blocks may block too.
+        """
+        self._due_ms = None
+        if self._why is None and time.ticks_diff(time.ticks_ms(), self._began_ms) >= _COLLECTS_MS:
+            self._check_memory()  # before the node sends, which needs memory
+        if self.is_interrupting:
+            try:
+                time.sleep_ms(_ARRIVES_MS)  # a pending Ctrl-C must not interrupt the node
+            except KeyboardInterrupt:
+                pass
+            self.is_interrupting = False
+        why = self._why
+        if why is not None:
+            self._earlier_why = why
+            self._why = None
+            self._interrupts = self._waits = 0
+        return why
+
+    def _check(self, timer: object):
+        """Check the app. This timer callback may run between any two bytecode instructions."""
+        now_ms = supervisor.clock.now_ms()
+        is_overdue = self._runner.watch_locks(now_ms)
+        if self._why is None:
+            self._check_memory()
+        if self._due_ms is None:
+            if self._why is not None:  # `end_slice` will stop it, once the node lets it run again
+                self._waits += 1
+                if self._waits > _WAITS_MAX:
+                    self._runner.restart_without_app(self._why)
+            return
+        ticks = time.ticks_ms()
+        if time.ticks_diff(ticks, self._due_ms) >= 0:
+            self._why = self._why or BLOCKED
+        elif is_overdue and time.ticks_diff(ticks, self._began_ms) >= WATCH_MS // 2:
+            self._why = self._why or LOCK_OVERDUE
+        elif self._why is None or self._interrupts:
+            return
+        self._interrupts += 1
+        if self._interrupts > INTERRUPTS_MAX:
+            self._runner.restart_without_app(self._why)
+        self._runner.run.on_interrupt(self._why, now_ms)
+        self.begin_slice()
+        self.is_interrupting = True
+        send_ctrl_c()
+
+    def _check_memory(self):
+        # Memory is freed only after the app terminates, so an app being stopped may still hold it.
+        if self._earlier_why is None and is_wifi_short():
+            self._why = MEMORY_EXCEEDED
+
+
+def is_wifi_short():
+    """Return True if MicroPython's heap has grown into memory that Wi-Fi needs."""
+    try:
+        left = 0
+        for region in esp32.idf_heap_info(esp32.HEAP_DATA):
+            left += region[1]
+        return left < _WIFI_NEEDS
+    except MemoryError:
+        return True
+
+
+def _last_timer():
+    """Return the last of the chip's two or four timers, because apps use the first ones."""
+    try:
+        return machine.Timer(3)
+    except ValueError:
+        return machine.Timer(1)

@@ -1,0 +1,57 @@
+"""The active gateway's TCP connection to the broker."""
+
+import select
+import socket
+from errno import EAGAIN, EINPROGRESS
+
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.interfaces import Buffer
+
+_READ = const(512)
+
+
+class Stream:
+    """A non-blocking TCP connection to the IP address `host`. Methods raise OSError if it fails."""
+
+    def __init__(self, host: str, port: int):
+        self._socket = socket.socket()
+        self._socket.setblocking(False)
+        try:
+            self._socket.connect(socket.getaddrinfo(host, port)[0][-1])
+        except OSError as error:
+            if error.errno != EINPROGRESS:
+                self._socket.close()
+                raise
+        self._poller = select.poll()
+        self._poller.register(self._socket, select.POLLIN | select.POLLOUT)
+
+    def _can(self, mask: int):
+        return any([events & mask for _, events in self._poller.poll(0)])
+
+    def is_open(self):
+        """Return True once the peer has answered the connection attempt."""
+        return self._can(select.POLLOUT)
+
+    def read(self):
+        """Return up to _READ bytes that have arrived, or b"" if there are none."""
+        if not self._can(select.POLLIN):
+            return b""
+        data = self._socket.recv(_READ)
+        if not data:
+            raise OSError("closed by the peer")
+        return data
+
+    def write(self, data: "Buffer"):
+        """Send as much of `data` as possible, and return the number of bytes sent."""
+        try:
+            return self._socket.send(data)
+        except OSError as error:
+            if error.errno != EAGAIN:
+                raise
+            return 0
+
+    def close(self):
+        self._socket.close()

@@ -1,0 +1,213 @@
+"""The supervisor, which starts the firmware and restarts it after a crash, so no board sits idle.
+
+boot.py calls `needs_safe_mode`, and main.py calls `run`. An unhandled error is written to the crash
+log, and the board restarts after a pause. It stays at the REPL (safe mode) if the BOOT button is
+held, after three consecutive crashes, or if a restart would not help.
+"""
+
+import gc
+import json
+import os
+import sys
+import time
+
+import machine
+import micropython
+
+from raftnow.firmware.board import crashes
+from raftnow.firmware.board.clock import MonotonicClock
+from raftnow.firmware.board.housekeeping import Watchdog
+from raftnow.firmware.board.nvs import NvsIntegers
+from raftnow.firmware.storage import nvs
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+_CONFIG = "config.json"
+_BUTTON = "button"  # the setting with the button's GPIO, or -1 for none
+# The BOOT button's GPIO (active low) by chip name. Other chips use GPIO 0.
+_BUTTONS = (("C2", 9), ("C3", 9), ("C6", 9), ("C5", 28))
+_RESTART_AFTER_MS = 1000  # slows down a crash loop, whose log entries would wear out the flash
+_UNCOUNTED_AFTER_MS = 60000  # longer if crashes cannot be counted, as the loop then never ends
+_DAY_MS = 86_400_000
+_REPR_MAX = 200
+
+_crashes = None
+_is_armed = False
+clock = MonotonicClock()
+
+
+class Restart(BaseException):
+    """Raised by `restart`, with its arguments, so that the app is stopped on the way to `run`."""
+
+
+def needs_safe_mode():
+    """Return True if the board must stay at the REPL, and print and log the reason."""
+    why = None
+    lost = get_crashes().count_unlogged(machine.reset_cause())
+    if lost:
+        log(lost)
+    if _is_held(button()):
+        why = "the BOOT button is held"
+    elif get_crashes().limit_reached():
+        trial = get_crashes().get(nvs.TRIAL)
+        if trial > 0:  # firmware.services.restarts
+            get_crashes().set(nvs.TRIAL, -trial)
+            log("%d crashes in a row: from now on without the last change" % crashes.CRASHES_MAX)
+        else:
+            why = "%d crashes in a row" % crashes.CRASHES_MAX
+    if why:
+        why = "safe mode: " + why
+        log(why)
+        _say(why)
+    return why is not None
+
+
+def run(start: "Callable"):
+    """Run the firmware. If it raises, log and count the crash, and restart the board.
+
+    Args:
+        start: Initialises the board. It returns (run, None), where `run()` never returns, or (None,
+            reason) if the board must stay at the REPL.
+    """
+    get_crashes().record_start()
+    try:
+        run, why = start()
+        if run is not None:
+            run()
+            why = "the firmware has ended"
+        log(why)
+    except KeyboardInterrupt:
+        why = "stopped from the keyboard"
+    except Restart as request:
+        why, is_crash = request.args
+        _reset(why, is_crash)
+    except BaseException as error:
+        _crash(error)
+        why = "stopped from the keyboard after a crash"
+    # A host that wants the REPL may send Ctrl-C twice: ignore the second one.
+    micropython.kbd_intr(-1)
+    get_crashes().record_clean_stop()
+    _leave_watchdog(_DAY_MS)
+    _say(why)
+    micropython.kbd_intr(3)
+
+
+def log_error(error: BaseException, prefix: str = ""):
+    """Print and log an exception. If an app raised it, `prefix` is a prefix that names the app."""
+    sys.print_exception(error)
+    text = prefix + repr(error)[:_REPR_MAX]
+    log(text, lambda stream: sys.print_exception(error, stream))
+
+
+def restart(why: str, is_crash: bool = False):
+    """End the firmware, log the reason and restart the board. This never returns.
+
+    It counts as a crash only if `is_crash` is set.
+    """
+    raise Restart(why, is_crash)
+
+
+def _reset(why: str, is_crash: bool) -> None:
+    try:
+        log("restarts: " + why)
+        if is_crash:
+            get_crashes().crashed()
+        else:
+            get_crashes().record_clean_stop()
+    finally:
+        machine.reset()
+
+
+def start_watchdog(timeout_s: int):
+    """Start the hardware watchdog, and return the housekeeping.Watchdog that feeds it."""
+    global _is_armed
+    _is_armed = True
+    feed = machine.WDT(timeout=timeout_s * 1000).feed
+    return Watchdog(feed, get_crashes().forget, clock.now_ms())
+
+
+def button():
+    """Return the BOOT button's GPIO from the config or the chip's default; -1 means none."""
+    try:
+        with open(_CONFIG) as file:
+            pin = json.load(file)[_BUTTON]
+        if isinstance(pin, int):
+            return pin
+    except Exception:
+        pass  # the config is missing or damaged, or has no button setting
+    return default_button(os.uname().machine)
+
+
+def default_button(name: str):
+    """Return the BOOT button's GPIO on a board whose os.uname().machine is `name`."""
+    chip = name.upper().replace("-", "").split("ESP32")[-1]
+    for part, pin in _BUTTONS:
+        if chip.startswith(part):
+            return pin
+    return 0
+
+
+def _is_held(pin: int):
+    if pin < 0:
+        return False
+    try:
+        return machine.Pin(pin, machine.Pin.IN, machine.Pin.PULL_UP).value() == 0
+    except ValueError as error:
+        print("raftnow: no button at GPIO %d: %s" % (pin, error))
+        return False
+
+
+def get_crashes() -> crashes.Crashes:
+    """Return this board's crash counter."""
+    global _crashes
+    if _crashes is None:
+        try:
+            numbers = NvsIntegers()
+        except OSError as error:
+            print("raftnow: crashes are not counted:", error)
+            numbers = None
+        _crashes = crashes.Crashes(numbers)
+    return _crashes
+
+
+def _crash(error: BaseException):
+    """Log `error`, and restart after a pause. Returns only if Ctrl-C ends the pause."""
+    gc.collect()  # the log needs memory, which may have run out
+    counted = False
+    try:
+        counted = get_crashes().crashed()
+        log_error(error)
+    except BaseException:
+        pass  # restart anyway
+    pause_ms = _RESTART_AFTER_MS if counted else _UNCOUNTED_AFTER_MS
+    _leave_watchdog(2 * pause_ms)
+    try:
+        time.sleep_ms(pause_ms)
+    except KeyboardInterrupt:
+        return
+    machine.reset()
+
+
+def _leave_watchdog(timeout_ms: int):
+    """Give the watchdog a long timeout: it is no longer fed, and cannot be disabled."""
+    if _is_armed:
+        machine.WDT(timeout=timeout_ms)
+
+
+def log(text: str, write_details: "Callable[[Any], object] | None" = None):
+    """Write an entry to the crash log, as crashes.write does."""
+    cause = machine.reset_cause()
+    cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
+    facts = (get_crashes().starts(), clock.now_ms(), cause, text)
+    try:
+        crashes.write("start %d, %d ms, after %s: %s" % facts, write_details)
+    except OSError as error:
+        print("raftnow: could not write %s: %s" % (crashes.LOG, error))
+
+
+def _say(why: str):
+    print("raftnow: %s. The firmware is not running." % why)
+    print("raftnow: 'raftnow logs' says more; machine.reset() restarts the board")

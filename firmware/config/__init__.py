@@ -1,0 +1,186 @@
+"""The board's config file, written by a host: its role, its node id and its cluster."""
+
+import json
+from binascii import unhexlify
+
+from raftnow.firmware.config.values import (
+    CHANNELS,
+    FAR,
+    FARTHEST,
+    RATES,
+    ConfigError,
+    check_node_name,
+    pop_choice,
+    pop_int,
+)
+from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
+from raftnow.raft.membership import VOTERS_MAX, Configuration
+from raftnow.raft.message import COUNTER_LIMIT, FIRST_CLIENT_ID, VOTER, const
+from raftnow.raft.settings import Settings
+
+ROLES = ("node", "collector")
+
+_PIN_MAX = const(48)
+
+
+class Config:
+    """The validated settings of one board.
+
+    The attributes up to `rate` exist in both roles. A collector also has `collector`, and a node
+    has all the others. The setting `button` (a GPIO) is only validated here:
+    firmware.board.supervisor reads it.
+
+    Args:
+        values: The parsed JSON of the config file.
+
+    Attributes:
+        role: One of ROLES.
+        channel: The radio channel (1..13).
+        led: The LED's GPIO, or -1 for none.
+        led_low: True if the LED is active low.
+        watchdog_s: The watchdog timeout.
+        cpu_mhz: The CPU frequency (80, 160 or 240), if the chip supports it.
+        txpower: The transmit power (2..20 dBm).
+        rate: One of firmware.config.values.RATES.
+        collector: A firmware.config.collector.CollectorSettings.
+        faults: True if clients may inject faults.
+        relay: False if the node must neither relay frames nor ask for that.
+        id: The node id (1..223).
+        name: The node's name, or "" if it has none.
+        cluster: The cluster's name.
+        secret: The cluster secret, as bytes.
+        secret_number: The number of that secret (0..15).
+        next_secret: The new secret during a secret rotation, otherwise None.
+        generation: The cluster's generation (firmware.node.recovery).
+        initial_configuration: The Configuration that bootstraps a new cluster. It is empty on a
+            node that joins an existing one.
+        bytes_max: The capacity of a new store. A node with a journal keeps the one that it has.
+        ephemeral_s: How long this node's ephemeral keys outlive its contact with the leader.
+        gateway: A firmware.config.gateway.GatewaySettings, or None if this node cannot be the
+            MQTT gateway.
+        settings: The core's raft.settings.Settings.
+
+    Raises:
+        ConfigError: A setting is missing, invalid or unknown.
+    """
+
+    def __init__(self, values: dict):
+        if not isinstance(values, dict):
+            raise ConfigError("the config is not a JSON object")
+        values = dict(values)  # settings are popped as they are read, so any left are unknown
+        self.role = pop_choice(values, "role", ROLES)
+        self.channel = pop_int(values, "channel", 1, CHANNELS, 1)
+        pop_int(values, "button", -1, _PIN_MAX, -1)
+        self.led = pop_int(values, "led", -1, _PIN_MAX, -1)
+        self.led_low = pop_choice(values, "led_low", (False, True))
+        self.watchdog_s = pop_int(values, "watchdog_s", 2, 600, 20)
+        self.cpu_mhz = pop_choice(values, "cpu_mhz", (240, 160, 80))
+        self.txpower = pop_int(values, "txpower", 2, 20, 20)
+        self.rate = pop_choice(values, "rate", RATES)
+        if self.role == "collector":
+            from raftnow.firmware.config import collector as collector_config
+
+            self.collector = collector_config.CollectorSettings(values)
+            for name in values:
+                raise ConfigError("unknown setting %r" % name)
+            return
+        self.faults = pop_choice(values, "faults", (False, True))
+        self.relay = pop_choice(values, "relay", (True, False))
+        self.id = pop_int(values, "id", 1, FIRST_CLIENT_ID - 1)
+        self.name = check_node_name(values.pop("name"), self.id) if "name" in values else ""
+        self.cluster = values.pop("cluster", None)
+        if not isinstance(self.cluster, str) or not 1 <= len(self.cluster) <= 32:
+            raise ConfigError("cluster must be a name of 1 to 32 characters")
+        self.secret = parse_secret("secret", values.pop("secret", None))
+        self.secret_number = pop_int(values, "secret_number", 0, 15, 0)
+        self.next_secret = None
+        if "next_secret" in values:
+            self.next_secret = parse_secret("next_secret", values.pop("next_secret"))
+        self.generation = pop_int(values, "generation", 1, 65535, 1)
+        self.initial_configuration = _initial_configuration(values.pop("voters", []), self.id)
+        self.bytes_max = pop_int(values, "bytes_max", 100, 16384, BYTES_MAX)
+        self.ephemeral_s = pop_int(values, "ephemeral_s", 1, 3600, 5)
+        self.gateway = None
+        gateway_values = values.pop("gateway", None)
+        if gateway_values:
+            from raftnow.firmware.config import gateway
+
+            self.gateway = gateway.GatewaySettings(gateway_values, self.cluster)
+        settings: dict = {}
+        if self.rate == FARTHEST:  # a frame takes 4 ms of airtime
+            settings = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
+            settings["slot_ms"] = 8
+        elif self.rate == FAR:  # a frame takes 1 ms
+            settings["slot_ms"] = 3
+        settings["vote"] = pop_choice(values, "vote", (True, False))
+        defaults = Settings()  # documents and validates the remaining settings
+        for name in list(values):
+            if not hasattr(defaults, name):
+                raise ConfigError("unknown setting %r" % name)
+            settings[name] = pop_int(values, name, 0, 1 << 29)
+        try:
+            self.settings = Settings(**settings)
+        except (TypeError, ValueError) as error:
+            raise ConfigError(str(error))
+
+    def new_state_machine(self):
+        """Create the state machine, which must be the same on all nodes of the cluster."""
+        return KeyValueStore(self.bytes_max)
+
+
+def load(path: str = "config.json"):
+    """Read and validate a config file.
+
+    Raises:
+        ConfigError: The file is missing, is not JSON, or has an invalid setting.
+    """
+    try:
+        with open(path) as file:
+            values = json.load(file)
+    except OSError:
+        raise ConfigError("there is no %s: set up the board with 'raftnow flash'" % path)
+    except (ValueError, RuntimeError, MemoryError):  # deep nesting raises the last two
+        raise ConfigError("%s is not JSON: set up the board again with 'raftnow flash'" % path)
+    return Config(values)
+
+
+def _initial_configuration(voters: list, node_id: int):
+    """Build the initial configuration from the setting `voters`.
+
+    Each voter is an id, [id, incarnation] or [id, incarnation, chip]. The incarnation defaults to
+    1, and a missing chip id is learned later.
+    """
+    if not isinstance(voters, list) or len(voters) > VOTERS_MAX:
+        raise ConfigError("voters must be a list of at most %d ids" % VOTERS_MAX)
+    members = []
+    for voter in voters:
+        names = "id in voters", "incarnation in voters", "chip in voters"
+        given = voter if isinstance(voter, list) else [voter]
+        given = dict(zip(names, given))  # noqa: B905  MicroPython's zip has no `strict`
+        member = pop_int(given, names[0], 1, FIRST_CLIENT_ID - 1)
+        incarnation = pop_int(given, names[1], 1, 65535, 1)
+        chip = pop_int(given, names[2], 0, COUNTER_LIMIT - 1, 0)
+        members.append((member, incarnation, VOTER, chip))
+    ids = [member for member, _, _, _ in members]
+    if len(set(ids)) != len(ids):
+        raise ConfigError("voters contains an id twice: %r" % voters)
+    if ids and node_id not in ids:
+        raise ConfigError(
+            "voters lacks the node's own id %d; leave voters empty if the node joins a cluster"
+            % node_id
+        )
+    return Configuration(members)
+
+
+def parse_secret(name: str, text: str) -> bytes:
+    """Decode the cluster secret in the setting `name`. Raises ConfigError."""
+    try:
+        secret = unhexlify(text)
+    except (ValueError, TypeError):
+        secret = b""
+    if not 16 <= len(secret) <= 64:
+        raise ConfigError(
+            "%s must be 16 to 64 bytes, as 32 to 128 hexadecimal digits: restore it from a copy"
+            " of cluster.toml" % name
+        )
+    return secret

@@ -1,0 +1,41 @@
+"""The settings of the MQTT gateway."""
+
+from raftnow.firmware.config.values import ConfigError, pop_int, pop_string
+from raftnow.firmware.store.encoding import is_decimal
+
+
+class GatewaySettings:
+    """The validated settings of the `gateway` table.
+
+    Attributes:
+        cluster_name: The cluster's name.
+        wifi, wifi_password: The SSID and password of the router's network.
+        broker, port: The broker's IP address and port.
+        user, password: The credentials for the broker.
+        entities: {key, or prefix followed by "*": {option: value}}, with Home Assistant's options,
+            `component` and `exclude`. Only the host checks them (host_ui.client.cluster_schema).
+
+    Raises:
+        ConfigError: A setting is missing, invalid or unknown.
+    """
+
+    def __init__(self, values: dict, cluster_name: str):
+        self.cluster_name = cluster_name
+        if not isinstance(values, dict):
+            raise ConfigError("gateway must be a table")
+        values = dict(values)
+        self.wifi = pop_string(values, "wifi", 1, 32)
+        self.wifi_password = pop_string(values, "wifi_password", 8, 63, "")
+        self.broker = pop_string(values, "broker", 1, 63)
+        parts = self.broker.split(".")
+        if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
+            text = "broker must be an IP address, like 192.168.1.5, not %r: boards do not use DNS"
+            raise ConfigError(text % self.broker)
+        self.port = pop_int(values, "port", 1, 65535, 1883)
+        if self.port == 8883:
+            raise ConfigError("port 8883 needs TLS, for which boards lack the memory: use 1883")
+        self.user = pop_string(values, "user", 1, 64, "")
+        self.password = pop_string(values, "password", 1, 64, "")
+        self.entities = values.pop("entities", {})
+        for name in values:
+            raise ConfigError("unknown setting %r of gateway" % name)

@@ -1,1 +1,0 @@
-"""Keeping a board running: restarts after crashes, safe mode, the watchdog, and counters."""

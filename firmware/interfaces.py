@@ -1,0 +1,441 @@
+"""What a node needs from its hardware, its services and the platform that runs its app.
+
+Like `raft.interfaces`, this module exists for readers and type checkers, and is not on boards. The
+protocols are structural, and complete: a node uses nothing that they do not declare.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Protocol
+
+from raftnow.raft.interfaces import Buffer, Radio
+from raftnow.raft.membership import Configuration
+from raftnow.raft.settings import Settings
+
+
+class Service(Protocol):
+    """Anything in a node that has a timer. `Replica.add` makes the driver call it.
+
+    Most are in firmware.services, but a few parts of firmware.node have timers too. Services run
+    in the order in which they were added, before the core's own timers.
+    """
+
+    due_ms: int
+    """When `tick` is called next. It belongs to the Replica: use `Replica.schedule` to lower it."""
+
+    wakes_on: int
+    """The events after which `tick` is called at once: bits from firmware.node.replica.
+
+    Only `tick` may change it.
+    """
+
+    def tick(self, now_ms: int, /) -> int:
+        """Do what is due, without blocking, and return when to be called again (ms).
+
+        The call may come earlier, and up to 10 ms later. A flash erase or an app can delay it more.
+        """
+        ...
+
+
+class NodeRadio(Radio, Protocol):
+    """A node's radio, such as firmware.board.espnow.EspNowRadio."""
+
+    @property
+    def rate(self) -> str:
+        """The transmit rate: one of firmware.config.values.RATES."""
+        ...
+
+    @property
+    def rssi(self) -> int:
+        """The signal strength of the frame in `frame`, in dBm."""
+        ...
+
+    @property
+    def channel(self) -> int:
+        """The channel that the radio is on."""
+        ...
+
+    def tune(self, channel: int, /) -> bool:
+        """Switch to `channel`. Return False if a router holds the radio on another one."""
+        ...
+
+    def counts(self) -> Sequence[int]:
+        """Return the counters that firmware.node.counts.RADIO names."""
+        ...
+
+
+class JournalStorage(Protocol):
+    """The medium of a journal, such as firmware.storage.ring_storage.RingStorage.
+
+    It persists records in order, and knows which states a power cut can leave. The journal defines
+    what the records mean. If a method raises OSError, the node must restart.
+    """
+
+    # Reading, once after boot.
+
+    def find(self) -> None:
+        """Locate the journal, and begin to read it. Raises JournalDamaged."""
+        ...
+
+    def read(self, n: int, /) -> Buffer:
+        """Return the next `n` bytes of the current part, or fewer at its end."""
+        ...
+
+    def next_part(self) -> int | None:
+        """Begin the next part and return its first sequence number, or None after the last."""
+        ...
+
+    def location(self, at: int, /) -> str:
+        """Describe offset `at` of the current part, for an error message."""
+        ...
+
+    def is_torn(self, at: int, is_short: bool, /) -> bool:
+        """Return True if a power cut explains the invalid record at offset `at`."""
+        ...
+
+    def mark(self, at: int, /) -> None:
+        """Set the mark of the complete record at offset `at`."""
+        ...
+
+    def cut(self, at: int, /) -> None:
+        """Discard the torn record at offset `at`."""
+        ...
+
+    # Writing.
+
+    def append(self, record: Buffer, sequence: int, /) -> None:
+        """Append `record` with number `sequence`. It is durable when `sync` returns."""
+        ...
+
+    def sync(self) -> None:
+        """Block until all records are durable."""
+        ...
+
+    def begin(self) -> None:
+        """Begin a new journal, to which the following records go. The old one stays valid."""
+        ...
+
+    def finish(self) -> None:
+        """Replace the old journal with the new one, atomically and durably."""
+        ...
+
+    def discard(self) -> None:
+        """Give up the journal that was found, because a new one is about to begin."""
+        ...
+
+    def needs_compaction(self) -> bool:
+        """Return True if the journal must be rewritten soon."""
+        ...
+
+    def background_erase(self) -> None:
+        """Erase one of the `dirty` sectors."""
+        ...
+
+    def needs_erase(self) -> bool:
+        """Return True if that cannot wait until the node is idle."""
+        ...
+
+    # The counters, which firmware.storage.base.WearCounters implements and describes.
+
+    writes: int
+    written: int
+    erases: int
+    forced: int
+    saves: int
+    save_ms: int
+    save_ms_max: int
+    sectors: int
+    ready: int
+    dirty: int
+    bad: int
+
+    def note_save(self, ms: int, /) -> None: ...
+    def lifetime_erases(self) -> int: ...
+    def years(self, uptime_s: int, /) -> int | None: ...
+
+
+class Integers(Protocol):
+    """Persistent integers outside the journal, such as firmware.board.nvs.NvsIntegers."""
+
+    def get(self, name: str, /) -> int:
+        """Return the integer `name`, or 0 if it is not set."""
+        ...
+
+    def set(self, name: str, value: int, /) -> bool:
+        """Store the integer `name` durably. Return False if there is no space."""
+        ...
+
+
+class Identity(Protocol):
+    """What identifies a board even if its journal is lost: firmware.board.identity.ChipIdentity."""
+
+    @property
+    def chip(self) -> int:
+        """The chip id, of 30 bits."""
+        ...
+
+    @property
+    def numbers(self) -> Integers: ...
+
+    def has_joined(self) -> bool:
+        """Return True if a journal was ever created on this chip (node identity rule)."""
+        ...
+
+    def mark_joined(self) -> None:
+        """Record that durably. Raises OSError if it cannot."""
+        ...
+
+    def keep_channel(self, channel: int, /) -> None:
+        """Save the radio channel for the next boot."""
+        ...
+
+
+class Files(Protocol):
+    """The files that hold apps, such as firmware.board.files.Files. Methods raise OSError."""
+
+    def names(self) -> list[str]: ...
+    def open(self, name: str, mode: str, /) -> Any: ...
+    def rename(self, name: str, new: str, /) -> None: ...
+    def remove(self, name: str, /) -> None: ...
+
+    def free_kb(self) -> int:
+        """Return the KB available to a new app, including the reserve."""
+        ...
+
+    def keep_reserve(self) -> Iterable[None]:
+        """Reserve flash for the next app, one block in each iteration."""
+        ...
+
+    def release_reserve(self) -> None:
+        """Release one block of the reserve."""
+        ...
+
+
+class Stream(Protocol):
+    """A non-blocking TCP connection, such as firmware.board.stream.Stream. It raises OSError."""
+
+    def is_open(self) -> bool:
+        """Return True once the peer has answered the connection attempt."""
+        ...
+
+    def read(self) -> bytes:
+        """Return some of the bytes that have arrived, or b"" if there are none."""
+        ...
+
+    def write(self, data: Buffer, /) -> int:
+        """Send as much of `data` as possible, and return the number of bytes sent."""
+        ...
+
+    def close(self) -> None: ...
+
+
+class Router(Protocol):
+    """The Wi-Fi network of the MQTT gateway, such as firmware.board.wifi.Router."""
+
+    def join(self) -> None:
+        """Start to join the network, without blocking."""
+        ...
+
+    def is_connected(self) -> bool: ...
+
+    def failure_reason(self) -> int:
+        """Return MicroPython's WLAN status."""
+        ...
+
+    def settle(self) -> int:
+        """Resume the reception of frames after joining, and return the router's channel."""
+        ...
+
+    def leave(self, channel: int, /) -> None:
+        """Leave the network, and return to the cluster's `channel`."""
+        ...
+
+    def make_room(self) -> None:
+        """Prepare the heap for the MQTT client, which is about to be loaded."""
+        ...
+
+    def connect(self, host: str, port: int, /) -> Stream: ...
+
+
+class Hardware(Protocol):
+    """What `assemble` needs of a board, or of a simulated one.
+
+    Parts keep the objects and bound methods that they need, so no call goes through it at run time.
+    The LED and the watchdog are not here, because they belong to the main loop.
+    """
+
+    @property
+    def radio(self) -> NodeRadio: ...
+
+    @property
+    def identity(self) -> Identity: ...
+
+    @property
+    def files(self) -> Files: ...
+
+    def open_storage(self) -> JournalStorage: ...
+
+    def new_router(self) -> Router | None:
+        """Return the router if this node can be the MQTT gateway, otherwise None."""
+        ...
+
+    def clock_ms(self) -> int:
+        """Return the time in milliseconds. It never wraps."""
+        ...
+
+    def random_below(self, n: int, /) -> int:
+        """Return a random integer from 0 to n - 1."""
+        ...
+
+    def random_bytes(self, n: int, /) -> bytes: ...
+
+    def free_heap(self) -> int:
+        """Return the free heap in bytes."""
+        ...
+
+    def sleep_ms(self, ms: int, /) -> None:
+        """Stall the node, for an injected fault."""
+        ...
+
+    def restart(self, reason: str, /) -> None:
+        """Reset the chip. A simulated node may first finish its step."""
+        ...
+
+
+class Platform(Protocol):
+    """What firmware.api.runner.Runner needs from a board or a simulated node."""
+
+    def load(self, number: int) -> list[str]:
+        """Make app `number` importable, where 0 is the local app. Raises if it cannot be read.
+
+        Returns:
+            The names of its modules, starting with the one that has `main`.
+        """
+        ...
+
+    def open(self, run: Any) -> None:
+        """Create an empty event loop for `run`.
+
+        From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
+        task exceptions to `run.fail`.
+        """
+        ...
+
+    def close(self) -> bool:
+        """Drop the event loop and the app's modules. Return False if memory was not reclaimed."""
+        ...
+
+    def create_task(self, coroutine: Any) -> Any:
+        """Start a task in that event loop."""
+        ...
+
+    def import_module(self, name: str) -> Any:
+        """Import and return a module of the app."""
+        ...
+
+    def classify(self, error: BaseException) -> str | None:
+        """Return the violation if the platform raised `error` to stop the app, otherwise None.
+
+        If `error` must end the firmware, as Ctrl-C does, the platform sees to that.
+        """
+        ...
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        """Return (file, line) for each frame in the traceback of `error`, innermost last."""
+        ...
+
+    def suspended_at(self, task: Any) -> list[tuple[str, int]]:
+        """Return the frames in which `task` waits, like `traceback`. It need not survive that."""
+        ...
+
+    def print_line(self, text: str) -> None:
+        """Print a line on the console."""
+        ...
+
+    def rtc_memory(self, *data: bytes) -> Any:
+        """Read or write bytes that survive a restart, like machine.RTC().memory."""
+        ...
+
+    def force_restart(self, why: str) -> None:
+        """Release all pins at once, and restart the node. This never returns."""
+        ...
+
+    def reset(self) -> None:
+        """Reset the chip, like machine.reset. This counts as a crash."""
+        ...
+
+    def deepsleep(self, *time_ms: int) -> None:
+        """Enter deep sleep, like machine.deepsleep."""
+        ...
+
+    def log(self, error: BaseException, prefix: str) -> None:
+        """Write `error` to the crash log, if there is one."""
+        ...
+
+    def log_line(self, text: str) -> None:
+        """Write `text` to the crash log, if there is one."""
+        ...
+
+    def on_stable(self) -> None:
+        """Called when the app has run for a minute without a failure."""
+        ...
+
+
+class CrashCounter(Protocol):
+    """The count of consecutive crashes that apps add to: firmware.board.crashes.Crashes."""
+
+    def count(self) -> bool: ...
+    def forget(self) -> None: ...
+    def is_last_try(self) -> bool: ...
+
+
+class LogView(Protocol):
+    """The part of raft.log.Log that `RaftView` shows."""
+
+    @property
+    def last_index(self) -> int: ...
+    def term_at(self, index: int, /) -> int | None: ...
+
+
+class RaftView(Protocol):
+    """What a service or the API may read of the core; raft.state.RaftState describes the members.
+
+    At run time it is the core itself, so it costs nothing. The type checker rejects all else.
+    """
+
+    @property
+    def id(self) -> int: ...
+    @property
+    def identity(self) -> int: ...
+    @property
+    def epoch(self) -> int: ...
+    @property
+    def settings(self) -> Settings: ...
+    @property
+    def configuration(self) -> Configuration: ...
+    @property
+    def role(self) -> int: ...
+    @property
+    def term(self) -> int: ...
+    @property
+    def leader(self) -> int: ...
+    @property
+    def log(self) -> LogView: ...
+    @property
+    def commit_index(self) -> int: ...
+    @property
+    def applied_index(self) -> int: ...
+    @property
+    def sent_index(self) -> int: ...
+    @property
+    def now_ms(self) -> int: ...
+    @property
+    def election_at_ms(self) -> int: ...
+    @property
+    def leader_contact_ms(self) -> int: ...
+    @property
+    def throttled_until_ms(self) -> int: ...
+    @property
+    def followers(self) -> Mapping[int, object]: ...
+    def is_current(self) -> bool: ...
+    def is_recently_active(self, peer: int, /) -> bool: ...
+    def random_below(self, n: int, /) -> int: ...

@@ -1,1 +1,0 @@
-"""Cluster membership: node identity, joining, peer verification, recovery, secret rotation."""

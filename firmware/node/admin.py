@@ -1,0 +1,41 @@
+"""Codes used in admin requests (ADMIN_REQUEST), polls (POLL) and their results.
+
+The core's codec encodes these frames, but treats the codes as opaque. `firmware.node.requests`
+handles them, and `host_ui.client.admin_names` describes them.
+"""
+
+from raftnow.raft.message import const
+
+# The parts of a node's state that a POLL can request.
+STORE = const(0)  # a range of keys (firmware.store.pages)
+MEMBERS = const(1)
+COUNTS = const(2)  # firmware.node.counts
+NEIGHBOURS = const(3)  # firmware.node.neighbours
+WEAR = const(4)  # firmware.node.counts
+APP_STATUS = const(5)  # firmware.services.apps
+GATEWAY_STATUS = const(6)  # firmware.services.gateway.gateway
+CORRUPTION = const(7)  # u8: 1 if the store has diverged (firmware.node.corruption), otherwise 0
+
+# The operations that an ADMIN_REQUEST asks the leader to perform.
+ADMIN_TRANSFER = const(1)
+ADMIN_REMOVE = const(2)
+ADMIN_PROMOTE = const(3)
+ADMIN_DEMOTE = const(4)
+ADMIN_MOVE = const(5)
+ADMIN_RUN = const(6)
+ADMIN_FAILS = const(7)
+ADMIN_GATEWAY_REPORT = const(8)
+FIRST_FOR_ANY_NODE = const(9)  # from this number on, an operation needs no leader
+ADMIN_RESTART = const(9)
+ADMIN_DIVERGED = const(10)
+ADMIN_REPAIR = const(11)
+
+# Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
+# codes in raft.message.
+NOT_A_VOTER = const(26)
+BAD_ADMIN_REQUEST = const(27)
+BAD_CHANGE = const(29)
+NOT_NOW = const(30)
+NO_FAULTS = const(31)
+MAY_NOT_VOTE = const(32)
+DIVERGED = const(33)  # also the answer to a POLL for a linearizable read of the store

@@ -1,0 +1,53 @@
+"""A limit on the cluster's airtime, as observed by this node.
+
+Only fresh frames of our own cluster count, so an attacker without the secret cannot throttle it.
+"""
+
+from raftnow.firmware.config.values import FAR, FARTHEST, FAST
+from raftnow.raft.message import const
+
+_TIMES = {FAST: (30, 6000), FAR: (192, 1000), FARTHEST: (768, 250)}  # (preamble in us, kbit/s)
+_FRAMING_BYTES = const(43)  # overhead per frame
+_DEPTH_MS = const(1000)  # bucket depth: a burst may use this period's share at once
+
+
+def airtime_us(length: int, rate: str):
+    """Return the airtime in microseconds of a frame of `length` bytes at `rate` (see RATES)."""
+    begin_us, kbits = _TIMES[rate]
+    return begin_us + 8000 * (length + _FRAMING_BYTES) // kbits
+
+
+class Airtime:
+    """A token bucket for airtime.
+
+    Args:
+        percent: The cluster's share of the channel, 1 to 100.
+        rate: This node's transmit rate, one of RATES. Other nodes are assumed to use the same.
+
+    Attributes:
+        copies: The number of relay nodes, each of which sends every frame once more.
+    """
+
+    def __init__(self, percent: int, rate: str):
+        self._rate = rate
+        self._us_per_ms = 10 * percent
+        self._credit_us = self._most_us = self._us_per_ms * _DEPTH_MS
+        self._at_ms = 0
+        self.copies = 0
+
+    def used(self, length: int):
+        """Account for a sent or received frame of `length` bytes, and for its copies."""
+        self._credit_us -= airtime_us(length, self._rate) * (1 + self.copies)
+
+    def has_headroom(self):
+        """Return True if the bucket is over half full, so frames need not be counted exactly."""
+        return self._credit_us > self._most_us // 2
+
+    def wait_ms(self, now_ms: int):
+        """Return how long to delay non-urgent frames, in ms. `now_ms` must not decrease."""
+        passed_ms = min(now_ms - self._at_ms, 2 * _DEPTH_MS)
+        self._at_ms = now_ms
+        credit_us = self._credit_us + passed_ms * self._us_per_ms
+        # Cap the debt too, so that the node may send again within a second.
+        self._credit_us = max(-self._most_us, min(self._most_us, credit_us))
+        return 0 if self._credit_us >= 0 else -self._credit_us // self._us_per_ms + 1

@@ -1,0 +1,136 @@
+"""The corruption check, which finds a node whose store has diverged, whatever the cause.
+
+As in etcd, the leader compares digests of the stores at the same applied index. Each ack carries
+its sender's latest checkpoint: an index, and the digest after that entry. Nodes take a checkpoint
+at the same indexes without being told: at each multiple of CHECK_ENTRIES, and when writes pause.
+
+    healthy --the leader: most voters differ--> diverged --`raftnow cluster repair`--> rejoins
+
+A diverged node keeps its data, also across restarts, but nothing may rely on them: it stops its
+app, gives a client only stale reads, sends no snapshot, and gives up its vote. Its log is valid.
+"""
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.storage import nvs
+from raftnow.raft import membership
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import Integers
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+
+CHECK_ENTRIES = const(32)  # at peak throughput, each node still acks once between two checkpoints
+_PAUSE_MS = const(250)
+_IDLE_MS = const(1000)  # a store can also be damaged while nothing is applied
+
+
+class CorruptionCheck:
+    """One node's part in the corruption check.
+
+    Args:
+        replica: Its replica, whose `is_diverged` is set here.
+        raft: Its core.
+        numbers: Its persistent integers.
+        restart: `restart(reason)` resets the chip.
+
+    Attributes:
+        index: The applied index of the latest checkpoint.
+        digest: The digest of the store at that index.
+    """
+
+    due_ms = wakes_on = 0
+    index = digest = 0
+    _applied_index = 0  # at the last tick
+    _repair_ms = 0  # when a requested repair may begin; 0 if none is requested
+
+    def __init__(
+        self,
+        replica: "Replica",
+        raft: "Raft",
+        numbers: "Integers",
+        restart: "Callable[[str], object]",
+    ) -> None:
+        self._replica = replica
+        self._raft = raft
+        self._numbers = numbers
+        self._restart = restart
+        self._digests: dict[int, int] = {}  # leader: identity -> its digest at `index`
+        self._told: list[int] = []  # leader: those of them that were told to have diverged
+        replica.on_poll(admin.CORRUPTION, lambda: bytes([replica.is_diverged]))
+        replica.on_admin(admin.ADMIN_DIVERGED, lambda sender, index: self.mark_diverged())
+        replica.on_admin(admin.ADMIN_REPAIR, lambda sender, argument: self.repair())
+        if 0 < numbers.get(nvs.DIVERGED) == codes.incarnation_of(self._raft.identity):
+            self.mark_diverged()
+
+    def checkpoint(self) -> None:
+        """Take a checkpoint at the applied index."""
+        raft = self._raft
+        self.index, self.digest = raft.applied_index, raft.state_machine.digest()
+        self._digests.clear()
+        self._told.clear()
+        self._digests[raft.identity] = self.digest
+
+    def tick(self, now_ms: int) -> int:
+        """Take a checkpoint if writes have paused, and begin a repair that is due."""
+        raft = self._raft
+        if 0 < self._repair_ms <= now_ms and membership.is_settled(raft):
+            self._repair_if_safe()
+        if raft.applied_index != self._applied_index:
+            self._applied_index = raft.applied_index
+            return now_ms + _PAUSE_MS
+        self.checkpoint()
+        return now_ms + (_PAUSE_MS if self._repair_ms else _IDLE_MS)
+
+    def on_ack(self, ack: "Message") -> None:
+        """As leader, compare a follower's checkpoint with the others of the same index."""
+        digests = self._digests
+        if ack.check_index == self.index and ack.sender not in digests:
+            digests[ack.sender] = ack.check_digest
+            if min(digests.values()) != max(digests.values()):
+                self._tell_outliers()
+
+    def _tell_outliers(self) -> None:
+        raft, digests = self._raft, self._digests
+        for peer, digest in digests.items():
+            differing = [
+                digests.get(voter, digest) != digest for voter in raft.configuration.voters
+            ]
+            if sum(differing) < raft.configuration.majority or peer in self._told:
+                continue
+            self._told.append(peer)  # if the frame is lost, the next checkpoint repeats it
+            self._replica.tell(codes.id_of(peer), admin.ADMIN_DIVERGED, self.index)
+
+    def mark_diverged(self) -> None:
+        """Stop trusting this node's store, until it is repaired."""
+        replica = self._replica
+        if not replica.is_diverged:
+            replica.is_diverged = True
+            self._raft.renounce_vote()
+            replica.wake()
+            self._numbers.set(nvs.DIVERGED, codes.incarnation_of(self._raft.identity))
+
+    def repair(self) -> None:
+        """Restart as a new member, which gets its data from the leader, as soon as that is safe."""
+        self.mark_diverged()
+        raft = self._raft
+        # By then, a leader that was about to promote this node has either done so, or will not.
+        self._repair_ms = raft.now_ms + raft.settings.quorum_ms
+        self._replica.schedule(self, self._repair_ms)
+
+    def _repair_if_safe(self) -> None:
+        """A voter must wait until it is demoted: the others might have no majority without it."""
+        raft = self._raft
+        if raft.identity not in raft.configuration.voters:
+            self._numbers.set(nvs.DIVERGED, -codes.incarnation_of(raft.identity))
+        elif raft.configuration.majority == 1:
+            self._numbers.set(nvs.DIVERGED, 0)  # the data of the only voter are the cluster's
+        else:
+            return
+        self._repair_ms = 0
+        self._restart("to repair its store")

@@ -1,0 +1,104 @@
+"""A node's counters since boot: frame counters and flash wear.
+
+A client polls for either set. The answer has one u32 per counter, in the order of the names below.
+"""
+
+from struct import pack_into, unpack_from
+
+from raftnow.raft.wire import DROP_REASONS
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from raftnow.firmware.interfaces import JournalStorage
+
+# Reasons for dropping an authentic frame. "late" counts proposals that were skipped because frames
+# arrived faster than the node could read them, and "settings" the HELLOs of nodes that disagree.
+TRANSPORT_DROP_REASONS = (
+    "replay",
+    "unverified",
+    "own",
+    "no node",
+    "contradiction",
+    "late",
+    "settings",
+)
+# The counters of firmware.board.espnow.EspNowRadio.counts(), in order.
+RADIO = (
+    "received",  # frames read from the receive buffer
+    "buffer full",  # frames dropped because it was full
+    "buffer lost",  # frames that were in it when it was corrupted, or are still unread
+    "buffer resets",
+    "sent",  # frames that the radio accepted
+    "send busy",  # frames rejected because its queue was full
+    "send failed",
+)
+WEAR = (
+    "years",  # flash lifetime at the current rate; 0 if over 1000 or not yet known
+    "sectors",  # sectors in the journal
+    "ready",  # sectors erased in advance
+    "dirty",  # sectors awaiting a background erase
+    "bad",  # sectors that cannot be erased or read
+    "erases",
+    "lifetime erases",  # since the flash was new, as far as the node knows
+    "forced",  # erases that a write had to wait for
+    "records",
+    "bytes",
+    "saves",  # synchronous writes
+    "save ms",  # total duration of all saves
+    "save ms max",  # duration of the longest save
+)
+
+
+def encode(codec_drops: dict, transport_drops: dict, radio: "Sequence[int]"):
+    """Encode the frame counters: two {reason: count} dicts, and the counters named in RADIO."""
+    numbers = [codec_drops[name] for name in DROP_REASONS]
+    numbers += [transport_drops[name] for name in TRANSPORT_DROP_REASONS]
+    numbers += radio
+    return _pack(numbers)
+
+
+def encode_wear(storage: "JournalStorage", uptime_s: int):
+    """Encode the WEAR counters of a `firmware.interfaces.JournalStorage`."""
+    return _pack(
+        (
+            storage.years(uptime_s) or 0,
+            storage.sectors,
+            storage.ready,
+            storage.dirty,
+            storage.bad,
+            storage.erases,
+            storage.lifetime_erases(),
+            storage.forced,
+            storage.writes,
+            storage.written,
+            storage.saves,
+            storage.save_ms,
+            storage.save_ms_max,
+        )
+    )
+
+
+def _pack(numbers: "Sequence[int]"):
+    data = bytearray(4 * len(numbers))
+    for i, number in enumerate(numbers):
+        pack_into("<I", data, 4 * i, number & 0x3FFFFFFF)
+    return bytes(data)
+
+
+def decode(data: bytes):
+    """Decode the result of `encode` into {name: count}. Raises ValueError if it is too short."""
+    return _unpack(data, DROP_REASONS + TRANSPORT_DROP_REASONS + RADIO)
+
+
+def decode_wear(data: bytes):
+    """Decode the result of `encode_wear` into {name: count}. Raises ValueError if too short."""
+    return _unpack(data, WEAR)
+
+
+def _unpack(data: bytes, names: tuple):
+    """Decode one counter per name, ignoring any extra counters from newer firmware."""
+    if len(data) < 4 * len(names):
+        raise ValueError("malformed counters: %d bytes" % len(data))
+    return {name: unpack_from("<I", data, 4 * i)[0] for i, name in enumerate(names)}

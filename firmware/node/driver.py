@@ -1,0 +1,237 @@
+"""The driver: the order of a node's step, and when the next one is due.
+
+    receive -> run the timers -> persist -> send -> apply
+
+Boards and the simulator run the same code; firmware.assemble builds it. A step sleeps only briefly,
+until the time slot of an ack or a relayed frame. If it raises, the node must restart, so that it
+does not acknowledge anything that it failed to persist.
+"""
+
+from raftnow.firmware.node.corruption import CHECK_ENTRIES
+from raftnow.firmware.node.replica import IDLE_MS
+from raftnow.firmware.node.transport import HANDLED, NO_FRAME
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.node.corruption import CorruptionCheck
+    from raftnow.firmware.node.join import Joining
+    from raftnow.firmware.node.persistence import Persistence
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.node.transport import Transport
+    from raftnow.raft.core import Raft
+    from raftnow.raft.interfaces import Entry
+
+_ROUNDS_PER_STEP = const(8)
+_AWAKE_MS = const(3)  # a sleep would miss a deadline this close
+_SLEEP_MAX_MS = const(5)  # within a step
+_RETRY_MS = const(25)  # pending proposals and reads are ticked at least this often
+
+
+class Driver:
+    """The driver of one node. The arguments and public attributes are its parts of these names."""
+
+    def __init__(
+        self,
+        replica: "Replica",
+        raft: "Raft",
+        transport: "Transport",
+        persistence: "Persistence",
+        joining: "Joining",
+        corruption: "CorruptionCheck",
+    ) -> None:
+        self.replica = replica
+        self.raft = raft
+        self.state_machine = replica.state_machine
+        self.transport = transport
+        self.persistence = persistence
+        self.joining = joining
+        self._corruption = corruption
+        self._storage = persistence.journal.storage
+        self._clock_ms = replica.now_ms
+        self._due_ms = 0  # the deadline of the core's timers; that of the services is the replica's
+        self._retry_ms = 0  # when to tick the pending proposals and reads; 0 if there are none
+
+    def start(self) -> None:
+        """Start the node. From now on, the caller must call `step`."""
+        raft, lease_grant_ms = self.raft, self.persistence.journal.lease_grant_ms
+        self._send = self.transport.send  # each lookup would allocate 16 bytes
+        # Apps must not see values that this node had already replaced before it restarted.
+        raft.apply(self._after_entry)
+        now_ms = self.replica.started_ms = self._clock_ms()
+        if self.joining.is_participating:
+            raft.start(now_ms)
+            if lease_grant_ms > raft.settings.lease_grant_ms:
+                raft.withhold_votes(now_ms + lease_grant_ms)  # restart vote delay
+        self.joining.start(now_ms)
+
+    def step(self) -> int:
+        """Process received frames and expired timers.
+
+        Returns:
+            The deadline for the next call, in ms of `Replica.now_ms`. Call earlier if a frame
+            arrives, or `idle_ms` says so.
+
+        Raises:
+            firmware.node.recovery.MustRejoin: The cluster was recovered without this node.
+        """
+        replica = self.replica
+        frames = self.transport.read_frames()
+        if frames == HANDLED:
+            self._update_deadline()
+        now_ms = self._clock_ms()
+        is_due = replica.is_dirty or now_ms >= self._due_ms or now_ms >= replica.due_ms
+        if is_due or self.raft.has_output():  # most frames change nothing
+            self.run_core()
+            if self._storage.needs_erase():
+                self.persistence.erase_now()
+        elif frames == NO_FRAME and self._storage.dirty and self.is_quiet():
+            self._storage.background_erase()
+        return self._due_ms if self._due_ms < replica.due_ms else replica.due_ms
+
+    def run_core(self) -> None:
+        """Tick, persist, send and apply until no work is left. This is a part of `step`."""
+        raft, replica = self.raft, self.replica
+        for _ in range(_ROUNDS_PER_STEP):
+            now_ms = self._clock_ms()
+            raft.set_time(now_ms)
+            if replica.is_dirty or now_ms >= self._due_ms or now_ms >= replica.due_ms:
+                self.tick(now_ms)
+            self._handle_ready()
+            self._update_deadline()
+            if self._has_stalled(now_ms):
+                break
+            now_ms = raft.now_ms
+            is_due = replica.is_dirty or now_ms >= self._due_ms or now_ms >= replica.due_ms
+            if not is_due and not self._await_ack_slot():
+                break
+
+    def tick(self, now_ms: int) -> None:
+        """Run the timers of the services, then those of the core. This is a part of `run_core`."""
+        raft, replica = self.raft, self.replica
+        raft.throttle(now_ms + self.transport.airtime.wait_ms(now_ms))
+        if now_ms >= replica.due_ms:
+            replica.tick_services(now_ms)
+            if self._has_stalled(now_ms):
+                return
+        if replica.is_dirty or now_ms >= self._due_ms:
+            replica.is_dirty = False
+            if replica.has_pending():
+                self._retry_ms = now_ms + _RETRY_MS
+                replica.proposals.tick()
+            if self.joining.is_participating:
+                raft.tick(raft.now_ms)
+
+    def _has_stalled(self, since_ms: int) -> bool:
+        """Return True if this node must read its frames before its election timer may run."""
+        raft = self.raft
+        if raft.role == codes.LEADER:
+            return False
+        return self._clock_ms() - since_ms >= raft.settings.heartbeat_ms // 2
+
+    def _handle_ready(self) -> None:
+        """Persist, then send, then apply: no entry is acked before it is durable (Figure 2)."""
+        raft, persistence = self.raft, self.persistence
+        has_saved, snapshot = raft.unsaved, raft.snapshot
+        if has_saved:
+            persistence.save()
+        if raft.outbox.waiting:
+            raft.send(self._send)
+        if raft.commit_index > raft.applied_index:
+            self._apply()
+        self.replica.reads.tick()
+        if raft.outbox.waiting:
+            raft.send(self._send)
+        if raft.snapshot is not snapshot or has_saved and persistence.journal.needs_compaction():
+            persistence.compact(self._keep_alive)
+
+    def _apply(self) -> None:
+        """Apply the committed entries, and deliver their results."""
+        proposals = self.replica.proposals
+        self.raft.apply(self._after_entry)
+        proposals.collect_results()
+        self.persistence.note_applied()
+        if proposals.has_pending():
+            self.replica.wake()  # their session may have opened
+
+    def _after_entry(self, index: int, entry: "Entry", code: int | None) -> None:
+        if index % CHECK_ENTRIES == 0:
+            self._corruption.checkpoint()
+        self.replica.proposals.on_applied(index, entry, code)
+
+    def _keep_alive(self) -> None:
+        raft = self.raft
+        raft.keep_alive(self._clock_ms())
+        if raft.outbox.waiting and not raft.unsaved:
+            raft.send(self._send)
+
+    def _await_ack_slot(self) -> bool:
+        """Sleep until our ack is due and return True, if another step would miss its slot."""
+        ack_state = self.raft.ack_state
+        if not ack_state.is_requested or ack_state.due_ms is None:
+            return False
+        now_ms = self._clock_ms()
+        if ack_state.due_ms - now_ms >= min(now_ms - self.transport.polled_ms, _SLEEP_MAX_MS):
+            return False  # this step has been quick enough
+        self.transport.radio.sleep_us(1000 * max(0, ack_state.due_ms - now_ms))
+        return True
+
+    def _update_deadline(self) -> None:
+        """Find out when the timers are next due, after the core may have changed."""
+        raft = self.raft
+        self.replica.notice_events()
+        self._due_ms = (
+            raft.deadline_ms() if self.joining.is_participating else raft.now_ms + IDLE_MS
+        )
+        if self._retry_ms and self.replica.has_pending():
+            self._due_ms = min(self._due_ms, self._retry_ms)
+        else:
+            self._retry_ms = 0
+
+    # Between two steps.
+
+    def idle_ms(self) -> int:
+        """Return how long `step` has nothing to do unless a frame arrives; 0 or less if it has."""
+        if self.replica.is_dirty or self._storage.dirty and self.is_quiet():
+            return 0
+        return min(self._due_ms, self.replica.due_ms) - self._clock_ms()
+
+    def sleep_ms(self) -> int:
+        """Return the timeout for a sleep until the next frame, or 0 if the node must stay awake.
+
+        A sleeping chip notices a frame or its timeout only at the next tick. So it oversleeps by
+        less than a tick, or wakes a little early and then stays awake. Only the core's timers need
+        to be that exact.
+        """
+        idle_ms = self.idle_ms()
+        if idle_ms <= 0 or self.expects_frames():
+            return 0
+        if self.replica.due_ms < self._due_ms - _AWAKE_MS:
+            return idle_ms
+        return idle_ms - _AWAKE_MS if idle_ms > _AWAKE_MS else 0
+
+    def is_quiet(self) -> bool:
+        """Return True if the node can afford to miss frames during a sector erase.
+
+        That is the case if all entries are committed and no peer is waiting for this node.
+        """
+        raft = self.raft
+        if not self.joining.is_participating or raft.leader == codes.NOBODY:
+            return False
+        if raft.commit_index != raft.log.last_index:
+            return False
+        return self._due_ms - self._clock_ms() >= raft.settings.heartbeat_ms // 2
+
+    def expects_frames(self) -> bool:
+        """Return True during an election or a write, when frames need a fast response."""
+        raft = self.raft
+        settings = raft.settings
+        silence_ms = self._clock_ms() - raft.leader_contact_ms
+        if 2 * settings.heartbeat_ms < silence_ms < 2 * settings.election_max_ms:
+            return True
+        if raft.role != codes.FOLLOWER and raft.role != codes.LEADER:
+            return True
+        if raft.leader == codes.NOBODY:
+            return False
+        return raft.commit_index != raft.log.last_index or self.replica.proposals.has_pending()

@@ -1,0 +1,333 @@
+"""Bootstrapping a new cluster, and joining an existing one as a node without an identity.
+
+    NEW --a majority of the initial voters is new, too--> READY
+     |                                                      |
+     a peer has already joined         all are ready, or timeout
+     v                                                      v
+    LOST --the leader's WELCOME, with a new incarnation--> JOINED
+
+An identity is (id, incarnation), and belongs to one journal. If a node's journal is missing,
+damaged, or from another chip (a copied image), the node may have forgotten votes and acks that
+others rely on. So it must never vote with that identity again (node identity rule). Each node
+announces its state in HELLO frames.
+
+Replayed frames are dropped before they get here (firmware.node.peers), so a replayed HELLO
+can neither count as a new node nor make the leader admit one.
+"""
+
+from raftnow.firmware.node.peers import name_in
+from raftnow.firmware.node.replica import (
+    FROM_CLIENTS,
+    FROM_NODES,
+    IDLE_MS,
+    LEADER_CHANGE,
+    UNKNOWN_PEER,
+)
+from raftnow.raft import message as codes
+from raftnow.raft.member_timers import is_silent_for
+from raftnow.raft.membership import VOTERS_MAX, ChangePending, change
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.node.peers import Peers
+    from raftnow.firmware.node.persistence import Persistence
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+
+_FIRST_MS = const(100)
+_LAST_MS = const(1600)
+_TRIES_MAX = const(64)
+_RIVALS_MAX = const(12)
+_JITTER_MS = const(30)  # so that nodes that are powered on together do not send at the same time
+_ASK_MS = const(1000)
+_ABSENT = const(4)  # a node that is silent for this many maximum election timeouts is gone
+
+
+class Joining:
+    """One node's join state machine, and the leader's side of admitting other nodes.
+
+    Args:
+        replica: The node's replica. Each HELLO carries our name from its `names`, and adds to them.
+        raft: Its core.
+        peers: Its replay protection.
+        persistence: Its journal's writer.
+        state: The initial state according to the journal: NEW, LOST or JOINED.
+        chip: The 30-bit chip id.
+        on_peer: `on_peer(now_ms)` is called for each HELLO of another node.
+
+    Attributes:
+        is_participating: True if the core may vote, ack and follow a leader: in READY and JOINED.
+    """
+
+    due_ms = 0
+    wakes_on = LEADER_CHANGE | UNKNOWN_PEER
+
+    def __init__(
+        self,
+        replica: "Replica",
+        raft: "Raft",
+        peers: "Peers",
+        persistence: "Persistence",
+        state: int,
+        chip: int,
+        on_peer: "Callable[[int], object]",
+    ) -> None:
+        settings, bytes_max = raft.settings, persistence.journal.bytes_max
+        self._settings = bytes_max, settings.election_min_ms, settings.drift_percent
+        self._replica = replica
+        self._names = replica.names
+        self.raft = raft
+        self._peers = peers
+        self._persistence = persistence
+        self._on_peer = on_peer
+        self.state = state
+        self.is_participating = state == codes.JOINED
+        self.chip = chip
+        self._initial_states = {}  # {id: NEW or READY} of the other initial voters
+        self._bootstrap_until_ms = 0
+        self._tries = 0
+        self._rivals = 0  # recent HELLOs of other nodes that wait to be admitted
+        self._hello_at_ms = 0
+        self._retry_ms = 0  # replaces `_hello_at_ms` if a leader is in range
+        self._ask_at_ms = 0
+        self._admitted = {}  # leader only: {id: (assigned incarnation, node's epoch, our term)}
+        replica.route(codes.HELLO, FROM_NODES | FROM_CLIENTS, self.on_hello)
+        replica.route(codes.WELCOME, FROM_NODES, self._on_welcome)
+
+    def start(self, now_ms: int):
+        """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""
+        self._hello_at_ms = now_ms
+        if self.state == codes.LOST:
+            self._hello_at_ms += _LAST_MS  # only a leader can admit it
+        elif self.state == codes.JOINED:
+            self._peers.schedule_hello(now_ms)
+            # Ask all voters, so that they are verified before an election.
+            for peer in self.raft.configuration.voters:
+                if peer != self.raft.identity:
+                    self._peers.ask(codes.id_of(peer), now_ms)
+        self.raft.chips[self.raft.id] = self.chip
+        self._check_bootstrap(now_ms)
+
+    # Incoming frames.
+
+    def must_verify(self, message: "Message"):
+        """Return True if this node needs to verify the sender of `message`.
+
+        If all nodes of a large cluster verified each other, their HELLOs would overload it. So only
+        the voters do, which then need no handshake for an election.
+        """
+        if self.state == codes.LOST:
+            return message.type == codes.APPEND
+        raft = self.raft
+        if message.type != codes.HELLO or raft.role == codes.LEADER:
+            return True
+        if message.state == codes.LOST:
+            return False
+        voters, name = raft.configuration.voters, name_in(message)
+        return (
+            0 < len(raft.configuration.members) <= VOTERS_MAX
+            or (message.sender in voters and raft.identity in voters)
+            or self._names.get(message.src, name) != name  # it has been renamed
+        )
+
+    def has_other_settings(self, hello: "Message") -> bool:
+        """Return True if it is not safe to form a cluster with the sender (settings rule)."""
+        theirs = hello.bytes_max, hello.election_min_ms, hello.drift_percent
+        return hello.bytes_max != 0 and theirs != self._settings
+
+    def on_unverified(self, message: "Message") -> None:
+        """Count the HELLOs of other waiting nodes. A replay can only make us wait a second."""
+        if message.type == codes.HELLO and message.state == codes.LOST:
+            self._rivals = min(self._rivals + 1, _RIVALS_MAX)
+
+    def on_leader(self):
+        """Send a HELLO soon, because a leader that can admit this node is in range."""
+        self._hello_at_ms = min(self._hello_at_ms, self._retry_ms)
+        self._replica.schedule(self, self._hello_at_ms)
+
+    def on_hello(self, message: "Message"):
+        """Handle a HELLO, in which another node announces its state."""
+        if message.src >= codes.FIRST_CLIENT_ID:
+            return  # it has only completed a client's handshake
+        now_ms = self.raft.now_ms
+        self._on_peer(now_ms)
+        self._replica.schedule(self)
+        if message.state != codes.LOST:  # otherwise the id may belong to another node
+            self._names[message.src] = name_in(message)
+        if self.state == codes.JOINED:
+            if message.state == codes.NEW or message.state == codes.READY:
+                self._peers.answer(message, now_ms)
+            if self.raft.role == codes.LEADER:
+                self._admit(message)
+        elif self.state != codes.LOST:
+            self._on_bootstrap_hello(message, now_ms)
+
+    def _on_welcome(self, message: "Message"):
+        """Handle a WELCOME, in which the leader assigns this node a new identity."""
+        if message.chip != self.chip:
+            return
+        if self.state == codes.LOST or message.dst_incarnation > codes.incarnation_of(
+            self.raft.identity
+        ):
+            self.state = codes.JOINED
+            self._adopt(message.dst_incarnation)
+
+    def _adopt(self, incarnation: int) -> None:
+        """Adopt `incarnation` as this node's identity, and persist it before any frame uses it."""
+        self._persistence.save_identity(incarnation)
+        self._peers.codec.incarnation = incarnation
+        now_ms = self._replica.now_ms()
+        self.raft.adopt(incarnation, self.raft.epoch, now_ms)
+        self.is_participating = True
+        self._peers.schedule_hello(now_ms)
+        self._replica.schedule(self)
+
+    def on_duplicate_id(self, message: "Message"):
+        """Handle a HELLO with our own id, which is a replay or comes from a duplicate id.
+
+        Only a leader can decide which node keeps the id. Until there is one, neither may vote.
+        """
+        if message.chip != self.chip and self.state == codes.NEW:
+            self.state = codes.LOST
+
+    def tick(self, now_ms: int):
+        """Run the timers, send a HELLO if one is due, and return the next deadline (ms)."""
+        raft = self.raft
+        if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
+            # A non-member has responded to us, or a name is missing: ask for a HELLO.
+            self._ask_at_ms = now_ms + _ASK_MS
+            self._peers.ask(raft.unknown_peer, now_ms)
+            raft.note_unknown_peer(codes.NOBODY)
+        if self.state == codes.READY:
+            self._check_bootstrap(now_ms)
+        if self.state != codes.JOINED and now_ms >= self._hello_at_ms:
+            self._repeat_hello(now_ms)
+        if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
+            self._send_hello(now_ms)
+        return self._deadline_ms(now_ms)
+
+    def _repeat_hello(self, now_ms: int) -> None:
+        """Announce that this node has yet to join, and decide when to do that again."""
+        self._peers.schedule_hello(now_ms)
+        random_below = self.raft.random_below
+        if self.state == codes.LOST:
+            # The leader admits one node at a time, so back off if others are waiting too.
+            self._retry_ms = now_ms + _FIRST_MS + random_below(1 + _FIRST_MS * self._rivals)
+            self._rivals //= 2
+            wait_ms = _LAST_MS
+        else:
+            wait_ms = min(_FIRST_MS << self._tries // 8, _LAST_MS)
+        self._tries = min(self._tries + 1, _TRIES_MAX)
+        self._hello_at_ms = now_ms + wait_ms + random_below(_JITTER_MS)
+
+    def _deadline_ms(self, now_ms: int) -> int:
+        due_ms = now_ms + IDLE_MS if self._peers.due_ms is None else self._peers.due_ms
+        if self.raft.unknown_peer != codes.NOBODY:
+            due_ms = min(due_ms, self._ask_at_ms)
+        if self.state == codes.READY:
+            due_ms = min(due_ms, self._bootstrap_until_ms)
+        return due_ms if self.state == codes.JOINED else min(due_ms, self._hello_at_ms)
+
+    # Bootstrapping.
+
+    def _on_bootstrap_hello(self, message: "Message", now_ms: int):
+        """Count the other new nodes while this node is bootstrapping."""
+        if message.state == codes.JOINED:
+            # The cluster already exists, and may rely on votes that we have forgotten.
+            if self.state == codes.NEW:
+                self.state = codes.LOST
+            return
+        if message.sender not in self.raft.configuration.voters:
+            return
+        self.raft.chips[message.src] = message.chip
+        if message.state != codes.LOST:
+            self._initial_states[message.src] = message.state
+        self._check_bootstrap(now_ms)
+
+    def _check_bootstrap(self, now_ms: int):
+        raft = self.raft
+        initial = raft.configuration
+        if self.state == codes.NEW and len(self._initial_states) + 1 >= initial.majority:
+            self.state = codes.READY
+            self._peers.schedule_hello(now_ms)
+            self._bootstrap_until_ms = now_ms + raft.settings.bootstrap_ms
+            self._adopt(codes.incarnation_of(raft.identity))
+            # Vote, but wait for the other nodes before campaigning: a node that starts after the
+            # first election becomes LOST.
+            raft.postpone_election(self._bootstrap_until_ms)
+        if self.state != codes.READY:
+            return
+        if raft.term or raft.log.last_index or now_ms >= self._bootstrap_until_ms:
+            self.state = codes.JOINED
+        elif list(self._initial_states.values()).count(codes.READY) + 1 == len(initial.voters):
+            self.state = codes.JOINED
+            raft.postpone_election(now_ms)
+            self._peers.schedule_hello(now_ms)
+
+    # The leader's side.
+
+    def _admit(self, message: "Message"):
+        """As leader, assign the sender a new identity or re-add it as a member, if necessary."""
+        raft = self.raft
+        member = message.src
+        incarnation, role, chip = raft.configuration.find(member)
+        try:
+            if (
+                message.state == codes.LOST
+                or message.state == codes.JOINED
+                and message.incarnation < incarnation
+            ):
+                if member != raft.id:
+                    self._give_identity(message, incarnation, chip)
+            elif (
+                message.state == codes.JOINED
+                and message.incarnation == incarnation
+                and role == codes.REMOVED
+            ):
+                change(raft, member, incarnation, codes.LEARNER, chip)
+        except (ChangePending, ValueError):
+            pass  # it will repeat its HELLO
+
+    def _give_identity(self, message: "Message", incarnation: int, chip: int):
+        """Admit a node under the next incarnation, valid only for that node's current boot."""
+        raft = self.raft
+        member = message.src
+        # An identity that we assigned in an earlier term may now belong to another node.
+        if self._admitted.get(member) == (incarnation, message.epoch, raft.term):
+            self._welcome(message, incarnation)
+            return
+        present = codes.identity(member, incarnation)
+        if present in raft.followers and message.chip != chip:
+            # Another chip has this id, and keeps it while it is reachable. Chip 0 means unknown:
+            # that node was absent at bootstrap, so its timeout is shorter.
+            timeout_ms = (
+                raft.settings.remove_ms if chip else _ABSENT * raft.settings.election_max_ms
+            )
+            if not is_silent_for(raft, present, timeout_ms):
+                return
+        change(raft, member, incarnation + 1, codes.LEARNER, message.chip)
+        self._admitted[member] = (incarnation + 1, message.epoch, raft.term)
+
+    def _welcome(self, message: "Message", incarnation: int):
+        raft = self.raft
+        if raft.commit_index < raft.configuration_index:
+            return
+        answer = raft.outbox.add(codes.WELCOME, message.src, raft.term)
+        answer.dst_incarnation = incarnation
+        answer.chip = message.chip
+
+    def _send_hello(self, now_ms: int):
+        raft = self.raft
+        message = raft.outbox.add(codes.HELLO, codes.EVERYONE, raft.term)
+        message.state = self.state
+        if self.state == codes.JOINED and raft.term == 0 and raft.log.last_index == 0:
+            message.state = codes.READY
+        message.chip = self.chip
+        message.bytes_max, message.election_min_ms, message.drift_percent = self._settings
+        self._peers.fill(message, now_ms)
+        if self._names[raft.id]:
+            message.data += b"\xff" + self._names[raft.id].encode()

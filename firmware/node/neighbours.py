@@ -1,0 +1,83 @@
+"""Link quality from each neighbour, for `raftnow radio`. Counting starts at the first request.
+
+The encoding for each sender is: id u8, RSSI i8 (dBm, smoothed), frames received u16, frames missed
+u16. A frame that arrives only through a relay node counts as missed.
+"""
+
+from struct import pack_into, unpack_from
+
+from raftnow.raft.message import ANNOUNCE, DISCOVER, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.message import Message
+
+_SIZE = const(6)
+_MAX = const(24)  # as many as fit in one Status frame
+_FULL = const(0xFFFF)
+_SMOOTH = const(8)  # the RSSI is averaged over about this many frames
+
+
+class Neighbours:
+    """Per-sender link statistics. Missed frames are detected as gaps in a sender's `count`."""
+
+    def __init__(self):
+        self._senders = {}  # id: [epoch, count, RSSI * _SMOOTH, received, missed]
+        self.is_listening = False  # while False, the transport skips frames addressed to others
+
+    def listen(self) -> None:
+        """Make the transport call `note` for every frame from now on."""
+        self.is_listening = True
+
+    def note(self, message: "Message", rssi: int, is_copy: bool = False):
+        """Record an authentic frame that was received at `rssi` dBm, or as a relay node's copy."""
+        if message.type == DISCOVER or message.type == ANNOUNCE:
+            return  # these have a separate `count` (raft.wire.Codec)
+        stats = self._senders.get(message.src)
+        if stats is None:
+            if len(self._senders) == _MAX:
+                return
+            stats = self._senders[message.src] = [-1, 0, 0, 0, 0]
+        gap = message.count - stats[1] - 1 & 0xFF
+        if message.epoch != stats[0]:
+            stats[0] = message.epoch
+            gap = 0
+        stats[1] = message.count
+        if not is_copy:
+            stats[2] += rssi - stats[2] // _SMOOTH if stats[3] else rssi * _SMOOTH - stats[2]
+            stats[3] += 1
+        stats[4] += gap + is_copy
+        if stats[3] + stats[4] > _FULL:
+            stats[3] >>= 1
+            stats[4] >>= 1
+
+    def count(self, src: int):
+        """Return a counter that changes with each frame received from node `src`."""
+        stats = self._senders.get(src)
+        return 0 if stats is None else stats[3] + stats[4]
+
+    def encode(self) -> bytes:
+        """Return the answer to a POLL for NEIGHBOURS, and count from now on."""
+        self.listen()
+        data = bytearray(_SIZE * len(self._senders))
+        for at, src in enumerate(sorted(self._senders)):
+            stats = self._senders[src]
+            pack_into(
+                "<BbHH", data, _SIZE * at, src, stats[2] // _SMOOTH, stats[3], min(stats[4], _FULL)
+            )
+        return bytes(data)
+
+
+def decode(data: bytes):
+    """Decode the result of `Neighbours.encode`. Raises ValueError if it is malformed.
+
+    Returns:
+        {node id: (RSSI in dBm, frames received, frames missed)}.
+    """
+    if len(data) % _SIZE:
+        raise ValueError("malformed neighbour table: %d bytes" % len(data))
+    links = {}
+    for at in range(0, len(data), _SIZE):
+        src, rssi, received, missed = unpack_from("<BbHH", data, at)
+        links[src] = rssi, received, missed
+    return links

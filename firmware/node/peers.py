@@ -1,0 +1,392 @@
+"""Replay protection: a frame is accepted only if it was sent recently.
+
+A frame's tag proves who created it, but not when: an attacker may record and replay it. So each
+frame carries its sender's clock (`seq`), and the receiver needs the offset between that clock and
+its own. It learns the offset in a handshake: a HELLO echoes the `seq` of frames that its sender has
+received, and may ask their senders to respond.
+
+    unknown peer                                       this node
+        | -- any frame, at 7100 on its clock -----------> |  dropped: unverified
+        | <-- HELLO at 500 on ours: echo 7100, respond -- |
+        | -- HELLO at 7130: echo 500 -------------------> |  verified from now on
+
+A frame cannot be echoed before it was sent. So the peer's clock is at most 6630 ms ahead of ours,
+which bounds the age of every frame that it sends. A frame is accepted if it is newer than the last
+one, and at most `late_ms` old, or 2 s if its sender or receiver is a client.
+
+A link may be asymmetric: a node receives a peer that cannot receive it. Its challenges then go
+unanswered, so it asks other nodes to repeat them. The peer's response echoes such a witness, whose
+clock offset the node knows. This indirect echo bounds the age of the response just as well.
+
+Any unverified frame may be a replay, so the HELLOs that such frames trigger are rate-limited: a
+burst of _BURST, then one every _INTERVAL_MS.
+
+    payload of a HELLO   id u8, epoch u24, asks u8, seq u32 for each echo;
+                         then, if the sender has a name, the byte 255 and the name in UTF-8
+
+`asks` is 0, 1 (respond) or 2 (respond, and other nodes should repeat this challenge). With `seq` 0,
+an entry echoes no frame and is only a challenge; epoch 0 then matches any epoch.
+"""
+
+from struct import pack, unpack_from
+
+from raftnow.firmware.config.values import check_node_name
+from raftnow.raft import message as codes
+from raftnow.raft.membership import NODES_MAX
+from raftnow.raft.message import const
+from raftnow.raft.wire import SRC_AT, number_of, sender_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.raft.interfaces import Buffer
+    from raftnow.raft.message import Message
+    from raftnow.raft.wire import Codec
+
+_ECHO = "<BHBBI"
+_ECHO_SIZE = const(9)
+_ECHOES_MAX = const(21)  # as many as fit in a HELLO, beside the longest name
+_CAPACITY = NODES_MAX + 8  # with some clients
+_CLIENT_LATE_MS = const(2000)  # the network between a client and a node may be slow
+VERIFIED_MS = const(600_000)  # in this time, clocks that differ by 100 ppm drift 60 ms apart
+_JITTER_MS = const(30)
+_PAUSE_MS = const(50)  # minimum interval between HELLOs
+_ANSWER_MS = const(200)  # a busy peer may take this long to respond to a challenge
+_INTERVAL_MS = const(400)
+_BURST = const(7)
+_TRIES = const(3)  # how much of a burst may be used to repeat unanswered challenges
+_ASKS_OTHERS = const(2)
+
+# Fields of a verified peer, which is a list because that uses less memory than an object.
+_EPOCH = const(0)
+_NEWEST_SEQ = const(1)  # highest seq accepted so far
+_AHEAD_MS = const(2)  # upper bound on how far its clock is ahead of ours
+_VERIFIED_AT_MS = const(3)  # our clock when that bound was proven
+
+# Fields of an echo that is queued for our next HELLO.
+_SEQ = const(0)
+_ASKS = const(1)
+
+
+def echo(message: "Message", asks: bool = False):
+    """Encode an echo of the received `message`. With `asks`, its sender must respond."""
+    return _pack(message.src, message.epoch, asks, message.seq)
+
+
+def _pack(src: int, epoch: int, asks: int, seq: int):
+    return pack(_ECHO, src, epoch & 0xFFFF, epoch >> 16, asks, seq)
+
+
+def _unpack(data: bytes):
+    """Yield (id, epoch, asks, seq) for each echo in the payload of a HELLO."""
+    for at in range(0, len(data) - _ECHO_SIZE + 1, _ECHO_SIZE):
+        src, low, high, asks, seq = unpack_from(_ECHO, data, at)
+        if src == codes.EVERYONE:  # no sender has this id: the name follows
+            return
+        yield src, low | high << 16, asks, seq
+
+
+def name_in(hello: "Message") -> str:
+    """Return the name of the sender of `hello`, or "" if it has no valid one."""
+    data = hello.data
+    for at in range(0, len(data), _ECHO_SIZE):
+        if data[at] == codes.EVERYONE:
+            try:
+                return check_node_name(data[at + 1 :].decode(), hello.src)
+            except ValueError:  # includes UnicodeError
+                break
+    return ""
+
+
+def find_echo(hello: "Message", codec: "Codec"):
+    """Find the echo in `hello` that is addressed to the id and current epoch of `codec`.
+
+    Returns:
+        (seq, asks), or None if there is none. `seq` is 0 if it is only a challenge.
+    """
+    own_echo = None
+    for src, epoch, asks, seq in _unpack(hello.data):
+        if src == codec.src and (epoch == codec.epoch or epoch == seq == 0):
+            own_echo = (
+                (seq, asks) if own_echo is None else (max(seq, own_echo[0]), asks or own_echo[1])
+            )
+    return own_echo
+
+
+def _newest_sent_ms(peer: list) -> int:
+    """Return the earliest time on our clock when the newest frame of `peer` can have been sent."""
+    return peer[_NEWEST_SEQ] - peer[_AHEAD_MS]
+
+
+def _is_recent(peer: "list | None", clock_ms: int) -> bool:
+    """Return False if `peer` is None, or is due to be verified again."""
+    return peer is not None and clock_ms - peer[_VERIFIED_AT_MS] < VERIFIED_MS // 2
+
+
+class Peers:
+    """The verified peers of a node or client, and the contents of its next HELLO.
+
+    Args:
+        codec: Our own codec, which provides our id, epoch and clock.
+        late_ms: The maximum age of a frame between two nodes.
+        random_below: `random_below(n)` returns a random integer from 0 to n - 1.
+
+    Attributes:
+        due_ms: When the next HELLO must be sent, or None if none is pending.
+    """
+
+    def __init__(self, codec: "Codec", late_ms: int, random_below: "Callable[[int], int]"):
+        self.codec = codec
+        self._late_ms = late_ms
+        self._random_below = random_below
+        self._epoch = codec.epoch
+        self._verified = {}  # sender -> peer, at most _CAPACITY; only `_verify` adds
+        self._forgotten_seq = -1  # a HELLO that echoes no later frame may be a replay
+        self._echoes = {}  # (id, epoch) -> echo, at most _ECHOES_MAX; only `_add_echo` adds
+        self._offered = 0  # echoes offered for our next HELLO, for reservoir sampling
+        self.due_ms = None
+        self._is_hello_forced = False  # send the next HELLO even if it has no echo
+        self._is_exempt = False  # no replay can have triggered it, so it is not rate-limited
+        self._sent_seq = 0  # of our last HELLO
+        self._next_ms = 0  # earliest time of our next HELLO
+        self._ask_ms = 0  # the same for a HELLO that only challenges
+        self._refilled_ms = 0  # when the rate limit allows a full burst again
+        self._witnesses_until_ms = 0  # until then, indirect echoes are accepted
+
+    def drop_reason(self, message: "Message", now_ms: int, asks: bool = True):
+        """Check that the authentic frame `message` is fresh, and process its echoes.
+
+        Args:
+            message: The decoded frame.
+            now_ms: The current time.
+            asks: Whether our next HELLO should challenge an unverified sender.
+
+        Returns:
+            None if the frame is accepted, otherwise "replay" or "unverified".
+        """
+        if self._epoch != self.codec.epoch:  # our own clock has restarted
+            self._epoch = self.codec.epoch
+            self._verified.clear()
+            self._forgotten_seq = -1
+            self._sent_seq = 0
+        peer = self._peer_of(message)
+        if peer is not None and message.seq <= peer[_NEWEST_SEQ]:
+            return "replay"
+        clock_ms = self.codec.clock(now_ms)
+        has_echoes = message.type == codes.HELLO or message.type == codes.ANNOUNCE
+        own_echo = find_echo(message, self.codec) if has_echoes else None
+        if has_echoes:
+            self._verify_by_echo(message, own_echo, now_ms)
+            peer = self._peer_of(message)
+        is_fresh = peer is not None and self._accept(message, peer, clock_ms)
+        if own_echo is not None:
+            seq, is_asked = own_echo
+            # Otherwise our last HELLO is still in flight.
+            if is_asked and not 0 < seq < self._sent_seq:
+                self._echo(message, now_ms, False, is_fresh)
+        if is_fresh and message.type == codes.HELLO:
+            self._repeat_questions(message, now_ms)
+        if asks and not (is_fresh and _is_recent(peer, clock_ms)):
+            self._echo(message, now_ms, True, False)
+        return None if is_fresh else "unverified"
+
+    def proof_ages_ms(self, now_ms: int) -> list[int]:
+        """Return the time since each of the verified peers was last verified."""
+        clock_ms = self.codec.clock(now_ms)
+        return [clock_ms - peer[_VERIFIED_AT_MS] for peer in self._verified.values()]
+
+    def is_duplicate(self, frame: "Buffer") -> bool:
+        """Return True if the header shows that `frame` would be dropped, as ours or as a replay."""
+        peer = self._verified.get(sender_of(frame))
+        epoch, seq = number_of(frame)
+        if peer is None or peer[_EPOCH] != epoch:
+            return frame[SRC_AT] == self.codec.src and epoch == self.codec.epoch
+        return seq <= peer[_NEWEST_SEQ]
+
+    def _peer_of(self, message: "Message") -> "list | None":
+        peer = self._verified.get(message.sender)
+        return peer if peer is not None and peer[_EPOCH] == message.epoch else None
+
+    def _find(self, src: int, epoch: int) -> "list | None":
+        """Return the verified peer with this id and epoch, or None."""
+        for sender in self._verified:
+            if codes.id_of(sender) == src and self._verified[sender][_EPOCH] == epoch:
+                return self._verified[sender]
+        return None
+
+    def _late(self, message: "Message"):
+        is_far = message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID
+        return _CLIENT_LATE_MS if is_far else self._late_ms
+
+    def _accept(self, message: "Message", peer: list, clock_ms: int) -> bool:
+        """Accept `message`, a new frame of `peer`, if it is fresh; return whether it is."""
+        age_ms = clock_ms - message.seq + peer[_AHEAD_MS]
+        late_ms = self._late(message)
+        if age_ms > late_ms or clock_ms - peer[_VERIFIED_AT_MS] >= VERIFIED_MS:
+            return False
+        if age_ms < -late_ms:  # one of the clocks has jumped
+            self._forget(message.sender, clock_ms)
+            return False
+        if age_ms < 0:  # no frame arrives before it is sent: the peer's clock has gained on ours
+            peer[_AHEAD_MS] -= age_ms
+        peer[_NEWEST_SEQ] = message.seq
+        return True
+
+    def _forget(self, sender: int, clock_ms: int) -> None:
+        """Forget a peer, ensuring that a replay of its accepted HELLOs cannot verify it again."""
+        # A HELLO echoes our `seq`, which runs ahead of the clock in a burst or a clock stop.
+        sent_ms = max(clock_ms, self.codec.seq)
+        accepted_ms = min(sent_ms, _newest_sent_ms(self._verified.pop(sender)) + _CLIENT_LATE_MS)
+        self._forgotten_seq = max(self._forgotten_seq, accepted_ms)
+
+    # Verification.
+
+    def _verify_by_echo(self, message: "Message", own_echo: "tuple | None", now_ms: int) -> None:
+        """Verify the sender of `message` by its echo of us (`own_echo`), or else of a witness."""
+        if own_echo is not None and own_echo[0]:
+            self._verify(message, own_echo[0], own_echo[0], now_ms)
+        elif now_ms < self._witnesses_until_ms:
+            clock_ms = self.codec.clock(now_ms)
+            for src, epoch, _, seq in _unpack(message.data):
+                witness = self._find(src, epoch)
+                if witness and _is_recent(witness, clock_ms) and 0 < seq <= witness[_NEWEST_SEQ]:
+                    # The proof inherits the witness's age, so peers cannot renew each other.
+                    after_ms = seq - witness[_AHEAD_MS]
+                    self._verify(message, after_ms, witness[_VERIFIED_AT_MS], now_ms)
+
+    def _verify(self, message: "Message", after_ms: int, proven_ms: int, now_ms: int) -> None:
+        """Verify the sender, given proof from `proven_ms` that `message` postdates `after_ms`.
+
+        Both times are on our clock.
+        """
+        clock_ms = self.codec.clock(now_ms)
+        late_ms = self._late(message)
+        if clock_ms - after_ms > late_ms:
+            return  # it may be a replay
+        verified = self._verified
+        peer = verified.get(message.sender)
+        ahead_ms = message.seq - after_ms
+        if peer is None:
+            if after_ms <= self._forgotten_seq:
+                return
+            if len(verified) == _CAPACITY:
+                self._forget(self._least_recent(), clock_ms)
+        elif peer[_EPOCH] != message.epoch:
+            # Epochs only increase, except on a node that has no journal or whose flash was erased.
+            is_next = message.epoch > peer[_EPOCH] and message.incarnation > 0
+            if not is_next and after_ms <= _newest_sent_ms(peer) + late_ms:
+                return  # it may be from an earlier boot
+        peer = self._peer_of(message)
+        # Keep the known offset if it is recent and tighter, and this frame does not refute it.
+        is_tighter = peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
+        if not (is_tighter and _is_recent(peer, clock_ms)):
+            verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, proven_ms]
+            self._refilled_ms -= _INTERVAL_MS  # refund a handshake that was needed
+        self._echoes.pop((message.src, message.epoch), None)
+        self._echoes.pop((message.src, 0), None)
+        if not self._echoes and not self._is_hello_forced:
+            self.due_ms = None
+            self._is_exempt = False
+
+    def _least_recent(self) -> int:
+        return min(self._verified, key=lambda sender: _newest_sent_ms(self._verified[sender]))
+
+    def _repeat_questions(self, hello: "Message", now_ms: int) -> None:
+        """Act as a witness for the sender of `hello`, if it needs one for a fresh frame."""
+        since_ms = self.codec.clock(now_ms) - self._late_ms
+        for src, epoch, asks, seq in _unpack(hello.data):
+            peer = self._find(src, epoch) if asks == _ASKS_OTHERS and seq else None
+            if peer is not None and seq - peer[_AHEAD_MS] >= since_ms:
+                self._add_echo(src, epoch, 0, True, True)
+                self.answer(hello, now_ms)
+
+    # Our next HELLO.
+
+    def answer(self, message: "Message", now_ms: int):
+        """Echo the fresh frame `message` in our next HELLO, so that its sender can verify us."""
+        self._echo(message, now_ms, False, True)
+
+    def ask(self, member: int, now_ms: int):
+        """Ask the node with id `member` for a HELLO."""
+        self._add_echo(member, 0, 0, True, False)
+        self._schedule(max(now_ms, self._ask_ms), False)
+
+    def schedule_hello(self, now_ms: int):
+        """Send a HELLO soon, even if there is nothing to echo."""
+        self._is_hello_forced = True
+        self._schedule(now_ms, True)
+
+    def _echo(self, message: "Message", now_ms: int, asks: bool, is_exempt: bool) -> None:
+        self._add_echo(message.src, message.epoch, message.seq, asks, is_exempt)
+        # Add jitter so that nodes do not all answer a broadcast at once. A unicast needs none.
+        is_one_of_many = message.dst == codes.EVERYONE and self.codec.src < codes.FIRST_CLIENT_ID
+        at_ms = max(now_ms, self._ask_ms) if asks else now_ms
+        self._schedule(at_ms, is_exempt, _JITTER_MS if is_one_of_many else 0)
+
+    def _add_echo(self, src: int, epoch: int, seq: int, asks: bool, is_exempt: bool) -> None:
+        """Queue an echo for our next HELLO.
+
+        If more are offered than fit, a random sample is kept (reservoir sampling), so that the
+        timing of replays does not matter. An exempt echo is always admitted.
+        """
+        echoes = self._echoes
+        echoed = echoes.get((src, epoch))
+        if echoed is not None:
+            # A replayed old frame must not hide a newer one.
+            echoed[_SEQ] = max(echoed[_SEQ], seq)
+            echoed[_ASKS] = echoed[_ASKS] or asks
+            return
+        self._offered += 1
+        if len(echoes) == _ECHOES_MAX:
+            slot = self._random_below(_ECHOES_MAX if is_exempt else self._offered)
+            if slot >= _ECHOES_MAX:
+                return
+            del echoes[list(echoes)[slot]]
+        echoes[src, epoch] = [seq, asks]
+
+    def _schedule(self, now_ms: int, is_exempt: bool, spread_ms: int = 0) -> None:
+        at_ms = max(now_ms, self._next_ms)
+        if is_exempt:
+            self._is_exempt = True
+        else:
+            at_ms = max(at_ms, self._refilled_ms - (_BURST - 1) * _INTERVAL_MS)
+        if self.due_ms is None or at_ms + spread_ms < self.due_ms:
+            self.due_ms = at_ms + (self._random_below(spread_ms) if spread_ms else 0)
+
+    def fill(self, hello: "Message", now_ms: int):
+        """Move the queued echoes into `hello`, which is about to be sent.
+
+        Returns:
+            The (id, epoch) of each peer for which it echoes a frame.
+        """
+        echoes, self._echoes = self._echoes, {}
+        if echoes and not self._is_exempt:
+            # A caller may send before `due_ms`. That must not delay later HELLOs without limit.
+            spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
+            self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
+        is_unanswered = self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
+        if is_unanswered:
+            self._witnesses_until_ms = now_ms + _INTERVAL_MS
+        question = _ASKS_OTHERS if is_unanswered else 1
+        hello.data = b"".join(
+            [
+                _pack(src, epoch, question if asks else 0, seq)
+                for (src, epoch), (seq, asks) in echoes.items()
+            ]
+        )
+        if len(echoes) == 1:
+            only_src = hello.data[0]
+            if only_src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
+                hello.dst = only_src  # other nodes can skip it
+        self._sent_seq = self.codec.clock(now_ms)
+        self._is_hello_forced = self._is_exempt = False
+        self._offered = 0
+        self.due_ms = None
+        self._next_ms = now_ms + _PAUSE_MS
+        self._ask_ms = now_ms + _ANSWER_MS
+        for (src, epoch), (_, asks) in echoes.items():
+            if asks and not is_unanswered:  # repeat the challenge, unless the peer responds first
+                self._add_echo(src, epoch, 0, True, False)
+                self._schedule(self._ask_ms, False)
+        return [who for who in echoes if echoes[who][_SEQ]]

@@ -1,0 +1,134 @@
+"""Everything that a running node writes to its journal. firmware.node.restore reads it back."""
+
+from raftnow.firmware.node.replica import IDLE_MS
+from raftnow.raft.message import LEADER, NOBODY, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import Identity
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.storage.journal import Journal
+    from raftnow.raft.core import Raft
+
+# The applied index is persisted after this long, unless entries have carried it to the journal.
+# Apps are promised 5 s, which leaves time for a slow flash or a blocking app.
+_APPLIED_MS = const(3000)
+
+
+class Persistence:
+    """The writer of one node's `journal`. If a method raises, the node must restart.
+
+    Attributes:
+        journal: The journal.
+        lost: The reason why the node has no identity, or None if it has one.
+    """
+
+    due_ms = wakes_on = 0
+
+    def __init__(
+        self,
+        replica: "Replica",
+        raft: "Raft",
+        journal: "Journal",
+        identity: "Identity",
+        lost: str | None,
+    ) -> None:
+        self.journal = journal
+        self.lost = lost
+        self._replica = replica
+        self._raft = raft
+        self._identity = identity
+        self._erase_at_ms = 0
+        self._applied_ms = None  # when to persist the applied index; None if it is durable
+
+    def save(self) -> None:
+        """Make the core's changes durable (Figure 2)."""
+        raft, journal = self._raft, self.journal
+        began_ms = self._replica.now_ms()
+        ready = raft.ready()
+        if ready.has_hard_state:
+            journal.hard_state(raft.term, raft.vote)
+        if ready.snapshot is not None:
+            journal.snapshot(ready.snapshot)
+        for index in range(ready.first_index, raft.log.last_index + 1):
+            journal.entry(index, raft.log.entry(index), raft.applied_index)
+            self._applied_ms = None
+        journal.sync()
+        raft.saved()
+        self._note_save(began_ms)
+
+    def compact(self, keep_alive: "Callable[[], None]") -> None:
+        """Save a new snapshot of our own, or rewrite the journal if that is due.
+
+        Both take longer than a heartbeat interval if the store is full. But they only restate what
+        is already durable, so nothing has to wait for them, and `keep_alive` may send heartbeats.
+        """
+        raft, journal = self._raft, self.journal
+        journal.keep_alive = keep_alive
+        if journal.needs_compaction():
+            began_ms = self._replica.now_ms()
+            snapshot = raft.pack_snapshot()
+            journal.rewrite(raft.term, raft.vote, snapshot, raft.log, raft.applied_index)
+            raft.saved()
+            self._applied_ms = None
+            self._note_save(began_ms)
+        else:
+            self.save()
+        journal.keep_alive = None
+
+    def _note_save(self, began_ms: int) -> None:
+        now_ms = self._replica.now_ms()
+        self.journal.storage.note_save(now_ms - began_ms)
+        self._raft.set_time(now_ms)  # a lease may have expired during the write
+
+    def note_applied(self) -> None:
+        """Persist the applied index soon, because it has advanced."""
+        if self._applied_ms is None:
+            self._applied_ms = self._raft.now_ms + _APPLIED_MS
+            self._replica.schedule(self, self._applied_ms)
+
+    def tick(self, now_ms: int) -> int:
+        """Persist the applied index if that is due, and the snapshot at that index is saved."""
+        if self._applied_ms is not None and now_ms >= self._applied_ms and not self._raft.unsaved:
+            self._applied_ms = None
+            self.journal.applied(self._raft.applied_index)
+            self.journal.sync()
+            self._raft.set_time(self._replica.now_ms())
+        return now_ms + IDLE_MS if self._applied_ms is None else self._applied_ms
+
+    def erase_now(self) -> None:
+        """Erase one sector although the node is busy, so that no write waits for several erases.
+
+        A leader waits until it has just sent a heartbeat, so that the erase has most of an election
+        timeout to finish.
+        """
+        raft = self._raft
+        now_ms = self._replica.now_ms()
+        if now_ms < self._erase_at_ms or raft.leader == NOBODY:
+            return
+        if raft.role == LEADER:
+            sent_ms = raft.sent_at_ms(raft.append_seq)
+            if sent_ms is None or now_ms - sent_ms > raft.settings.heartbeat_ms // 2:
+                return
+        self.journal.storage.background_erase()
+        self._erase_at_ms = self._replica.now_ms() + raft.settings.heartbeat_ms
+
+    def save_identity(self, incarnation: int) -> None:
+        """Make `incarnation` this node's identity, durably. A lost node gets a new journal."""
+        raft, journal = self._raft, self.journal
+        if self.lost is None:
+            journal.identity(raft.id, incarnation, self._identity.chip)
+            journal.sync()
+        else:
+            journal.reset(raft.id, incarnation, self._identity.chip)
+            self.lost = None
+            self.save_epoch(raft.epoch)
+        self._identity.mark_joined()
+
+    def save_epoch(self, epoch: int) -> None:
+        """Make `epoch` durable before a frame uses it, unless this node has no identity."""
+        if self.lost is None:
+            self.journal.epoch(epoch)
+            self.journal.sync()

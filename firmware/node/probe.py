@@ -1,0 +1,77 @@
+"""The check of a later generation (firmware.node.recovery), which is loaded when one is heard."""
+
+from raftnow.firmware.node.peers import Peers
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import NodeRadio
+    from raftnow.raft.core import Raft
+
+_LATE_MS = const(300)
+_HOLD_MS = const(1000)  # time for ten challenges and responses
+
+# What a frame reveals about a later generation.
+NOTHING = const(0)
+ASKED = const(1)  # it may be a replay, so we have sent a challenge
+HAS_LEADER = const(2)
+
+
+class Probe:
+    """A challenge-response check of whether a later generation has a leader now.
+
+    Its frames may be replays, so they count only after their sender has answered our challenge. The
+    arguments are the node's parts of the same names.
+    """
+
+    def __init__(self, codec: "Codec", radio: "NodeRadio", chip: int):
+        self._codec = Codec(0, codec.secrets, codec.src, 0, codec.epoch)
+        self._radio = radio
+        self._out = memoryview(bytearray(FRAME_MAX))
+        self._chip = chip
+        self._peers = Peers(self._codec, _LATE_MS, lambda n: 0)
+        self._has_held_back = False
+        self._message = codes.Message()
+
+    def on_frame(self, cluster: int, length: int, raft: "Raft", now_ms: int):
+        """Examine the radio's frame, whose header carries the later generation's hash `cluster`.
+
+        Returns:
+            NOTHING, ASKED or HAS_LEADER.
+        """
+        self._codec.cluster = cluster
+        message = self._message
+        reason = self._codec.decode(self._radio.frame, length, message)
+        if reason is not None or message.src >= codes.FIRST_CLIENT_ID:
+            return NOTHING
+        if message.type == codes.HELLO and message.state != codes.JOINED:
+            return NOTHING  # it may be probing, just as we are
+        if self._peers.drop_reason(message, now_ms) is None and message.type == codes.APPEND:
+            return HAS_LEADER
+        if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
+            self._ask(now_ms)
+        if not self._has_held_back:
+            # Neither vote nor campaign until the response is due, or the old generation could elect
+            # a leader. Do this only once, because the frame may be a replay.
+            self._has_held_back = True
+            if raft.role != codes.LEADER:
+                raft.set_time(now_ms)
+                raft.withhold_votes(now_ms + _HOLD_MS)
+        return ASKED
+
+    def _ask(self, now_ms: int):
+        """Send a HELLO to that generation, as a node without an identity."""
+        codec, hello = self._codec, self._message
+        if codec.clock(now_ms) >= EPOCH_MS:
+            codec.begin_epoch(now_ms)
+        hello.type = codes.HELLO
+        hello.dst = codes.EVERYONE
+        hello.term = 0
+        hello.state = codes.NEW
+        hello.chip = self._chip
+        hello.bytes_max = 0  # we need an answer, whatever our settings are
+        self._peers.fill(hello, now_ms)
+        codec.now_ms = now_ms
+        self._radio.send(self._out[: codec.encode(hello, self._out)])

@@ -1,0 +1,78 @@
+"""Disaster recovery: one node continues a cluster that has permanently lost its majority.
+
+`raftnow cluster recover` starts a new generation of the cluster, with a new network name
+(raft.auth.network_name). The surviving node keeps its log and is initially the only member. All
+other nodes are admitted as learners, with identities that have never been used.
+
+The lost nodes may come back after all, and would continue the old generation. So every node listens
+for later generations of its cluster. As soon as it has proof that one has a leader, it discards its
+own data and joins that generation (docs/design/decisions/cluster-generations.md).
+"""
+
+from raftnow.raft.auth import cluster_hash, network_name
+from raftnow.raft.message import const
+from raftnow.raft.wire import Codec, cluster_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import NodeRadio
+    from raftnow.firmware.storage.journal import Journal
+    from raftnow.raft.core import Raft
+
+_KNOWN = const(9)  # generations that a node recognises, including its own
+
+
+class MustRejoin(Exception):
+    """The cluster was recovered without this node, which must restart and join again."""
+
+
+class LaterGenerations:
+    """A detector for a recovery of cluster `name` that happened without this node.
+
+    `on_asked(now_ms)` is called while a challenge awaits its response on the present channel. The
+    other arguments are the node's parts of the same names.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        chip: int,
+        raft: "Raft",
+        codec: "Codec",
+        radio: "NodeRadio",
+        journal: "Journal",
+        on_asked: "Callable[[int], object]",
+    ):
+        self._raft = raft
+        self._codec = codec
+        self._radio = radio
+        self._journal = journal
+        self._on_asked = on_asked
+        self._chip = chip
+        first = journal.generation
+        self._hashes = [cluster_hash(network_name(name, first + i)) for i in range(1, _KNOWN)]
+        self._probe = None  # created on first contact with a later generation, to save memory
+
+    def on_frame(self, length: int, now_ms: int):
+        """Examine a frame that carries another cluster's hash.
+
+        Raises:
+            MustRejoin: The frame proves that a later generation of our cluster has a leader. The
+                journal has been reset.
+        """
+        cluster = cluster_of(self._radio.frame)
+        if cluster not in self._hashes:
+            return
+        from raftnow.firmware.node.probe import ASKED, HAS_LEADER, Probe
+
+        if self._probe is None:
+            self._probe = Probe(self._codec, self._radio, self._chip)
+        answer = self._probe.on_frame(cluster, length, self._raft, now_ms)
+        if answer == ASKED:
+            self._on_asked(now_ms)
+        if answer == HAS_LEADER:
+            self._journal.generation += 1 + self._hashes.index(cluster)
+            self._journal.reset(self._codec.src, 0, self._chip)
+            raise MustRejoin()

@@ -1,0 +1,327 @@
+"""The one door to the core, for services and for the API.
+
+They read the core as `Replica.raft`, whose type hides all that would change it. For a change, they
+call a method of `Replica`. It wakes the driver, whose next step persists and sends the change. So
+a caller need not know whether it runs within a step or between two.
+"""
+
+from raftnow.firmware.node.admin import FIRST_FOR_ANY_NODE
+from raftnow.firmware.node.cluster_clock import ClusterClock
+from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.raft import acks, member_timers
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, const, identity
+from raftnow.raft.proposals import Proposals
+from raftnow.raft.reads import ReadQueue
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import TypeVar
+
+    from raftnow.firmware.interfaces import RaftView, Service
+    from raftnow.raft.core import Raft
+    from raftnow.raft.interfaces import Answer
+    from raftnow.raft.message import Message
+    from raftnow.raft.proposals import PendingCommand
+
+    S = TypeVar("S")
+
+# Who may send a frame type: the bits for `Replica.route`.
+FROM_NODES = const(1)
+FROM_CLIENTS = const(2)
+
+# The events that can wake a service: the bits of `Service.wakes_on`.
+APPLIED = const(1)  # entries or a snapshot were applied
+METADATA = const(2)  # the metadata have changed, or are current again in a new term
+LEADER_CHANGE = const(4)  # the term or the known leader has changed
+UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
+
+IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
+
+
+class Replica:
+    """The core with its state machine, its pending requests and its clocks.
+
+    Args:
+        raft: The core.
+        state_machine: The core's state machine.
+        now_ms: Returns the node's time, in milliseconds that never wrap.
+        nonce: A random number of this boot (raft.proposals.Proposals).
+
+    Attributes:
+        started_ms: When the driver was started.
+        names: {node id: its name, or "" if it has none}, of this node and from the others' HELLOs.
+        generation: The cluster's generation (firmware.node.recovery).
+        ephemeral_s: The TTL of this node's ephemeral keys.
+        is_diverged: True if the store is known to be wrong (firmware.node.corruption).
+        in_sync_until_ms: A follower has fallen behind after this time, unless it has had all
+            entries again that its leader reports as committed.
+        admits_read: None, or a function that is called with the identity of each follower that asks
+            for a read index. If it returns False, the request is dropped.
+        on_first_lease: None, or a function that is called once, when the store has a key lease.
+    """
+
+    generation = 1
+    ephemeral_s = 5
+    is_diverged = False
+    in_sync_until_ms = 0
+    admits_read: "Callable[[int], bool] | None" = None
+    on_first_lease: "Callable[[Replica], object] | None" = None
+
+    def __init__(
+        self,
+        raft: "Raft",
+        state_machine: KeyValueStore,
+        now_ms: "Callable[[], int]",
+        nonce: int = 0,
+    ) -> None:
+        self.raft: RaftView = raft
+        self.state_machine = state_machine
+        self.now_ms = now_ms
+        self.cluster_clock = ClusterClock()
+        self.started_ms = 0
+        self.names: dict[int, str] = {}
+        # The rest is for firmware.node.
+        self.proposals = Proposals(raft, nonce)
+        self.reads = ReadQueue(raft)
+        self.node_routes: dict[int, Callable[[Message], object]] = {}
+        self.client_routes: dict[int, Callable[[Message], object]] = {}
+        self.parts: dict[int, Callable[[], bytes]] = {}
+        self.operations: dict[int, Callable[[int, int], object]] = {}
+        self.is_dirty = True  # something has changed that the core's timers must see
+        self.due_ms = 0  # when the first service is due
+        self._core = raft
+        self._services: list[Service] = []
+        self._awaited = 0  # the events that any of them wakes on
+        # What `notice_events` has last seen.
+        self._metadata = raft.sessions.metadata
+        self._applied_index = self._applied_term = self._term = 0
+        self._leader = self._unknown_peer = NOBODY
+
+    # Timers.
+
+    def add(self, service: "Service") -> None:
+        """Tick `service` in the next step, and from then on whenever it is due."""
+        self._services.append(service)
+        self.schedule(service)
+
+    def find(self, kind: "type[S]") -> "S | None":
+        """Return the service of the class `kind`, or None if it was not added."""
+        for service in self._services:
+            if isinstance(service, kind):
+                return service
+        return None
+
+    def schedule(self, service: "Service", at_ms: int | None = None) -> None:
+        """Tick `service` no later than `at_ms`; by default, as soon as possible."""
+        if at_ms is None:
+            at_ms = self._core.now_ms  # not 0: to the watchdog, a constant deadline means a hang
+        service.due_ms = min(service.due_ms, at_ms)
+        self.due_ms = min(self.due_ms, at_ms)
+
+    def tick_services(self, now_ms: int) -> None:
+        """Tick the services that are due. Only the driver calls this."""
+        self.due_ms = now_ms + IDLE_MS
+        self._awaited = 0
+        for service in self._services:
+            if now_ms >= service.due_ms:
+                service.due_ms = now_ms + IDLE_MS  # its `tick` may call `schedule`
+                self.schedule(service, service.tick(now_ms))
+            elif service.due_ms < self.due_ms:
+                self.due_ms = service.due_ms
+            self._awaited |= service.wakes_on
+
+    def notice_events(self) -> None:
+        """Schedule the services that wait for a change of the core. Only the driver calls this."""
+        raft = self._core
+        events = 0
+        if raft.applied_index != self._applied_index:
+            events = self._notice_applied()
+        if raft.leader != self._leader or raft.term != self._term:
+            self._leader, self._term = raft.leader, raft.term
+            events |= LEADER_CHANGE
+        if raft.unknown_peer != self._unknown_peer:
+            self._unknown_peer = raft.unknown_peer
+            events |= UNKNOWN_PEER
+        if events & self._awaited:
+            for service in self._services:
+                if service.wakes_on & events:
+                    self.schedule(service)
+
+    def _notice_applied(self) -> int:
+        raft, store = self._core, self.state_machine
+        self._applied_index = raft.applied_index
+        if self.on_first_lease and isinstance(store, KeyValueStore) and store.has_leases():
+            load, self.on_first_lease = self.on_first_lease, None
+            load(self)
+        if raft.sessions.metadata is self._metadata and self._applied_term == raft.term:
+            return APPLIED
+        self._metadata = raft.sessions.metadata
+        self._applied_term = raft.log.term_at(raft.applied_index)
+        return APPLIED | METADATA
+
+    # Receiving.
+
+    def route(self, kind: int, senders: int, handler: "Callable[[Message], object]") -> None:
+        """Call `handler(message)` for each authentic, fresh frame of type `kind` for this node.
+
+        `senders` is FROM_NODES, FROM_CLIENTS or both. The message is valid only during the call.
+        """
+        if senders & FROM_NODES:
+            self.node_routes[kind] = handler
+        if senders & FROM_CLIENTS:
+            self.client_routes[kind] = handler
+
+    def on_poll(self, part: int, encode: "Callable[[], bytes]") -> None:
+        """Answer each POLL for the status part `part` (firmware.node.admin) with `encode()`."""
+        self.parts[part] = encode
+
+    def on_admin(self, operation: int, handler: "Callable[[int, int], object]") -> None:
+        """Call `handler(sender's identity, argument)` for each ADMIN_REQUEST of `operation`.
+
+        Only a leader calls it for the operations below admin.FIRST_FOR_ANY_NODE. It rejects the
+        request by raising raft.core.Busy (try again) or ValueError.
+        """
+        self.operations[operation] = handler
+
+    # Sending.
+
+    def send(self, kind: int, dst: int) -> "Message":
+        """Queue a frame of type `kind` for `dst` or EVERYONE. The caller must set its fields."""
+        return self._for_update().outbox.add(kind, dst, self.raft.term)
+
+    def tell(self, dst: int, operation: int, argument: int) -> None:
+        """Make an admin request of node `dst`, which may be this one, or NOBODY.
+
+        There is no reply, and the request may be lost or rejected: repeat it until it has worked.
+        """
+        if dst == self.raft.id:
+            if operation < FIRST_FOR_ANY_NODE and self.raft.role != LEADER:
+                return
+            try:
+                self.operations[operation](self.raft.identity, argument)
+            except (Busy, ValueError):
+                pass
+        elif dst != NOBODY:
+            message = self.send(codes.ADMIN_REQUEST, dst)
+            message.request, message.operation, message.argument = 0, operation, argument
+
+    # Reading the local state.
+
+    def metadata(self) -> tuple[int, ...]:
+        """Return the cluster metadata that this node has applied (firmware.node.metadata)."""
+        return self._core.sessions.metadata
+
+    def has_pending(self) -> bool:
+        """Return True while a proposal or a read awaits its result."""
+        return self.proposals.has_pending() or self.reads.has_pending()
+
+    def is_replicating(self) -> bool:
+        """Return True while an entry is uncommitted, or an ack or a command's result is pending."""
+        raft = self._core
+        if raft.ack_state.due_ms is not None or raft.commit_index < raft.log.last_index:
+            return True
+        return self.proposals.has_pending()
+
+    def is_current(self) -> bool:
+        """Return True if this node is in contact with a majority, and its store is up to date.
+
+        Whatever relies on the local store without a linearizable read must ask this. While it is
+        True, the store lacks no write that was committed over 4 s ago (freshness rule).
+        """
+        raft, now_ms = self._core, self.now_ms()
+        settings = raft.settings
+        if self.is_diverged or raft.leader == NOBODY:
+            return False
+        # Until it has applied an entry of this term, a node does not know what is committed (§8).
+        if raft.log.term_at(raft.applied_index) != raft.term:
+            return False
+        if raft.role == LEADER:
+            return acks.majority_has(raft, "last_contact_ms", now_ms - settings.quorum_ms)
+        return (
+            now_ms - raft.leader_contact_ms <= settings.election_max_ms
+            and now_ms < self.in_sync_until_ms
+            and not member_timers.is_reported_silent(raft)
+        )
+
+    def is_online(self, node_id: int) -> bool:
+        """Return True if this is our own id, or that of a member that answers the leader."""
+        raft = self._core
+        incarnation, _, _ = raft.configuration.find(node_id)
+        return node_id == raft.id or member_timers.is_online(raft, identity(node_id, incarnation))
+
+    def name_of(self, node_id: int) -> str:
+        """Return a node's name, or "" if it has none. If it is still unknown, ask the node."""
+        if node_id not in self.names and self.is_online(node_id):
+            self._for_update().note_unknown_peer(node_id)  # then `Joining` asks
+            self._unknown_peer = NOBODY  # even if it has only just asked for the same node
+        return self.names.get(node_id, "")
+
+    # Changing the replicated state, and reading it consistently.
+
+    def propose(
+        self, command: bytes, answer: "Answer", fence: bytes = b""
+    ) -> "PendingCommand | None":
+        """Propose `command` for the log, and return what `Proposals.propose` does.
+
+        Args:
+            command: The encoded state machine command.
+            answer: `answer(code, index, term, output)` is called exactly once with the result.
+            fence: See raft.proposals.Proposals.propose.
+        """
+        self._for_update().set_time(self.now_ms())
+        return self.proposals.propose(command, answer, fence)
+
+    def read(self, done: "Callable[[int], object]", level: int = LINEARIZABLE) -> None:
+        """Start a read of the state machine.
+
+        Args:
+            done: `done(code)` is called exactly once. If `code` is COMMITTED, the state machine is
+                at least as recent as this call, but only during `done`
+                (raft.reads.ReadQueue.begin).
+            level: The consistency level, LINEARIZABLE or LEASE.
+        """
+        # A lease may have expired since the last step.
+        self._for_update().set_time(self.now_ms())
+        self.reads.begin(done, level)
+
+    def append(self, command: bytes) -> int:
+        """As leader, append `command` to the log and return its index.
+
+        Unlike `propose`, this does not retry, and so never passes the command to the next leader.
+
+        Raises:
+            raft.core.Busy: It cannot be appended now.
+        """
+        return self._for_update().propose(command)
+
+    def set_metadata(self, changes: dict[int, int]) -> None:
+        """As leader, propose to change fields of the metadata: {field: value below 2**30}.
+
+        Raises:
+            raft.core.Busy: The change cannot be proposed now.
+        """
+        fields = [changes.get(field, value) for field, value in enumerate(self.metadata())]
+        self._for_update().propose_metadata(tuple(fields))
+
+    def wake(self) -> None:
+        """Make the next step run the core's timers, after firmware.node has changed the core."""
+        self.is_dirty = True
+
+    def _for_update(self) -> "Raft":
+        self.is_dirty = True
+        return self._core
+
+    # For injected faults.
+
+    def step_down(self) -> None:
+        """Make the leader step down, and delay its next campaign so that another node wins."""
+        raft = self._for_update()
+        raft.become_follower(raft.term, NOBODY)
+        raft.postpone_election(raft.now_ms + 2 * raft.settings.election_max_ms)
+
+    def set_election_timer(self, ms: int) -> None:
+        """Make the election timer expire in `ms`."""
+        self._for_update().set_election_timer(ms)

@@ -1,0 +1,158 @@
+"""The requests that the core does not handle itself: polls, admin requests, commands and reads."""
+
+from raftnow.firmware.node import admin, counts
+from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES
+from raftnow.firmware.store import pages
+from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.raft import membership
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import JournalStorage
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.node.status import Status
+    from raftnow.firmware.node.transport import Transport
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+
+_CHANGES = {
+    admin.ADMIN_REMOVE: codes.REMOVED,
+    admin.ADMIN_PROMOTE: codes.VOTER,
+    admin.ADMIN_DEMOTE: codes.LEARNER,
+}
+
+
+class Requests:
+    """Answers each request, or passes it to the service that has registered for it.
+
+    The arguments are the node's parts of the same names.
+
+    Attributes:
+        inject: Starts the fault of a FAULT and returns a result code; None if faults are disabled.
+    """
+
+    inject: "Callable[[Message], int] | None" = None
+
+    def __init__(
+        self,
+        replica: "Replica",
+        raft: "Raft",
+        status: "Status",
+        transport: "Transport",
+        storage: "JournalStorage",
+    ) -> None:
+        self._replica = replica
+        self._raft = raft
+        self._status = status
+        self._transport = transport
+        self._storage = storage
+        # Identifies the last accepted admin request and its client, to detect retransmissions.
+        self._accepted = None
+        replica.route(codes.FORWARD, FROM_NODES | FROM_CLIENTS, self._on_forward)
+        replica.route(codes.READ, FROM_NODES, self._on_read)
+        replica.route(codes.READ_INDEX, FROM_NODES, replica.reads.on_read_index)
+        replica.route(codes.POLL, FROM_NODES | FROM_CLIENTS, self._on_poll)
+        replica.route(codes.ADMIN_REQUEST, FROM_NODES | FROM_CLIENTS, self._on_admin_request)
+        replica.route(codes.FAULT, FROM_CLIENTS, self._on_admin_request)
+
+    def _on_forward(self, message: "Message") -> None:
+        # A diverged node would report wrong results. The client then tries another node.
+        if message.src < codes.FIRST_CLIENT_ID or not self._replica.is_diverged:
+            self._replica.proposals.on_forward(message)
+
+    def _on_read(self, message: "Message") -> None:
+        # A renewal needs an applied entry of the leader's term, so the follower must know that term
+        # (key lease rule). If its Read is dropped, it asks again.
+        if message.term == self._raft.term:
+            admits_read = self._replica.admits_read
+            if admits_read is None or admits_read(message.sender):
+                self._replica.reads.on_read(message)
+
+    def _on_admin_request(self, message: "Message") -> None:
+        """Handle an ADMIN_REQUEST or a FAULT, and reply if a client sent it.
+
+        ACCEPTED means that the change has started. If that reply is lost, the client retransmits
+        the request, which is not executed again.
+        """
+        requester = (message.src, message.incarnation, message.epoch, message.request)
+        if requester == self._accepted:
+            code = codes.ACCEPTED
+        elif message.type == codes.FAULT:
+            code = admin.NO_FAULTS if self.inject is None else self.inject(message)
+        else:
+            code = self._execute(message.operation, message.sender, message.argument)
+        if message.src < codes.FIRST_CLIENT_ID:
+            return  # nodes expect no reply, and repeat their request if necessary
+        if code == codes.ACCEPTED:
+            self._accepted = requester
+        self._replica.proposals.send_result(requester, code)
+
+    def _execute(self, operation: int, sender: int, argument: int) -> int:
+        """Execute an admin request, and return its result code."""
+        raft = self._raft
+        handler = self._replica.operations.get(operation)
+        if handler is None and operation not in _CHANGES and operation != admin.ADMIN_TRANSFER:
+            return admin.BAD_ADMIN_REQUEST
+        if operation < admin.FIRST_FOR_ANY_NODE and raft.role != codes.LEADER:
+            return codes.NO_LEADER
+        try:
+            if handler is not None:
+                handler(sender, argument)
+            elif operation in _CHANGES:
+                membership.change_role(raft, argument, _CHANGES[operation])
+            else:
+                raft.transfer(argument)
+        except (membership.ChangePending, Busy):
+            return admin.NOT_NOW
+        except membership.MayNotVote:
+            return admin.MAY_NOT_VOTE
+        except ValueError:
+            return admin.NOT_A_VOTER if operation == admin.ADMIN_TRANSFER else admin.BAD_CHANGE
+        return codes.ACCEPTED
+
+    def _on_poll(self, message: "Message") -> None:
+        """Answer a POLL as soon as the state machine is recent enough for its read level."""
+        replica = self._replica
+        dst, request, offset, part = message.src, message.request, message.offset, message.part
+        query = bytes(message.data)
+        if message.level == codes.STALE:
+            self._send_status(dst, request, part, offset, query)
+            return
+        requester = (dst, message.incarnation, message.epoch, request)
+
+        def done(code: int) -> None:
+            if part == admin.STORE and replica.is_diverged:
+                code = admin.DIVERGED
+            if code == codes.COMMITTED:
+                self._send_status(dst, request, part, offset, query)
+            else:
+                replica.proposals.send_result(requester, code)
+
+        replica.reads.begin(done, message.level, requester)
+
+    def _send_status(self, dst: int, request: int, part: int, offset: int, query: bytes) -> None:
+        store, now_ms = self._replica.state_machine, self._raft.now_ms
+        if part == admin.STORE and isinstance(store, KeyValueStore):
+            reply = pages.reply(store, query)
+            data, offset = b"".join(reply), 0
+            for page in reply:
+                self._status.send(dst, request, part, data, offset, now_ms, len(page))
+                offset += len(page)
+        else:
+            self._status.send(dst, request, part, self._encode(part), offset, now_ms)
+
+    def _encode(self, part: int) -> bytes:
+        """Return a status part. It is empty if this node does not have it."""
+        if part == admin.MEMBERS:
+            return self._raft.configuration.encode()
+        if part == admin.WEAR:
+            return counts.encode_wear(self._storage, self._status.uptime_s(self._raft.now_ms))
+        if part == admin.COUNTS:
+            transport = self._transport
+            return counts.encode(transport.codec.drops, transport.drops, transport.radio.counts())
+        encode = self._replica.parts.get(part)
+        return b"" if encode is None else encode()

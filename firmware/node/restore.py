@@ -1,0 +1,142 @@
+"""The restart of a node: it reads its journal, decides who it is, and restores the core."""
+
+from raftnow.firmware.storage import nvs
+from raftnow.firmware.storage.base import JournalDamaged
+from raftnow.raft import message as codes
+from raftnow.raft.core import Raft
+from raftnow.raft.membership import Configuration
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.config import Config
+    from raftnow.firmware.interfaces import Hardware, Identity
+    from raftnow.firmware.storage.journal import Journal
+    from raftnow.firmware.storage.reader import Recovered
+    from raftnow.firmware.store.kvstore import KeyValueStore
+
+
+def restore(
+    config: "Config", hardware: "Hardware", journal: "Journal", store: "KeyValueStore"
+) -> "tuple[Raft, int, str | None]":
+    """Recover `journal` into `store`, and begin a new epoch. No frame may be sent before this.
+
+    Returns:
+        The core, the join state (NEW, LOST or JOINED), and the reason if that is LOST. The core of
+        a lost node is empty.
+
+    Raises:
+        JournalDamaged: The journal belongs to a different state machine.
+    """
+    identity = hardware.identity
+    stored = None
+    try:
+        stored = journal.recover()
+        lost = _why_lost(config, identity, stored, journal.generation)
+    except JournalDamaged as error:
+        lost = str(error)
+    is_survivor = stored is not None and _is_left_behind(config, stored, journal.generation)
+    journal.generation = max(journal.generation, config.generation)
+    _keep_settings(config, journal, store, lost is None and stored.identity is not None)
+    if lost is not None:
+        # A node without an identity takes no part in Raft, so its epoch need not be durable.
+        epoch = _draw_epoch(hardware)
+        nobody = Configuration()
+        raft = Raft(config.id, 0, nobody, store, config.settings, hardware.random_below, epoch)
+        return raft, codes.LOST, lost
+
+    initial = config.initial_configuration
+    incarnation, _, _ = initial.find(config.id)
+    if stored.identity is not None:
+        _, incarnation, _ = stored.identity
+        identity.mark_joined()
+    # Use an epoch that no peer has seen before, even if the entire flash was erased.
+    epoch = (stored.epoch or _draw_epoch(hardware)) + 1
+    journal.epoch(epoch)
+    journal.sync()
+    raft = Raft(
+        config.id, incarnation, initial, store, config.settings, hardware.random_below, epoch
+    )
+    try:
+        raft.restore(stored.term, stored.vote, stored.entries, stored.snapshot)
+    except ValueError as error:
+        raise JournalDamaged("the snapshot belongs to another state machine: %s" % error)
+    raft.commit(stored.applied_index)
+    if is_survivor:
+        become_only_member(raft, journal, identity.chip)
+    return raft, codes.NEW if stored.identity is None else codes.JOINED, None
+
+
+def _why_lost(
+    config: "Config", identity: "Identity", stored: "Recovered", generation: int
+) -> str | None:
+    """Return why this node must not vote, or None (node identity rule).
+
+    It must not if it may have forgotten something that it acknowledged. `generation` is the
+    journal's.
+    """
+    initial = config.initial_configuration
+    if stored.identity is None:
+        _, role, chip = initial.find(config.id)
+        if identity.has_joined():
+            return "the journal is empty, but this node has joined before"
+        if max(generation, config.generation) > 1 or role != codes.VOTER:
+            return "it joins an existing cluster"
+        if chip not in (0, identity.chip):
+            return "another chip has this id in the initial configuration"
+        return None
+    node_id, incarnation, chip = stored.identity
+    if node_id != config.id or chip != identity.chip:
+        return "the journal belongs to another node"
+    if 0 < incarnation == -identity.numbers.get(nvs.DIVERGED):
+        return "its store is being repaired"
+    if _is_left_behind(config, stored, generation):
+        is_chosen = initial.members == ((node_id, incarnation, codes.VOTER, chip),)
+        if not (is_chosen and stored.holds_a_log()):
+            return "its cluster was recovered without it"
+    return None
+
+
+def _is_left_behind(config: "Config", stored: "Recovered", generation: int) -> bool:
+    """Return True if the journal predates a recovery of the cluster (firmware.node.recovery)."""
+    if stored.identity is None:
+        return False
+    _, incarnation, _ = stored.identity
+    return not incarnation or generation < config.generation
+
+
+def _keep_settings(
+    config: "Config", journal: "Journal", store: "KeyValueStore", is_member: bool
+) -> None:
+    """Let the journal overrule a config that has changed, where that would not be safe."""
+    journal.lease_grant_ms = max(journal.lease_grant_ms, config.settings.lease_grant_ms)
+    if not is_member or not journal.bytes_max:
+        journal.bytes_max = config.bytes_max
+    elif journal.bytes_max != config.bytes_max:
+        # The same entries would give another store (settings rule).
+        store.reserve(journal.bytes_max)
+
+
+def _draw_epoch(hardware: "Hardware") -> int:
+    """Return a random initial epoch that leaves at least half of the 24-bit range unused."""
+    return int.from_bytes(hardware.random_bytes(3), "little") >> 1
+
+
+def become_only_member(raft: "Raft", journal: "Journal", chip: int):
+    """Make `raft`, restored from `journal`, the only member of a new generation, durably.
+
+    The entire log is kept, committed or not, because the lost majority may have acknowledged any of
+    it. One entry is appended: the new configuration. It lists the old members as removed, so that
+    no identity is reused.
+    """
+    old = raft.configuration
+    members = [
+        (node_id, incarnation, codes.REMOVED, its_chip)
+        for node_id, incarnation, _, its_chip in old.members
+        if node_id != raft.id
+    ]
+    members.append((raft.id, codes.incarnation_of(raft.identity), codes.VOTER, chip))
+    new = Configuration(members)
+    raft.log.append((raft.log.last_term, codes.CONFIGURATION, new.encode()))
+    raft.find_configuration()
+    journal.rewrite(raft.term, raft.vote, raft.pack_snapshot(), raft.log, raft.commit_index)
+    raft.saved()

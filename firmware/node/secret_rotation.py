@@ -1,0 +1,53 @@
+"""Secret rotation. `raftnow cluster rotate-secret` installs the next secret on each board by USB.
+
+A node that has both secrets sends with the old one until it receives an authentic frame under the
+next one, which shows that all nodes have it. The node then deletes the old secret, and its own
+frames make the others do the same. The secret itself is never sent by radio.
+"""
+
+from binascii import crc32
+
+from raftnow.raft.auth import SecretRing
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.config import Config
+    from raftnow.firmware.interfaces import Integers
+    from raftnow.raft.interfaces import Buffer
+
+_SECRET_NUMBERS = 16
+_MARK = "key"
+
+
+class RotatingSecretRing(SecretRing):
+    """A SecretRing that switches to the next secret when a peer first uses it.
+
+    Args:
+        config: A firmware.config.Config with a `next_secret`.
+        numbers: The firmware.board.nvs.NvsIntegers in which the switch is persisted.
+    """
+
+    def __init__(self, config: "Config", numbers: "Integers"):
+        super().__init__(config.secret, config.secret_number)
+        self._next = (config.secret_number + 1) % _SECRET_NUMBERS
+        self._numbers = numbers
+        assert config.next_secret is not None
+        self._mark = crc32(config.next_secret) & 0x3FFFFFFF
+        self.add(self._next, config.next_secret)
+        if numbers.get(_MARK) == self._mark:
+            self._change()
+
+    def open(self, frame: "Buffer", end: int, secret_number: int):
+        clear = super().open(frame, end, secret_number)
+        if clear is not None and secret_number != self.secret_number:
+            self._numbers.set(_MARK, self._mark)
+            self._change()
+        return clear
+
+    def _change(self):
+        """Delete the old secret, and send with the next one."""
+        secret = self._secrets[self._next]
+        self._secrets.clear()
+        self._seals.clear()
+        self.secret_number = self._next
+        self.add(self._next, secret)

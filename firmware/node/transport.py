@@ -1,0 +1,330 @@
+"""The way from a frame to its handler, and from a message to the radio.
+
+    radio -> relay -> can_skip -> codec: authentic? -> peers: fresh? -> for us? -> Replica.route
+
+So a handler sees only authentic, fresh messages, from senders that may send their type.
+"""
+
+from raftnow.firmware.node import counts
+from raftnow.firmware.node.relay import COPY
+from raftnow.firmware.node.replica import FROM_NODES, IDLE_MS
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+from raftnow.raft.wire import DST_AT, EPOCH_MS, FRAME_MAX, HEADER_SIZE, TYPE_AT, sender_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import NodeRadio
+    from raftnow.firmware.node.airtime import Airtime
+    from raftnow.firmware.node.corruption import CorruptionCheck
+    from raftnow.firmware.node.join import Joining
+    from raftnow.firmware.node.neighbours import Neighbours
+    from raftnow.firmware.node.peers import Peers
+    from raftnow.firmware.node.persistence import Persistence
+    from raftnow.firmware.node.recovery import LaterGenerations
+    from raftnow.firmware.node.relay import Relay
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.node.status import Status
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+    from raftnow.raft.wire import Codec
+
+# The results of `read_frames`.
+NO_FRAME = const(0)
+IGNORED = const(1)
+HANDLED = const(2)
+
+_FRAMES_PER_STEP = const(32)  # bounds how long incoming frames can delay a journal write
+_TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
+_REPEATED = (codes.FORWARD, codes.HELLO, codes.VOTE_REQUEST)  # until they have an effect
+_DISCOVERY = (codes.DISCOVER, codes.ANNOUNCE)
+_FOR_THE_CORE = (
+    codes.APPEND,
+    codes.ACK,
+    codes.VOTE_REQUEST,
+    codes.VOTE,
+    codes.TIMEOUT_NOW,
+    codes.SNAPSHOT,
+    codes.SNAPSHOT_ACK,
+    codes.CATCH_UP,
+    codes.MEMBER_TIMERS,
+)
+# These need no handler, but count towards airtime. The relay sees its requests before any handler.
+_UNHANDLED = (codes.STATUS, codes.RESULT, codes.RELAY_REQUEST)
+
+
+class Transport:
+    """The receiver and sender of one node's frames. The arguments are the node's parts.
+
+    It is also a Service, whose timer ends the epoch in which it numbers its frames.
+
+    Attributes:
+        drops: The number of dropped frames for each of counts.TRANSPORT_DROP_REASONS.
+        polled_ms: When the radio was last polled.
+        on_accepted: None, or a function that sees each authentic, fresh message, for a checker.
+    """
+
+    due_ms = wakes_on = 0
+    on_accepted: "Callable[[Message], None] | None" = None
+
+    def __init__(
+        self,
+        replica: "Replica",
+        raft: "Raft",
+        *,
+        radio: "NodeRadio",
+        codec: "Codec",
+        peers: "Peers",
+        joining: "Joining",
+        relay: "Relay",
+        airtime: "Airtime",
+        neighbours: "Neighbours",
+        status: "Status",
+        corruption: "CorruptionCheck",
+        persistence: "Persistence",
+        later_generations: "LaterGenerations",
+    ) -> None:
+        self.radio = radio
+        self.codec = codec
+        self.peers = peers
+        self.relay = relay
+        self.airtime = airtime
+        self.drops = {reason: 0 for reason in counts.TRANSPORT_DROP_REASONS}
+        self.polled_ms = 0
+        self._replica = replica
+        self._raft = raft
+        self._joining = joining
+        self._neighbours = neighbours
+        self._status = status
+        self._corruption = corruption
+        self._persistence = persistence
+        self._later_generations = later_generations
+        self._message = codes.Message()
+        self._out = memoryview(bytearray(FRAME_MAX))
+        self._frame = self._out  # reused while consecutive frames have the same length
+        self._leader_rssi = 0
+        self._caught_up_ms = 0  # when the receive queue was last empty
+        self._stall_ms = raft.settings.heartbeat_ms // 2  # a longer gap between polls is a stall
+        to_core = self._to_core  # each lookup would allocate 16 bytes
+        for kind in _FOR_THE_CORE:
+            replica.route(kind, FROM_NODES, to_core)
+        for kind in _UNHANDLED:
+            replica.route(kind, FROM_NODES, _ignore)
+
+    # Receiving. These methods have few variables, because MicroPython puts a call on the heap if it
+    # needs over 11 words. For each frame, that doubled an idle leader's garbage collections.
+
+    def read_frames(self) -> int:
+        """Handle the frames that have arrived.
+
+        Returns:
+            NO_FRAME, IGNORED if none reached a handler, or HANDLED.
+
+        Raises:
+            firmware.node.recovery.MustRejoin: The node must restart.
+        """
+        raft = self._raft
+        outcome = NO_FRAME
+        for _ in range(_FRAMES_PER_STEP):
+            length = self.radio.receive()
+            # Read the clock after the radio: during a stall, a frame may arrive and a lease may
+            # expire (leader lease rule).
+            now_ms = self._replica.now_ms()
+            if not length:
+                self._caught_up_ms = self.polled_ms = now_ms
+                break
+            if now_ms - self.polled_ms >= self._stall_ms:
+                # A flash operation or the app stalled this node: do not count that as overload.
+                self._caught_up_ms += now_ms - self.polled_ms
+            self.polled_ms = now_ms
+            if self._receive(length, now_ms):
+                outcome = HANDLED
+            elif outcome == NO_FRAME:
+                outcome = IGNORED
+            if raft.role == codes.LEADER and now_ms - raft.heartbeat_at_ms >= self._stall_ms:
+                break  # the heartbeat is overdue, and the other frames can wait
+        return outcome
+
+    def can_skip(self, length: int, now_ms: int) -> bool:
+        """Return True if the frame can be dropped without verifying its tag, the slowest step."""
+        frame, raft = self.radio.frame, self._raft
+        if length < HEADER_SIZE:
+            return False
+        is_late = now_ms - self._caught_up_ms > raft.settings.heartbeat_ms
+        if is_late and frame[TYPE_AT] in _REPEATED:
+            # Overload: frames arrive faster than this node reads them, so heartbeats and responses
+            # have priority. If it fell further behind, it would drop all frames as too old.
+            self.drops["late"] += 1
+            return True
+        if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():
+            return False  # these need every authentic frame
+        if self.codec.is_relevant(frame):
+            return frame[TYPE_AT] == codes.VOTE and raft.role == codes.LEADER  # already elected
+        if frame[TYPE_AT] != codes.ACK or frame[DST_AT] != raft.leader:
+            return True
+        # A voter's ack shows what is committed, and whether our own ack is still needed.
+        if raft.commit_index == raft.log.last_index and raft.ack_state.due_ms is None:
+            return True
+        return sender_of(frame) not in raft.configuration.voters
+
+    def _receive(self, length: int, now_ms: int) -> bool:
+        """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
+        message = self._message
+        if now_ms >= self.relay.alert_ms or length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY:
+            if not self.relay.inspect(length, now_ms):
+                return False
+        if self.can_skip(length, now_ms):
+            return False
+        reason = self.codec.decode(self.radio.frame, length, message)
+        if reason is not None:
+            if reason == "cluster":
+                self._later_generations.on_frame(length, now_ms)
+            return False
+        if message.src == self.codec.src:
+            # A replay of our own frame, or a duplicate id.
+            if message.type == codes.HELLO:
+                self._joining.on_duplicate_id(message)
+            self.drops["own"] += 1
+            return False
+        handler = self._handler(message)
+        if handler is None:
+            reason = "no node"
+        elif message.type in _DISCOVERY:
+            # The sender may hold only the discovery key, so this frame must not verify it as a
+            # peer. The handler has its own replay protection.
+            handler(message)
+            return True
+        else:
+            reason = self._drop_reason(message, now_ms)
+            if reason is None:
+                return self._dispatch(handler, length, now_ms)
+        self.drops[reason] += 1
+        self._joining.on_unverified(message)
+        return False
+
+    def _handler(self, message: "Message") -> "Callable[[Message], object] | None":
+        """Return the handler for `message`, or None if its sender may not send that frame type."""
+        if codes.NOBODY < message.src < codes.FIRST_CLIENT_ID or message.type in _DISCOVERY:
+            return self._replica.node_routes.get(message.type)
+        if message.src == codes.NOBODY:  # a collector
+            return None
+        return self._replica.client_routes.get(message.type)
+
+    def _drop_reason(self, message: "Message", now_ms: int) -> str | None:
+        """Return why an authentic frame is dropped (counts.TRANSPORT_DROP_REASONS), or None."""
+        if message.type == codes.HELLO and self._joining.has_other_settings(message):
+            return "settings"  # so its sender is never verified, and all its frames are dropped
+        due_ms = self.peers.due_ms
+        must_verify = self.relay.is_needed or self._joining.must_verify(message)
+        reason = self.peers.drop_reason(message, now_ms, must_verify)
+        if self.peers.due_ms != due_ms:
+            self._replica.schedule(self._joining)
+        return reason
+
+    def _dispatch(self, handler: "Callable[[Message], object]", length: int, now_ms: int) -> bool:
+        """Account for an authentic, fresh message. If it is for us, handle it and return True."""
+        message = self._message
+        if self.on_accepted is not None:
+            self.on_accepted(message)
+        kind = message.type
+        if now_ms >= self.relay.alert_ms or kind == codes.RELAY_REQUEST:
+            self.relay.on_frame(message, length, now_ms)
+        self.airtime.used(length)
+        if self._neighbours.is_listening:
+            self._neighbours.note(message, self.radio.rssi, self.relay.is_copy)
+        if message.dst != self.codec.src and message.dst != codes.EVERYONE:
+            if kind != codes.ACK:
+                return False
+        if self._joining.is_participating or kind == codes.HELLO or kind == codes.WELCOME:
+            self._raft.set_time(now_ms)
+            handler(message)
+            if self._needs_tick(kind):
+                self._replica.wake()
+            return True
+        if kind == codes.APPEND:
+            self._joining.on_leader()
+        return False
+
+    def _needs_tick(self, kind: int) -> bool:
+        """Return False if a frame of one of the frequent types has given the timers no work."""
+        if kind == codes.ACK:
+            return self._replica.reads.has_pending()  # it may confirm them
+        if kind == codes.APPEND:
+            return self._replica.has_pending()  # the next batch may go, or the leader be new
+        return kind != codes.VOTE or self._raft.role == codes.LEADER
+
+    def _to_core(self, message: "Message") -> None:
+        raft = self._raft
+        if not raft.step(message, raft.now_ms):
+            self.drops["contradiction"] += 1
+        if message.src == raft.leader:
+            self._note_leader(message)
+        elif message.type == codes.ACK and message.sender in raft.followers:
+            self._corruption.on_ack(message)
+
+    def _note_leader(self, message: "Message") -> None:
+        """Record what a message from the current leader says about the link, time and lag."""
+        self._leader_rssi = 0 if self.relay.is_copy else self.radio.rssi
+        if message.type == codes.APPEND:
+            raft = self._raft
+            self._replica.cluster_clock.on_heartbeat(message.time_ms, raft.now_ms)
+            if raft.commit_index >= message.commit_index:
+                self._replica.in_sync_until_ms = raft.now_ms + raft.settings.absent_ms
+            if self.relay.is_copy:
+                # All far nodes miss what their relay node misses, so together they would elect a
+                # new leader after a few losses on a single link.
+                raft.postpone_election(raft.now_ms + raft.settings.election_min_ms)
+
+    # Sending.
+
+    def send(self, message: "Message") -> None:
+        """Add the fields that the core does not know to `message`, encode it and send it."""
+        kind = message.type
+        self.codec.now_ms = now_ms = self._replica.now_ms()
+        if kind == codes.ACK:
+            message.applied_index = self._raft.applied_index
+            message.digest = self._status.digest()
+            message.check_index = self._corruption.index
+            message.check_digest = self._corruption.digest
+            message.heap = self._status.heap_units()
+            message.rssi = self._leader_rssi
+            message.flags |= self.relay.ack_flags
+        elif kind == codes.APPEND:
+            message.time_ms = self._replica.cluster_clock.at(now_ms)
+        elif kind == codes.SNAPSHOT and self._replica.is_diverged:
+            return  # it would spread the damage
+        length = self.codec.encode(message, self._out)
+        if kind == codes.APPEND:
+            self._raft.note_append_sent(message.seq)
+        self.airtime.used(length)
+        if length != len(self._frame):
+            self._frame = self._out[:length]
+        self.radio.send(self._frame)
+
+    def tick(self, now_ms: int) -> int:
+        """Begin a new epoch if that is due. Sequence numbers then restart.
+
+        Encryption needs a unique number for each frame. A leader transfers leadership first.
+        """
+        raft, codec = self._raft, self.codec
+        if codec.clock(now_ms) < EPOCH_MS:
+            return now_ms + min(IDLE_MS, EPOCH_MS - codec.clock(now_ms))
+        self._replica.wake()
+        if raft.role == codes.LEADER:
+            if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:
+                if raft.transfer_to == codes.NOBODY:
+                    raft.transfer_to_successor()
+                return now_ms + raft.settings.heartbeat_ms
+            raft.withhold_votes(now_ms)
+        self._persistence.save_epoch(codec.epoch + 1)
+        codec.begin_epoch(now_ms)
+        raft.begin_epoch(codec.epoch)
+        self.peers.schedule_hello(now_ms)
+        self._replica.schedule(self._joining)
+        return now_ms + IDLE_MS
+
+
+def _ignore(message: "Message") -> None:
+    pass

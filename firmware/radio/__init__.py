@@ -1,1 +1,0 @@
-"""The radio: ESP-NOW, channel selection, the airtime limit, and link statistics."""

@@ -1,0 +1,223 @@
+"""Selection of the app that this node runs.
+
+Its number is in the cluster metadata (raft.sessions). The leader proposes a new number, and all
+nodes switch apps once it is committed. A node that was offline switches when it has caught up and
+has all chunks (firmware.services.deploy). The app runner reads `running_app`, and reports back:
+
+    started -> (failed -> started)... -> mark_stable: no failure for a minute, so no rollback
+                                      -> give_up: if most nodes report this, all roll back to
+                                         the previous app
+"""
+
+from struct import pack
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.metadata import APP, PREVIOUS_APP
+from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES, METADATA
+from raftnow.firmware.storage import nvs
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import const
+from raftnow.raft.wire import STATUS_DATA_MAX
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import Files, Integers, RaftView
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.node.status import Status
+    from raftnow.raft.message import Message
+
+# Header of an app status. Four app numbers: this node's, the cluster's, the previous one, and the
+# one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
+# else 0; length in bytes of the bitmap of missing chunks that follows.
+HEAD = "<IIIIIHB"
+_RARELY_MS = const(5000)
+_REPORT_EVERY_MS = const(1000)
+_REPORTS = const(30)
+
+
+class AppManager:
+    """The manager of one node's app.
+
+    Args:
+        replica: A firmware.node.replica.Replica.
+        status: A firmware.node.status.Status.
+        files: A firmware.board.files.Files.
+        numbers: A firmware.board.nvs.NvsIntegers.
+
+    Attributes:
+        running_app: The number of the app that this node must run, or 0 if none was deployed.
+    """
+
+    due_ms = 0
+    wakes_on = METADATA
+
+    def __init__(self, replica: "Replica", status: "Status", files: "Files", numbers: "Integers"):
+        self._replica = replica
+        self._status = status
+        self.files = files
+        self._numbers = numbers
+        self._deployment = None  # created on first use
+        self.running_app = numbers.get(nvs.APP)
+        if self.running_app:
+            from raftnow.firmware.storage import app_files
+
+            if not app_files.is_intact(files, self.running_app):
+                self.running_app = 0
+        self._since_ms = replica.now_ms()
+        self._module = ""  # name of the running module, or empty
+        self._error = b""  # its last error
+        self.rollback_error = b""  # the error of the newer app that was rolled back
+        self._reports_left = 0  # remaining failure reports to send to the leader
+        self._report_ms = 0
+        self._failed_nodes = []  # leader only: nodes that have reported a failure
+        replica.route(codes.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
+        replica.route(codes.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
+        replica.on_poll(admin.APP_STATUS, self.status)
+        replica.on_admin(admin.ADMIN_RUN, lambda sender, number: self.activate(number))
+        replica.on_admin(admin.ADMIN_FAILS, self.note_failure)
+
+    def tick(self, now_ms: int):
+        """Switch apps, download and report as needed. Return the next deadline (ms)."""
+        raft = self._replica.raft
+        metadata = self._replica.metadata()
+        app = metadata[APP]
+        missing = 0
+        if app != self.running_app and raft.is_current():
+            missing = app
+            if self.deployment().holds(app):
+                self._change(app, metadata[PREVIOUS_APP], now_ms)
+        due_ms = now_ms + _RARELY_MS
+        if self._reports_left:
+            due_ms = min(due_ms, self._report_failure(raft, now_ms))
+        if self._deployment is None:
+            return due_ms
+        return min(due_ms, self._deployment.tick(missing, now_ms))
+
+    def on_app_chunk(self, message: "Message"):
+        """Handle an APP_CHUNK."""
+        self.deployment().on_app_chunk(message)
+        self._replica.schedule(self)
+
+    def _on_chunk_request(self, message: "Message"):
+        self.deployment().on_chunk_request(message)
+
+    def deployment(self):
+        """Return this node's firmware.services.deploy.Deployment, creating it on first use."""
+        if self._deployment is None:
+            from raftnow.firmware.services.deploy import Deployment
+
+            self._deployment = Deployment(
+                self._replica, self.files, lambda: self.running_app, self._on_push
+            )
+        return self._deployment
+
+    def _on_push(self) -> None:
+        self.rollback_error = b""
+
+    def _change(self, app: int, before: int, now_ms: int):
+        self._numbers.set(nvs.APP, app)
+        # `app` equals `before` only after the leader has rolled back a newer app.
+        self.rollback_error = self._error if app == before else b""
+        self._error = b""
+        self.running_app = app
+        self._since_ms = now_ms
+        self._reports_left = 0
+        self._failed_nodes.clear()
+        self.deployment().remove_old()
+
+    def is_outdated(self) -> bool:
+        """Return True if this node is still downloading the cluster's current app."""
+        return self._replica.metadata()[APP] != self.running_app
+
+    # Reports from the app runner.
+
+    def started(self, module: str):
+        """Record that `module` is running without errors. An empty name means no app."""
+        self._module = module
+        if self._error:
+            self.failed("")
+
+    def failed(self, text: str):
+        """Record the app's error `text`, truncated to fit in a frame. An empty text clears it.
+
+        The error is broadcast now, and included in the answer to later polls.
+        """
+        self._error = text.replace("\n", " ").encode()[:STATUS_DATA_MAX]
+        self._status.announce(admin.APP_STATUS, self.status())
+
+    def status(self):
+        """Return the answer to a POLL for APP_STATUS.
+
+        It consists of HEAD, the bitmap of missing chunks, the name of the running module, a
+        newline, and its error. After a rollback, another newline and the error of the rolled-back
+        app follow. Both errors are truncated to fit in one frame.
+        """
+        deployment = self._deployment
+        incoming_app, missing, free_kb = (
+            (0, b"", 0) if deployment is None else deployment.progress()
+        )
+        metadata = self._replica.metadata()
+        app, before = metadata[APP], metadata[PREVIOUS_APP]
+        since_s = (self._replica.now_ms() - self._since_ms) // 1000
+        head = pack(
+            HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
+        )
+        head += missing + self._module.encode() + b"\n"
+        text = self._error
+        if self.rollback_error:
+            # The newer app's error has priority. The other keeps enough for its file and line.
+            free = max(0, STATUS_DATA_MAX - len(head) - 1)
+            text = text[: max(free // 4, free - len(self.rollback_error))]
+            text += b"\n" + self.rollback_error
+        return (head + text)[:STATUS_DATA_MAX]
+
+    def mark_stable(self):
+        """Record that the app has run for a minute without failing, which rules out a rollback."""
+        self.started(self._module)
+        self._numbers.set(nvs.GOOD_APP, self.running_app)
+
+    def give_up(self):
+        """Report that the app does not work here. If most nodes do so, the cluster rolls back."""
+        if self.running_app and self._numbers.get(nvs.GOOD_APP) != self.running_app:
+            self._reports_left = _REPORTS
+            self._report_ms = 0
+            self._replica.schedule(self)
+
+    def _report_failure(self, raft: "RaftView", now_ms: int):
+        if now_ms >= self._report_ms:
+            self._report_ms = now_ms + _REPORT_EVERY_MS
+            self._reports_left -= 1
+            self._replica.tell(raft.leader, admin.ADMIN_FAILS, self.running_app)
+        return self._report_ms
+
+    # Leader only.
+
+    def activate(self, number: int):
+        """As leader, propose that all nodes switch to app `number`.
+
+        Raises:
+            Busy: The change cannot be proposed now, or this node does not have the file. In that
+                case, it is possible that no node has it any more.
+        """
+        if not self.deployment().holds(number):
+            raise Busy()
+        app = self._replica.metadata()[APP]
+        if number != app:
+            self._replica.set_metadata({APP: number, PREVIOUS_APP: app})
+
+    def note_failure(self, peer: int, number: int):
+        """As leader, record that app `number` fails on the node with identity `peer`."""
+        raft = self._replica.raft
+        metadata = self._replica.metadata()
+        app, before = metadata[APP], metadata[PREVIOUS_APP]
+        if not number == app == self.running_app or number == before:
+            return
+        nodes = raft.configuration.voters + raft.configuration.learners
+        self._failed_nodes = [one for one in nodes if one == peer or one in self._failed_nodes]
+        if 2 * len(self._failed_nodes) > len(nodes):
+            try:
+                # APP then equals PREVIOUS_APP, which prevents a second rollback.
+                self._replica.set_metadata({APP: before})
+            except Busy:
+                pass  # the nodes repeat their reports

@@ -1,0 +1,327 @@
+"""Wi-Fi channel selection, and how nodes and collectors find each other after a channel change.
+
+The cluster's channel, or home channel, is in the cluster metadata (raft.sessions). The leader
+proposes a change, and each node switches shortly after it learns that the change is committed. A
+node that was offline in the meantime finds no leader, and scans for the others:
+
+    no leader for _LOST_MS --> visit a few other channels, then wait at home for an election
+    on each visit: send DISCOVER; a node that receives it replies ANNOUNCE with its home channel
+
+If replies disagree, the one with the higher commit index wins, so scattered nodes converge.
+
+A collector whose router has changed channel cannot follow the cluster, so it sends ANNOUNCE on the
+router's channel. Followers visit other channels periodically, more often if a collector is missing,
+and report the collector's channel to the leader.
+
+If an app joins a router's network, the router determines the channel. The node then does not scan,
+and returns to the cluster's channel when the app has left the network.
+
+DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (raft.auth). So they must
+not verify a peer for other frames, and have a separate `Peers`.
+"""
+
+from raftnow.firmware.config.values import CHANNELS
+from raftnow.firmware.node import admin, metadata
+from raftnow.firmware.node.peers import Peers, echo
+from raftnow.firmware.node.replica import FROM_NODES, LEADER_CHANGE, METADATA
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import NodeRadio, RaftView
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.message import Message
+    from raftnow.raft.wire import Codec
+
+_MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new channel first
+_LOST_MS = const(2000)  # start scanning after this long without a leader
+_VISIT_MS = const(40)  # long enough for a busy node to reply
+_VISIT_LONG_MS = const(100)  # long enough for a node that lets others reply first
+_VISITS = const(3)  # consecutive visits in one scan
+_SCAN_MS = const(10_000)  # interval between a follower's visits
+_SCAN_OFTEN_MS = const(500)  # the same while a collector is missing
+_MISSED_MS = const(3000)  # a collector announces itself every second
+FORGOTTEN_MS = const(600_000)  # stop looking for a missing collector after this long
+_REPORT_EVERY_MS = const(200)
+_REPORT_MS = const(5000)  # stop repeating a move request: the leader may have changed by then
+# Between two moves, as two collectors could pull the cluster back and forth.
+_PAUSE_MS = const(10_000)
+_ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
+_ANSWER_GAP_MS = const(40)  # between two replies, to limit the airtime cost of a replayed DISCOVER
+_LATE_MS = const(300)
+
+
+class Channels:
+    """One node's channel selection and scanning.
+
+    Args:
+        replica: The node's replica.
+        codec: Its codec.
+        radio: Its radio.
+        keep: `keep(channel)` saves the channel for the next boot.
+    """
+
+    due_ms = 0
+    wakes_on = METADATA | LEADER_CHANGE
+
+    def __init__(
+        self,
+        replica: "Replica",
+        codec: "Codec",
+        radio: "NodeRadio",
+        keep: "Callable[[int], object]",
+    ):
+        raft, now_ms = replica.raft, replica.now_ms()
+        self._replica = replica
+        self._raft = raft
+        self._radio = radio
+        self._keep = keep
+        self._peers = Peers(codec, _LATE_MS, raft.random_below)
+        self.is_held = False  # a router holds this node off the cluster's channel
+        self.home = radio.channel  # the cluster's channel, as far as this node knows
+        self._index = 0  # commit index at which `home` was current
+        self._next = 0  # the channel to switch to at `_move_ms`, or 0
+        self._move_ms = 0
+        self._moved_ms = now_ms - _PAUSE_MS
+        self._leader_seen_ms = now_ms  # when a leader was last known
+        self._has_leader = False  # at the last tick
+        self._visits = 0  # remaining visits, including this one; 0 on the home channel
+        self._scan_position = 3 * raft.id  # each node starts its scan at a different channel
+        self._extended = 0  # `_scan_position` of the last visit that was extended
+        self._visit_ms = now_ms + _LOST_MS  # when the next visit begins, or this one ends
+        self.collector_ms = None  # when a collector was last seen on our channel
+        self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, or None
+        self._answer_ms = 0
+        self._requested_channel = 0  # the channel to request from the leader, or 0
+        self._report_until_ms = 0
+        self._report_ms = 0
+        replica.route(codes.DISCOVER, FROM_NODES, self.on_frame)
+        replica.route(codes.ANNOUNCE, FROM_NODES, self.on_frame)
+        replica.on_admin(admin.ADMIN_MOVE, self._on_move_request)
+
+    def tick(self, now_ms: int):
+        """Run the timers and return the next deadline (ms)."""
+        raft = self._raft
+        if self._has_leader or raft.leader != codes.NOBODY:
+            self._leader_seen_ms = now_ms
+        self._has_leader = raft.leader != codes.NOBODY
+        if self._has_leader:
+            self._learn(raft, now_ms)
+        elif now_ms < self._leader_seen_ms + _LOST_MS < self._visit_ms:
+            self._visit_ms = self._leader_seen_ms + _LOST_MS
+        if self._next and now_ms >= self._move_ms:
+            self._change_home(self._next, now_ms)
+        if self._asked is not None and now_ms >= self._answer_ms:
+            self._send(codes.ANNOUNCE, self._asked)
+            self._asked = None
+        if self._requested_channel and now_ms >= self._report_ms:
+            self._report(raft, now_ms)
+        if now_ms >= self._visit_ms:
+            self._next_visit(raft, now_ms)
+        due_ms = self._visit_ms
+        if self._next:
+            due_ms = min(due_ms, self._move_ms)
+        if self._asked is not None:
+            due_ms = min(due_ms, self._answer_ms)
+        return min(due_ms, self._report_ms) if self._requested_channel else due_ms
+
+    def _learn(self, raft: "RaftView", now_ms: int):
+        """Read the channel from the metadata, unless this node's copy may still be outdated."""
+        if not raft.is_current():
+            return
+        self._index = raft.applied_index
+        channel = self._replica.metadata()[metadata.CHANNEL]
+        if not 1 <= channel <= CHANNELS or channel == self.home:
+            self._next = 0
+        elif channel != self._next:
+            self._next = channel
+            self._move_ms = now_ms + _MOVE_MS
+
+    def _change_home(self, channel: int, now_ms: int):
+        self.home = channel
+        self._next = self._requested_channel = self._visits = 0
+        self._moved_ms = self._leader_seen_ms = now_ms
+        self._visit_ms = now_ms + _LOST_MS
+        self._radio.tune(channel)
+        self._keep(channel)
+
+    # Scanning.
+
+    def _next_visit(self, raft: "RaftView", now_ms: int):
+        """Visit the next channel, return to the home channel, or schedule the next scan."""
+        settings = raft.settings
+        if self._visits:
+            self._visits -= 1
+            if not self._visits:
+                self._go_home(raft.leader)
+                wait_ms = 2 * settings.election_max_ms + raft.random_below(settings.election_max_ms)
+                if raft.leader != codes.NOBODY:
+                    wait_ms = self._pause(now_ms)
+                self._visit_ms = now_ms + wait_ms
+                return
+        elif now_ms - self._leader_seen_ms >= _LOST_MS:
+            self._visits = _VISITS
+        elif raft.role != codes.FOLLOWER or raft.leader == codes.NOBODY:
+            self._visit_ms = self._leader_seen_ms + _LOST_MS
+            return
+        elif self.collector_ms is not None and now_ms - self.collector_ms < _MISSED_MS:
+            self._visit_ms = self.collector_ms + _MISSED_MS
+            return
+        elif not self._can_leave(raft, now_ms):
+            self._visit_ms = now_ms + settings.heartbeat_ms // 4
+            return
+        else:
+            self._visits = 1
+        self._scan_position += 1
+        if self._scan_position % CHANNELS + 1 == self.home:
+            self._scan_position += 1
+        if self._radio.tune(self._scan_position % CHANNELS + 1):
+            self._visit_ms = now_ms + _VISIT_MS
+            self._discover(now_ms)
+        else:
+            self._visits = 1
+            self._visit_ms = now_ms
+
+    def _go_home(self, leader: int):
+        is_held = not self._radio.tune(self.home) and leader == codes.NOBODY
+        if is_held and not self.is_held:
+            channel = self._radio.channel
+            why = "is scanning" if channel == self.home else "is on channel %d" % channel
+            text = "raftnow: this node's Wi-Fi %s: it cannot reach the cluster on channel %d"
+            print(text % (why, self.home))
+        self.is_held = is_held
+
+    def _can_leave(self, raft: "RaftView", now_ms: int):
+        """Return True if this node can miss one heartbeat, and no ack or result is pending.
+
+        Under load, everything that it missed would have to be retransmitted.
+        """
+        if self._next or self._replica.is_replicating():
+            return False
+        return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
+
+    def _pause(self, now_ms: int):
+        """Return the delay in ms until a follower's next visit."""
+        since_ms = FORGOTTEN_MS if self.collector_ms is None else now_ms - self.collector_ms
+        often = _MISSED_MS <= since_ms < FORGOTTEN_MS
+        pause_ms = _SCAN_OFTEN_MS if often else _SCAN_MS
+        return pause_ms + self._raft.random_below(pause_ms // 4)
+
+    def _discover(self, now_ms: int):
+        self._peers.fill(self._send(codes.DISCOVER, b""), now_ms)
+
+    def _send(self, kind: int, data: bytes):
+        message = self._replica.send(kind, codes.EVERYONE)
+        message.channel = self._next or self.home
+        message.index = self._index
+        message.data = data
+        return message
+
+    # Incoming frames.
+
+    def on_frame(self, message: "Message"):
+        """Handle a DISCOVER or an ANNOUNCE, which is authentic but may be a replay."""
+        now_ms = self._replica.now_ms()
+        self._replica.schedule(self)
+        if self._has_leader:
+            self._learn(self._raft, now_ms)  # so that `_index` is up to date
+        if message.type == codes.DISCOVER:
+            self._on_discover(message, now_ms)
+        elif 1 <= message.channel <= CHANNELS:
+            is_of_node = message.src != codes.NOBODY
+            if is_of_node and message.data == self._asked and message.index >= self._index:
+                # This reply makes ours redundant. It can be a replay only if the DISCOVER is one.
+                self._asked = None
+            # A challenge makes other nodes respond, so send one only if the result matters.
+            matters = not is_of_node or message.channel != self.home
+            peers = self._peers
+            if peers.drop_reason(message, now_ms, matters) is None:
+                self._on_announce(message, message.channel, now_ms)
+            if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits:
+                self._discover(now_ms)  # verifies the sender
+
+    def postpone_scan(self, now_ms: int):
+        """Postpone scanning, because other nodes of the cluster respond on this channel.
+
+        A node without an identity has no leader, but would miss those responses if it scanned.
+        """
+        if not self._visits:
+            self._leader_seen_ms = now_ms
+
+    def extend_visit(self, now_ms: int):
+        """Extend this visit once, to await a later generation (firmware.node.recovery)."""
+        if self._visits and self._extended != self._scan_position:
+            self._extended = self._scan_position
+            self._visit_ms = now_ms + _VISIT_LONG_MS
+
+    def _on_discover(self, message: "Message", now_ms: int):
+        if self._visits or self._asked is not None:
+            return
+        if now_ms < self._answer_ms + _ANSWER_GAP_MS:
+            return
+        raft = self._raft
+        self._asked = echo(message)
+        self._answer_ms = now_ms
+        if raft.role != codes.LEADER:
+            self._answer_ms += _ANSWER_MS // 4 + raft.random_below(_ANSWER_MS)
+
+    def _on_announce(self, message: "Message", channel: int, now_ms: int):
+        if message.src == codes.NOBODY:  # a collector
+            if channel == self.home:
+                self.collector_ms = now_ms
+                if not self._visits:
+                    self._visit_ms = min(self._visit_ms, now_ms + _MISSED_MS)
+            else:
+                self.request_move(channel, now_ms)
+                if self._visits:
+                    self._visits = 1
+                    self._visit_ms = now_ms
+            return
+        if (message.index, channel) > (self._index, self.home):
+            self._index = message.index
+            if channel != self.home:
+                self._change_home(channel, now_ms)
+
+    def request_move(self, channel: int, now_ms: int):
+        """Ask the leader to move the cluster to `channel`, that of a collector or a router."""
+        self._requested_channel = channel
+        self._report_until_ms = now_ms + _REPORT_MS
+        self._report_ms = now_ms
+        self._replica.schedule(self)
+
+    def _report(self, raft: "RaftView", now_ms: int):
+        """Repeat the request to the leader until the cluster moves or the request expires."""
+        self._report_ms = now_ms + _REPORT_EVERY_MS
+        if now_ms >= self._report_until_ms or self._requested_channel in (self.home, self._next):
+            self._requested_channel = 0
+        elif not self._visits:
+            self._replica.tell(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
+
+    def _on_move_request(self, sender: int, channel: int):
+        """As leader, move the cluster to `channel`. The requests of nodes have a rate limit.
+
+        Raises:
+            raft.core.Busy: A move is pending, the last one was less than _PAUSE_MS ago, or the
+                change cannot be proposed now.
+            ValueError: There is no such channel.
+        """
+        is_too_soon = self._next or self._raft.now_ms - self._moved_ms < _PAUSE_MS
+        if is_too_soon and codes.id_of(sender) < codes.FIRST_CLIENT_ID:
+            raise Busy()
+        self.propose_move(channel)
+
+    def propose_move(self, channel: int):
+        """As leader, propose to move the cluster to `channel`.
+
+        Raises:
+            raft.core.Busy: The change cannot be proposed now.
+            ValueError: There is no such channel.
+        """
+        if not 1 <= channel <= CHANNELS:
+            raise ValueError("there is no channel %d" % channel)
+        if channel != self._replica.metadata()[metadata.CHANNEL]:
+            self._replica.set_metadata({metadata.CHANNEL: channel})

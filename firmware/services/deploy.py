@@ -1,0 +1,215 @@
+"""Deployment of an app to all nodes by radio, in chunks.
+
+The client (`raftnow app push`) broadcasts each chunk once, polls the nodes for missing chunks, and
+retransmits those. Finally, it asks the leader to run the app on all nodes (firmware.services.apps).
+A node that was offline in the meantime fetches the chunks from its peers:
+
+    client                 node                   node that was offline      node
+     | ---- APP_CHUNK -----> |                     | ---- CHUNK_REQUEST -----> |
+     | --- POLL: missing? -> |                     | <---- APP_CHUNK --------- |  broadcast
+     | ---- ADMIN_RUN -----> |  leader
+
+A node accepts chunks of only one app at a time, the wanted app. Only a client's chunk can change
+which app that is. This module is imported on first use.
+"""
+
+from raftnow.firmware.node.metadata import APP, PREVIOUS_APP
+from raftnow.firmware.storage import app_files
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import Files
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.message import Message
+
+SPARE_KB = 8  # flash kept free for the crash log
+_ALL_MISSING = b"\xff" * 32
+_FIRST_MISSING = b"\x01"
+_CHECK_CHUNKS = const(8)  # chunks verified in one tick, before the node does other work
+_CHECK_PAUSE_MS = const(5)
+_PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
+_ANSWER_MS = const(100)
+_RARELY_MS = const(5000)  # request interval when no peer answers
+_TRIES = const(3)  # requests to one peer before trying the next
+_TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
+_PUSH_MS = const(3000)  # a client that is silent for this long has abandoned its push
+
+
+class Deployment:
+    """One node's side of deployment: downloading and serving apps.
+
+    Args:
+        replica: The node's replica.
+        files: A firmware.board.files.Files.
+        running: Returns the number of the app that this node runs.
+        on_push: Called when a client starts to send a different app.
+    """
+
+    def __init__(
+        self,
+        replica: "Replica",
+        files: "Files",
+        running: "Callable[[], int]",
+        on_push: "Callable[[], object]",
+    ):
+        self._replica = replica
+        self._raft = replica.raft
+        self._running = running
+        self._on_push = on_push
+        self._files = files
+        # Numbers of the complete apps, with the most recently wanted one last.
+        self._complete = app_files.numbers(files)
+        self._wanted = 0  # number of the app whose chunks we accept
+        self._download = None  # the app_files.Download of that app
+        self._check = None  # the generator that verifies a complete download
+        self._free_kb = 0  # free KB if that was not enough for an app, else 0
+        self._pushed_ms = -_PUSH_MS  # when a client last sent a chunk
+        self._due_ms = 0  # when to request the next chunk
+        self._tries = 0  # requests since the last answer
+        self._peer_position = 0  # selects the peer to ask
+
+    def holds(self, number: int):
+        """Return True if this node has all of app `number`, or if `number` is 0."""
+        return not number or number in self._complete
+
+    def tick(self, missing: int, now_ms: int):
+        """Continue a verification or download, and return the next deadline (ms).
+
+        `missing` is the number of the cluster's app if this node lacks it, otherwise 0.
+        """
+        if self._check is not None:
+            self._continue_check()
+            return now_ms + _CHECK_PAUSE_MS
+        if not missing:
+            return now_ms + _RARELY_MS
+        if now_ms >= self._due_ms and now_ms - self._pushed_ms >= _PUSH_MS:
+            self._ask(missing, now_ms)
+        return max(now_ms + _PAUSE_MS, self._due_ms)
+
+    def _continue_check(self):
+        assert self._check is not None
+        for _ in range(_CHECK_CHUNKS):
+            is_valid = next(self._check)
+            if is_valid is not None:
+                self._check = self._download = None
+                if is_valid:
+                    self._complete.append(self._wanted)
+                else:
+                    # That peer's copy may be damaged, so ask another.
+                    self._peer_position += 1
+                return
+
+    def on_app_chunk(self, message: "Message"):
+        """Handle an APP_CHUNK."""
+        number, now_ms = message.digest, self._raft.now_ms
+        if self._check is not None:
+            return
+        if number != self._wanted:
+            # While one client is pushing an app, ignore other clients.
+            is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
+            if is_busy or message.src < codes.FIRST_CLIENT_ID:
+                return
+            self._want(number)
+            self._on_push()
+        if self.holds(number):
+            return
+        try:
+            if self._download is None:
+                self.remove_old()
+                free_kb = self._files.free_kb()
+                is_short = free_kb < message.total // 1024 + SPARE_KB
+                self._free_kb = free_kb if is_short else 0
+                if is_short:
+                    raise OSError("not enough free flash")
+                self._download = app_files.Download(self._files, number, message.total)
+            if self._download.needs_chunk(message.offset):  # a duplicate may be a replay
+                self._tries = 0
+                # Add jitter, so that nodes that lack the same chunk do not all request it at once.
+                self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
+                if message.src >= codes.FIRST_CLIENT_ID:
+                    self._pushed_ms = now_ms
+            if self._download.take(message.offset, message.data):
+                self._check = self._download.check()
+        except OSError as error:
+            print("raftnow: app %d cannot be saved: %s" % (number, error))
+            self._want(0)
+            self._due_ms = now_ms + _RARELY_MS
+
+    def _want(self, number: int):
+        if self._download is not None:
+            self._download.close()
+            self._download = None
+        if number in self._complete:
+            self._complete.remove(number)
+            self._complete.append(number)
+        self._wanted = number
+
+    def remove_old(self):
+        """Delete apps that are no longer needed.
+
+        Keep the running app, those that the cluster may run or roll back to, and the most recently
+        wanted one, which its client may not have activated yet. Delete nothing while this node does
+        not know the cluster's current app.
+        """
+        if not self._raft.is_current():
+            return
+        metadata = self._replica.metadata()
+        kept = self._complete[-1:] + [self._running()] + [metadata[APP], metadata[PREVIOUS_APP]]
+        for number in self._complete[:]:
+            if number not in kept:
+                self._complete.remove(number)
+                app_files.remove(self._files, number)
+
+    def _ask(self, number: int, now_ms: int):
+        """Request the next missing chunk, from the same peer for as long as it answers."""
+        raft = self._raft
+        if number != self._wanted:
+            self._want(number)
+        self._due_ms = now_ms + (_RARELY_MS if self._tries >= _TRIES_MAX else _ANSWER_MS)
+        self._tries += 1
+        if self._tries % _TRIES == 0:
+            self._peer_position += 1
+        configuration = raft.configuration
+        others = [peer for peer in configuration.identities if configuration.contains(peer)]
+        if raft.identity in others:
+            others.remove(raft.identity)
+        if others and now_ms >= raft.throttled_until_ms:
+            peer = others[self._peer_position % len(others)]
+            request = self._replica.send(codes.CHUNK_REQUEST, codes.id_of(peer))
+            request.digest = number
+            request.offset = 0 if self._download is None else self._download.wanted()
+
+    def on_chunk_request(self, message: "Message"):
+        """Answer a CHUNK_REQUEST."""
+        number = message.digest
+        if number not in self._complete:
+            return
+        try:
+            app = app_files.load(self._files, number)
+            data = app.read(message.offset)
+        except app_files.READ_ERRORS:  # also raised if there is no such chunk
+            return
+        chunk = self._replica.send(codes.APP_CHUNK, codes.EVERYONE)
+        chunk.digest = number
+        chunk.total = app.total
+        chunk.offset = message.offset
+        chunk.data = data
+        app.close()
+
+    def progress(self):
+        """Return the progress of the current download.
+
+        Returns:
+            (app number, bitmap of its missing chunks, free KB if that is not enough for it or else
+            0).
+        """
+        missing = b"" if self.holds(self._wanted) else _ALL_MISSING
+        if self._check is not None:
+            missing = _FIRST_MISSING  # makes the client poll again
+        elif self._download is not None:
+            missing = self._download.missing()
+        return self._wanted, missing, self._free_kb

@@ -1,0 +1,150 @@
+"""Fault injection: a client makes a node drop frames, pause or restart, to test the cluster.
+
+It is enabled only on nodes with `faults` in their config. `FaultyRadio` wraps the node's radio
+and drops frames. Each fault expires after its duration, even if the client has gone away, and a
+restart clears all faults. Frames that control faults are never dropped in either direction, so a
+client can always heal the node.
+
+The payload of a FAULT (raft.wire) is: amount u16, duration in seconds u16, then node ids.
+"""
+
+from struct import pack, unpack_from
+
+from raftnow.firmware.node import admin
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+from raftnow.raft.wire import DST_AT, HEADER_SIZE, SRC_AT, TYPE_AT
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from raftnow.firmware.interfaces import Hardware
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.message import Message
+
+HEAL = const(0)  # clear all faults
+MUTE = const(1)  # drop `amount` percent of outgoing frames
+DEAFEN = const(2)  # drop `amount` percent of frames from the listed nodes, or from all if none
+PAUSE = const(3)  # stall for `amount` ms, while the clock keeps running
+REBOOT = const(4)
+STEP_DOWN = const(5)  # a leader becomes a follower and lets the others campaign first
+TIME_OUT = const(6)  # make the election timer expire in `amount` ms
+
+LASTS_MAX_S = const(600)
+_HEAD = const(4)
+_ANSWER_MS = const(30)  # time for the radio to send the reply
+
+
+def body(amount: int, lasts_s: int, members: "Iterable[int]" = ()):
+    """Encode the payload of a FAULT. Raises ValueError if a number is out of range."""
+    if not 0 <= amount <= 0xFFFF or not 0 < lasts_s <= LASTS_MAX_S:
+        raise ValueError("a fault must last 1 to %d seconds, with amount 0..65535" % LASTS_MAX_S)
+    return pack("<HH", amount, lasts_s) + bytes(members)
+
+
+class FaultyRadio:
+    """A radio wrapper that injects faults.
+
+    Args:
+        replica: The node's replica.
+        hardware: Its hardware, whose radio is wrapped.
+        pause_max_ms: The longest pause that does not trigger the watchdog.
+    """
+
+    def __init__(self, replica: "Replica", hardware: "Hardware", pause_max_ms: int) -> None:
+        self._replica = replica
+        self._radio = radio = hardware.radio
+        self._clock_ms = replica.now_ms
+        self._random_below = hardware.random_below
+        self._sleep_ms = hardware.sleep_ms
+        self._restart = hardware.restart
+        self._pause_max_ms = pause_max_ms
+        self.frame, self.rate = radio.frame, radio.rate
+        self.tune, self.counts = radio.tune, radio.counts
+        self._mute = (0, 0)  # (percent, until ms)
+        self._deaf = {}  # {id (NOBODY: all): (percent, until ms)}
+        self._next = None  # a pause or restart, deferred until the reply has been sent
+        self._answered = False  # the reply has been sent
+
+    def inject(self, message: "Message"):
+        """Start the fault that the FAULT `message` requests, and return the result code."""
+        if len(message.data) < _HEAD:
+            return admin.BAD_ADMIN_REQUEST
+        amount, lasts_s = unpack_from("<HH", message.data)
+        until_ms = self._clock_ms() + 1000 * min(lasts_s, LASTS_MAX_S)
+        operation = message.operation
+        if operation == HEAL:
+            self._mute = (0, 0)
+            self._deaf.clear()
+        elif operation == MUTE:
+            self._mute = (amount, until_ms)
+        elif operation == DEAFEN:
+            for member in message.data[_HEAD:] or (codes.NOBODY,):
+                self._deaf[member] = (amount, until_ms)
+        elif operation == PAUSE:
+            self._next = lambda: self._sleep_ms(min(amount, self._pause_max_ms))
+        elif operation == REBOOT:
+            self._next = self._reboot
+        elif operation == STEP_DOWN:
+            if self._replica.raft.role != codes.LEADER:
+                return codes.NO_LEADER
+            self._replica.step_down()
+        elif operation == TIME_OUT:
+            self._replica.set_election_timer(amount)
+        else:
+            return admin.BAD_ADMIN_REQUEST
+        return codes.ACCEPTED
+
+    def _reboot(self):
+        self._sleep_ms(_ANSWER_MS)
+        self._restart("requested by a client")
+
+    # The NodeRadio interface.
+
+    @property
+    def rssi(self) -> int:
+        return self._radio.rssi
+
+    @property
+    def channel(self) -> int:
+        return self._radio.channel
+
+    def receive(self):
+        """Receive like `Radio.receive`, but skip the frames that a fault drops."""
+        if self._answered:
+            self._answered = False
+            act, self._next = self._next, None
+            if act is not None:
+                act()
+        while True:
+            length = self._radio.receive()
+            if length < HEADER_SIZE or not self._deaf or self._is_received():
+                return length
+
+    def _is_received(self):
+        kind, src = self.frame[TYPE_AT], self.frame[SRC_AT]
+        if src >= codes.FIRST_CLIENT_ID and kind in (codes.FAULT, codes.HELLO):
+            return True
+        for member in (src, codes.NOBODY):
+            if self._is_lost(self._deaf.get(member)):
+                return False
+        return True
+
+    def send(self, frame: "memoryview | bytearray"):
+        """Send like `Radio.send`. A dropped frame is reported as sent."""
+        kind, dst = frame[TYPE_AT], frame[DST_AT]
+        if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.RESULT):
+            self._answered = self._next is not None and kind == codes.RESULT
+        elif self._is_lost(self._mute):
+            return True
+        return self._radio.send(frame)
+
+    def sleep_us(self, us: int) -> None:
+        self._radio.sleep_us(us)
+
+    def _is_lost(self, fault: tuple[int, int] | None):
+        """Decide whether `fault`, which is (percent, until ms) or None, drops this frame."""
+        if fault is None or not fault[0] or self._clock_ms() >= fault[1]:
+            return False
+        return self._random_below(100) < fault[0]

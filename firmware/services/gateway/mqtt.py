@@ -1,0 +1,251 @@
+"""A minimal MQTT 5 client for boards.
+
+Messages are sent in batches, each followed by a ping. The next batch waits for the ping response,
+because more data in flight would use memory that Wi-Fi needs.
+"""
+
+from struct import pack
+
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import Stream
+
+_BATCH_BYTES = const(1400)  # a batch ends once it has this many bytes
+_PACKET_MAX = const(1024)  # bytes; a longer packet from the broker ends the connection
+_LENGTH_SIZE_MAX = const(4)  # bytes of a variable-length integer (MQTT 5, 1.5.5)
+RECEIVE_MAXIMUM = const(8)  # most unacknowledged messages that the broker may send
+_IDLE_MS = const(1000)  # ping interval, regardless of incoming traffic
+_KEEP_ALIVE_MS = const(2500)  # ping interval while a ping is unanswered
+_GONE_MS = const(5000)  # timeout while a ping is unanswered and no packet arrives
+_BACKLOG_MS = const(60_000)  # how long a ping response may be queued behind other packets
+# The broker disconnects after 1.5 times this interval without a packet.
+_KEEP_ALIVE_S = const(5)
+
+_CONNECT = const(0x10)
+_CONNACK = const(0x20)
+_PUBLISH = const(0x30)
+_PUBACK = const(0x40)
+_SUBSCRIBE = const(0x82)
+_SUBACK = const(0x90)
+_PINGREQ = const(0xC0)
+_PINGRESP = const(0xD0)
+_DISCONNECT = const(0xE0)
+_FAILURE = const(0x80)  # the lowest reason code that is an error
+
+# Subscription options. Both set No Local, which excludes our own messages.
+STATE_OPTIONS = const(0x04)  # QoS 0, with retained messages
+COMMAND_OPTIONS = const(0x25)  # QoS 1, without retained messages
+
+
+class BrokerRejected(Exception):
+    """The broker rejected us or closed the connection. The argument is the MQTT reason code."""
+
+
+class MqttClient:
+    """A non-blocking MQTT client with a persistent session.
+
+    Args:
+        stream: An open Stream.
+        name: The client id. If another client connects with the same id, the broker closes this
+            connection and redelivers the unacknowledged messages to that client.
+        user: (user name, password), both empty for an anonymous connection.
+        will: (topic, text) that the broker publishes if no client with this id is connected for
+            `gone_s`.
+        gone_s: The will delay and the session expiry interval, in seconds.
+        now_ms: The current time.
+
+    Attributes:
+        has_session: The broker has kept the session, and so the messages that were queued in it.
+    """
+
+    def __init__(
+        self, stream: "Stream", name: str, user: tuple, will: tuple, gone_s: int, now_ms: int
+    ):
+        self._stream = stream
+        self._in = b""
+        self._out = []  # packets to send; joining them would need a large contiguous allocation
+        self._out_size = 0  # their total size in bytes
+        self._is_connected = False  # the broker has accepted the connection
+        self._unanswered = 1  # unanswered pings; initially the CONNECT
+        self._waits_since_ms = now_ms  # when `_unanswered` was last 0
+        self._pinged_ms = now_ms
+        self._received_ms = now_ms
+        self._batch_size = 0  # bytes queued after the last ping
+        self.has_session = False
+        # The will is retained, and delayed so that another node can connect first.
+        flags = 0x24 | (0xC0 if user[0] else 0)
+        body = _text("MQTT") + pack(">BBH", 5, flags, _KEEP_ALIVE_S)
+        body += pack(">BBIBIBH", 13, 0x11, gone_s, 0x27, _PACKET_MAX, 0x21, RECEIVE_MAXIMUM)
+        body += _text(name) + pack(">BBI", 5, 0x18, gone_s) + _text(will[0]) + _text(will[1])
+        if user[0]:
+            body += _text(user[0]) + _text(user[1])
+        self._enqueue(_CONNECT, body)
+
+    def _enqueue(self, kind: int, body: bytes):
+        size = len(body)
+        head = bytearray([kind])
+        while size > 127:
+            head.append(size & 127 | 128)
+            size >>= 7
+        head.append(size)
+        self._out.append(bytes(head) + body)
+        self._out_size += len(self._out[-1])
+        self._batch_size = 0 if kind in (_PINGREQ, _CONNECT) else self._batch_size + len(body)
+
+    def publish(self, topic: str, text: str, retain: bool = True):
+        """Queue `text` for publication to `topic`. `retain` sets the retain flag."""
+        self._enqueue(_PUBLISH | retain, _text(topic) + b"\0" + text.encode())
+
+    def subscribe(self, options: dict[str, int]):
+        """Subscribe to `options`, which is {topic filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
+        body = b"\0\1\0"
+        for topic in options:
+            body += _text(topic) + bytes([options[topic]])
+        self._enqueue(_SUBSCRIBE, body)
+        self._batch_size += _BATCH_BYTES  # nothing follows until the broker has accepted it
+
+    def acknowledge(self, number: int):
+        """Acknowledge the message with packet id `number`, so that it is not redelivered."""
+        self._enqueue(_PUBACK, pack(">H", number))
+
+    def has_space(self):
+        """Return True if the broker has received the last batch, and the next is not full."""
+        return self._is_connected and not self._unanswered and self._batch_size < _BATCH_BYTES
+
+    def is_flushed(self) -> bool:
+        """Return True if the broker has processed every packet so far."""
+        return not self._unanswered and not self._batch_size
+
+    def poll(self, now_ms: int, can_receive: bool = True):
+        """Send queued packets, and receive at most one message.
+
+        Args:
+            now_ms: The current time.
+            can_receive: False to receive nothing in this call (backpressure).
+
+        Returns:
+            (topic, data, packet id) or None. A nonzero packet id must be acknowledged.
+
+        Raises:
+            BrokerRejected: The broker rejected or closed the connection.
+            OSError: The connection failed or timed out, or a packet was malformed.
+        """
+        if self._is_connected:
+            self._ping_if_due(now_ms)
+        while self._out:
+            size = self._stream.write(self._out[0])
+            self._out_size -= size
+            if size < len(self._out[0]):
+                self._out[0] = self._out[0][size:]
+                break
+            self._out.pop(0)
+        message = None
+        # Messages cause responses, so stop receiving while the broker is not reading them.
+        if can_receive and self._out_size < _BATCH_BYTES:
+            try:
+                message = self._receive(now_ms)
+            except (IndexError, ValueError):
+                raise OSError("malformed packet")
+        if self._unanswered:
+            waited_ms = now_ms - self._waits_since_ms
+            if min(waited_ms, now_ms - self._received_ms) >= _GONE_MS or waited_ms >= _BACKLOG_MS:
+                raise OSError("no answer")
+        return message
+
+    def _ping_if_due(self, now_ms: int) -> None:
+        """Ping even while receiving: keep-alive counts only our packets (MQTT 5, 3.1.2.10)."""
+        idle_ms = now_ms - self._pinged_ms
+        if self._unanswered:
+            if idle_ms < _KEEP_ALIVE_MS:
+                return
+        # A batch that is still growing stays open, or each message would take a round trip.
+        elif self._batch_size >= (_BATCH_BYTES if self._out else 1) or idle_ms >= _IDLE_MS:
+            self._waits_since_ms = now_ms
+        else:
+            return
+        self._enqueue(_PINGREQ, b"")
+        self._unanswered += 1
+        self._pinged_ms = now_ms
+
+    def _receive(self, now_ms: int) -> tuple | None:
+        """Handle at most one packet; return it if it is a message."""
+        packet = self._next()
+        if packet is None:  # read only now: data left in the socket uses none of our heap
+            self._in += self._stream.read()
+            packet = self._next()
+        if packet is None:
+            return None
+        self._received_ms = now_ms
+        kind, body = packet
+        if kind == _CONNACK or kind == _DISCONNECT:
+            reason = body[kind == _CONNACK] if body else 0
+            if reason or kind == _DISCONNECT:
+                raise BrokerRejected(reason)
+            self._is_connected, self.has_session = True, body[0] == 1
+            self._unanswered = 0
+        elif kind == _SUBACK:
+            reason = max(
+                body[sum(read_length(body, 2)) :]
+            )  # each filter has one, after the properties
+            if reason >= _FAILURE:
+                raise BrokerRejected(reason)
+        elif kind == _PINGRESP and self._unanswered:
+            self._unanswered -= 1
+        elif kind & 0xF0 == _PUBLISH:
+            return _message(kind, body)
+        return None
+
+    def _next(self):
+        """Return (kind, body) of the next packet, or None if it is incomplete.
+
+        Raises ValueError if it is too long, so that `_in` never exceeds _PACKET_MAX + _READ bytes.
+        """
+        size, begin = read_length(self._in, 1)
+        if size > _PACKET_MAX - begin:
+            raise ValueError("packet too long")
+        end = begin + size
+        if not begin or len(self._in) < end:
+            return None
+        kind, body = self._in[0], self._in[begin:end]
+        self._in = self._in[end:]
+        return kind, body
+
+    def close(self):
+        """Close without a DISCONNECT, so that the broker keeps the session for another node."""
+        self._stream.close()
+
+
+def _text(text: str):
+    data = text.encode()
+    return pack(">H", len(data)) + data
+
+
+def read_length(data: bytes, at: int):
+    """Decode the variable-length integer at offset `at`. Raises ValueError if it is malformed.
+
+    Return (value, end offset), or (0, 0) if it is incomplete.
+    """
+    length = shift = 0
+    while at < len(data):
+        if shift == 7 * _LENGTH_SIZE_MAX:
+            raise ValueError("length too long")
+        length |= (data[at] & 127) << shift
+        shift += 7
+        at += 1
+        if data[at - 1] < 128:
+            return length, at
+    return 0, 0
+
+
+def _message(kind: int, body: bytes):
+    """Parse a PUBLISH into (topic, data, packet id). Raises IndexError or ValueError."""
+    at = 2 + (body[0] << 8 | body[1])
+    topic = str(body[2:at], "utf-8")
+    number = 0
+    if kind & 6:
+        number = body[at] << 8 | body[at + 1]
+        at += 2
+    properties, at = read_length(body, at)
+    return topic, body[at + properties :], number

@@ -1,0 +1,321 @@
+"""Key leases: locks and ephemeral keys, which exist only while their node reaches the leader.
+
+    the owner   puts a lease into the store, and renews it with linearizable reads
+    the leader  deletes the lease with a log entry when no read of its owner has arrived for one TTL
+
+Invariant: if a read that began at time t finds a lease, the lease stays until t + TTL, unless its
+owner releases it (docs/design/protocol.md, "Key leases"; spec/Leases.tla).
+A renewal writes nothing.
+
+A lease is the owner's identity as u24, its epoch as u24, a serial number as u32, and the TTL in
+tenths of a second as u16. It is big-endian, so a newer lease of a node compares as greater.
+"""
+
+from struct import pack
+
+from raftnow.firmware.node.replica import APPLIED, IDLE_MS, LEADER_CHANGE
+from raftnow.firmware.store import kvstore
+from raftnow.firmware.store.encoding import OWNER_OF
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.node.replica import Replica
+
+MARGIN_MS = const(500)  # the longest pause of a holder that cannot cause an overlap
+CHECK_MS = const(60)  # a holder that is not paused calls `is_valid` at least this often
+_RENEWALS = const(8)  # per TTL
+_TTL_UNIT_MS = const(100)
+_SPREAD_MS = const(50)  # waiters try at random times, so that the fastest does not always win
+_RETRY_MS = const(20)  # while something is overdue
+
+
+def owner_of(lease: bytes) -> int:
+    """Return the identity of the node that owns `lease`. Its low byte is the node id."""
+    return lease[0] << 16 | lease[1] << 8 | lease[2]
+
+
+def ttl_ms_of(lease: bytes) -> int:
+    """Return the TTL of `lease`."""
+    return (lease[-2] << 8 | lease[-1]) * _TTL_UNIT_MS
+
+
+class LockClaim:
+    """The local app's wish to hold the lock with the encoded `key`.
+
+    Attributes:
+        lease: The lease of the latest attempt to acquire the lock.
+        token: The fencing token, or 0 until `Leases.enter` succeeds.
+        is_full: True if the store had no space for the lock.
+    """
+
+    lease = b""
+    token = 0
+    is_full = False
+    index = 0  # the applied index of the last read that found `lease`; 0 if none has
+    renewed_ms = 0  # when that read began
+    try_ms: int | None = None  # when to try to acquire the lock; None while it is not free
+
+    def __init__(self, key: bytes, ttl_ms: int, wake: "Callable[[], object]") -> None:
+        self.key = key
+        self.ttl_ms = ttl_ms
+        self.wake = wake
+
+
+def leases_of(replica: "Replica") -> "Leases":
+    """Return the node's Leases. They are added on first use, so that other clusters save memory."""
+    leases = replica.find(Leases)
+    if leases is None:
+        leases = Leases(replica)
+        replica.add(leases)
+    return leases
+
+
+class Leases:
+    """One node's part in all leases: it keeps its own, and as the leader expires the others.
+
+    A lease of this node that its app does not claim, such as one from before a restart, is
+    released.
+
+    Attributes:
+        held: {encoded key: lease}, as in the store at the last tick.
+        claims: The app's claims that were not released.
+    """
+
+    due_ms = 0
+    wakes_on = APPLIED | LEADER_CHANGE
+
+    def __init__(self, replica: "Replica") -> None:
+        self.replica = replica
+        self.held: dict[bytes, bytes] = {}
+        self._raft = replica.raft
+        self._store: kvstore.KeyValueStore = replica.state_machine
+        self._revision = 0
+        self._records = b""  # the store's encoding of `held`
+        self._next_ms = 0  # the deadline of the leases and claims, unless the store changes
+        # As an owner.
+        self.claims: list[LockClaim] = []
+        self._app_lease = b""  # the one lease of all the app's ephemeral keys
+        self._serial = 0
+        self._acquiring: LockClaim | None = None  # the claim that the pending proposal is for
+        self._is_proposing = False
+        self._is_reading = False  # a renewal has begun, and has neither failed nor been counted
+        self._read_code = 0  # its result, or that of the last one if it has failed
+        self._read_ms = 0  # when the last renewal began
+        self._renewed_ms = 0  # when the last successful one began
+        # As the leader.
+        self._term = 0  # the term that these two belong to; 0 on a follower
+        self._contact_ms: dict[bytes, int] = {}  # lease -> when its TTL last began
+        self._expiry_index = 0  # of the last entry that expires a lease
+        replica.admits_read = self.on_read
+
+    def tick(self, now_ms: int) -> int:
+        """Do what is due, and return the next deadline (ms)."""
+        raft = self._raft
+        term = raft.term if raft.role == codes.LEADER else 0
+        if term != self._term:
+            # A new leader does not know which reads the old one has granted: all TTLs restart.
+            self._term, self._expiry_index, self._next_ms = term, 0, 0
+            self._contact_ms.clear()
+        if self._store.revision != self._revision:
+            self._follow_store()
+        if now_ms >= self._next_ms:
+            if self._read_code:
+                self._count_renewal()
+            due_ms = now_ms + IDLE_MS
+            for key in self.held:
+                due_ms = min(due_ms, self._maintain(key, self.held[key], now_ms))
+            for claim in self.claims:
+                due_ms = min(due_ms, self._acquire(claim, now_ms))
+            self._next_ms = due_ms if due_ms > now_ms else now_ms + _RETRY_MS
+        return self._next_ms
+
+    def _follow_store(self) -> None:
+        self._revision = self._store.revision
+        records = self._store.lease_records()
+        if records != self._records:
+            self._records, self.held = records, self._store.leases()
+            self._wake()
+            for lease in set(self._contact_ms) - set(self.held.values()):
+                del self._contact_ms[lease]
+
+    def _maintain(self, key: bytes, lease: bytes, now_ms: int) -> int:
+        """Expire, release or renew `lease` if that is due, and return when it is."""
+        if owner_of(lease) != self._raft.identity:
+            return self._expire(key, lease, now_ms) if self._term else now_ms + IDLE_MS
+        due_ms = self._renewed_ms + ttl_ms_of(lease) // _RENEWALS
+        if lease != self._app_lease:
+            for claim in self.claims:
+                if claim.lease == lease:
+                    due_ms = due_ms if claim.index else now_ms
+                    break
+            else:
+                self._propose(kvstore.swap_command(key, lease, None))
+                return now_ms
+        if now_ms >= due_ms:
+            self._renew(now_ms)
+        return due_ms
+
+    # The owner.
+
+    def claim(
+        self, key: bytes, ttl_ms: int, wake: "Callable[[], object]" = lambda: None
+    ) -> LockClaim:
+        """Begin to acquire the lock with the encoded `key`. The caller must `release` the claim.
+
+        The node's loop calls `wake()` when it is worth trying `enter`, or `is_full` has been set.
+        """
+        self.claims.append(LockClaim(key, ttl_ms, wake))
+        self._wake()
+        return self.claims[-1]
+
+    def enter(self, claim: LockClaim) -> bool:
+        """Return True, and assign the token, if the lock is acquired and a read has confirmed it.
+
+        The result of the write is not enough: it may arrive after the lease has expired.
+        """
+        if not self.is_valid(claim):
+            return False
+        # A recovery may shorten the log, but begins a new generation.
+        claim.token = (self.replica.generation - 1) * codes.COUNTER_LIMIT + claim.index
+        return True
+
+    def is_valid(self, claim: LockClaim) -> bool:
+        """Return True if no other node can enter for CHECK_MS + MARGIN_MS."""
+        return self.replica.now_ms() < self.valid_until_ms(claim)
+
+    def valid_until_ms(self, claim: LockClaim) -> int:
+        """Return when `is_valid` becomes False, unless the lease is renewed."""
+        if self.replica.is_diverged:
+            return 0
+        # Both clocks have a resolution of 1 ms, so subtract 1 ms for rounding.
+        lasts_ms = (ttl_ms_of(claim.lease) - 1) if claim.index else 0
+        lasts_ms = lasts_ms * (100 - self._raft.settings.drift_percent) // 100
+        return claim.renewed_ms + lasts_ms - MARGIN_MS - CHECK_MS
+
+    def release(self, claim: LockClaim) -> None:
+        """Give up `claim`, whether or not its lock was acquired."""
+        if claim in self.claims:
+            self.claims.remove(claim)
+            claim.index = 0
+            self._wake()
+
+    def release_all(self) -> None:
+        """Give up all locks and ephemeral keys."""
+        while self.claims:
+            self.release(self.claims[0])
+        self._app_lease = b""
+        self._wake()
+
+    def as_ephemeral(self, command: bytes) -> bytes:
+        """Return `command` with the header that makes its keys ephemeral."""
+        if not self._app_lease or owner_of(self._app_lease) != self._raft.identity:
+            self._app_lease = self._new_lease(1000 * self.replica.ephemeral_s)
+        return kvstore.with_header(kvstore.AS_EPHEMERAL, self._app_lease, command)
+
+    def as_owner(self, command: bytes) -> bytes:
+        """Return `command`, with a header if it changes one of the app's ephemeral keys."""
+        if self._app_lease:
+            self._follow_store()
+            for op, key, _ in kvstore.parse(command) or ():
+                if op != kvstore.EXPECT and self.held.get(OWNER_OF + key) == self._app_lease:
+                    return kvstore.with_header(kvstore.AS_OWNER, self._app_lease, command)
+        return command
+
+    def retry_renewal(self) -> None:
+        """Repeat a renewal that found the read queue full, before the app fills it again."""
+        if self._read_code == codes.BUSY:
+            self._renew(self.replica.now_ms())
+
+    def _wake(self) -> None:
+        self._next_ms = 0
+        self.replica.schedule(self)
+
+    def _new_lease(self, ttl_ms: int) -> bytes:
+        # No lease is used twice, because a late release would end its successor.
+        self._serial += 1
+        head = pack(">I", self._raft.identity)[1:] + pack(">I", self._raft.epoch)[1:]
+        return head + pack(">IH", self._serial, ttl_ms // _TTL_UNIT_MS)
+
+    def _acquire(self, claim: LockClaim, now_ms: int) -> int:
+        """Try to acquire the lock if it is free and that is due, and return when it is."""
+        # A node that has applied nothing may not yet have the identity that its lease must name.
+        if not self._raft.applied_index:
+            return now_ms + MARGIN_MS
+        if claim.token or claim.is_full or claim.key in self.held:
+            claim.try_ms = None
+            return now_ms + IDLE_MS
+        if claim.try_ms is None:
+            claim.try_ms = now_ms + self._raft.random_below(_SPREAD_MS)
+        if now_ms >= claim.try_ms and not self._is_proposing:
+            claim.lease, claim.index = self._new_lease(claim.ttl_ms), 0
+            self._propose(kvstore.swap_command(claim.key, None, claim.lease), claim)
+        return claim.try_ms
+
+    def _propose(self, command: bytes, claim: LockClaim | None = None) -> None:
+        if not self._is_proposing:
+            self._is_proposing, self._acquiring = True, claim
+            self.replica.propose(command, self._on_result)
+
+    def _on_result(self, code: int, index: int, term: int, output: int) -> None:
+        self._is_proposing = False
+        if code == codes.FULL and self._acquiring is not None:
+            self._acquiring.is_full = True
+            self._acquiring.wake()
+
+    def _renew(self, now_ms: int) -> None:
+        """Begin a read, which renews all leases of this node."""
+        if not self._is_reading:
+            # A lease counts from the beginning of the read: the response may be late.
+            self._is_reading, self._read_code, self._read_ms = True, 0, now_ms
+            self.replica.read(self._on_renewed, codes.LEASE)
+
+    def _on_renewed(self, code: int) -> None:
+        self._is_reading, self._read_code = code == codes.COMMITTED, code
+        self._count_renewal()
+
+    def _count_renewal(self) -> None:
+        raft = self._raft
+        # Until an entry of this term is committed, a deposed leader's expiry can be (Figure 8).
+        is_current = raft.log.term_at(raft.applied_index) == raft.term
+        if self._read_code == codes.COMMITTED and is_current:
+            self._is_reading, self._read_code, self._renewed_ms = False, 0, self._read_ms
+            self._follow_store()
+            for claim in self.claims:
+                if self.held.get(claim.key) == claim.lease:
+                    claim.renewed_ms, claim.index = self._read_ms, raft.applied_index
+                    if not claim.token:
+                        claim.wake()
+
+    # The leader.
+
+    def on_read(self, sender: int) -> bool:
+        """Renew the leases of the node with the identity `sender`, which requests a read index.
+
+        Returns:
+            False if the request must be dropped. A read waits only for entries that were sent (read
+            index rule), so it would miss an expiry that was not.
+        """
+        if self._raft.sent_index < self._expiry_index:
+            return False
+        if sender not in self._raft.followers:
+            return False  # a removed node would otherwise keep its leases for ever
+        for lease in self._contact_ms:
+            if owner_of(lease) == sender:
+                self._contact_ms[lease] = self._raft.now_ms
+        return True
+
+    def _expire(self, key: bytes, lease: bytes, now_ms: int) -> int:
+        """Append the expiry of another node's `lease` if that is due, and return when it is."""
+        raft = self._raft
+        due_ms = self._contact_ms.setdefault(lease, now_ms) + ttl_ms_of(lease) + 1
+        if now_ms >= due_ms and raft.applied_index >= self._expiry_index:
+            try:
+                self._expiry_index = self.replica.append(kvstore.swap_command(key, lease, None))
+            except Busy:
+                pass
+        return due_ms

@@ -1,0 +1,292 @@
+"""Flash storage for apps that were deployed by radio. Each app is one file, named by its number.
+
+The number is derived from the SHA-256 of the bundle of modules that `raftnow app push` sends:
+
+    "lamp 1234 rooms 567" newline | the .mpy file of lamp, which has `main` | the .mpy file of rooms
+
+A module in a package has a name like "microdot/__init__". Simulated nodes get source files instead.
+Chunks are stored in their order of arrival, so that none is buffered in memory or written twice:
+
+    chunks, APP_CHUNK_MAX bytes each | position of each chunk, u8 each | size of the app u16
+
+`raftnow flash --app` writes a file of the same format, which is app number 0.
+
+`files` is always a firmware.board.files.Files, or a simulated one.
+"""
+
+import errno
+import io
+from hashlib import sha256
+
+from raftnow.firmware.storage.base import FULL
+from raftnow.raft.message import APP_CHUNK, COUNTER_LIMIT, const
+from raftnow.raft.wire import BODY_MAX, BODY_SIZES
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import Files
+
+APP_CHUNK_MAX = BODY_MAX - BODY_SIZES[APP_CHUNK]
+APP_CHUNKS_MAX = const(254)
+READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
+FLASHED = "app.bundle"  # the file of app 0
+_FILES = "program."  # file name prefix, followed by the number
+_NEW = _FILES + "new"  # an app that is incomplete or not yet verified
+_MISSING = const(0xFF)
+_GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
+_IS_FILE = const(0x8000)
+_IS_FOLDER = const(0x4000)
+
+
+def number_of(digest: bytes):
+    """Return the number of the app whose SHA-256 is `digest`. It is never 0."""
+    return int.from_bytes(digest[:4], "little") % (COUNTER_LIMIT - 1) + 1
+
+
+def count_chunks(total: int):
+    """Return the number of chunks in an app of `total` bytes."""
+    return (total + APP_CHUNK_MAX - 1) // APP_CHUNK_MAX
+
+
+def file_data(bundle: bytes) -> bytes:
+    """Return the contents of the file that holds `bundle`, with its chunks in order."""
+    count = count_chunks(len(bundle))
+    padding = bytes(count * APP_CHUNK_MAX - len(bundle))
+    return bundle + padding + bytes(range(count)) + len(bundle).to_bytes(2, "little")
+
+
+def numbers(files: "Files"):
+    """Return the numbers of all apps in flash."""
+    names = [name[len(_FILES) :] for name in files.names() if name.startswith(_FILES)]
+    return [int(name) for name in names if name.isdigit()]
+
+
+def remove(files: "Files", number: int):
+    """Delete app `number`."""
+    files.remove(_FILES + str(number))
+
+
+def is_intact(files: "Files", number: int):
+    """Return True if app `number` exists and is intact; delete it if damaged. Takes ~100 ms."""
+    if number not in numbers(files):
+        return False
+    if True in _check(files, _FILES + str(number), number):
+        return True
+    remove(files, number)
+    return False
+
+
+def _check(files: "Files", name: str, number: int):
+    """Verify that file `name` holds app `number`, reading one chunk per iteration.
+
+    Yields None until the result is known, then True or False.
+    """
+    try:
+        app = AppFile(files, name)
+        digest = sha256()
+        for at in range(0, app.total, APP_CHUNK_MAX):
+            digest.update(app.read(at))
+            yield None
+        app.close()
+        yield number_of(digest.digest()) == number
+    except READ_ERRORS:
+        yield False
+
+
+class Download:
+    """A download in progress of app `number`, which has `total` bytes.
+
+    Raises:
+        OSError: The flash is full, or the app is too large.
+    """
+
+    def __init__(self, files: "Files", number: int, total: int):
+        if count_chunks(total) > APP_CHUNKS_MAX:
+            raise OSError(errno.EINVAL)
+        self._files = files
+        self._number = number
+        self._slots = bytearray(bytes([_MISSING]) * count_chunks(total))
+        self._total = total
+        self._count = 0
+        self._uses_reserve = False
+        self._file = files.open(_NEW, "wb")
+
+    def wanted(self):
+        """Return the offset of the first missing chunk."""
+        return bytes(self._slots).find(bytes([_MISSING])) * APP_CHUNK_MAX
+
+    def missing(self):
+        """Return a bitmap in which the bits of missing chunks are set."""
+        bits = bytearray((len(self._slots) + 7) // 8)
+        for number, slot in enumerate(self._slots):
+            if slot == _MISSING:
+                bits[number // 8] |= 1 << number % 8
+        return bytes(bits)
+
+    def needs_chunk(self, offset: int):
+        """Return True if the chunk at `offset` is missing."""
+        number = offset // APP_CHUNK_MAX
+        return number < len(self._slots) and self._slots[number] == _MISSING
+
+    def take(self, offset: int, data: bytes):
+        """Store the chunk at `offset`, unless it is a duplicate or malformed.
+
+        Returns:
+            True if this completes the app. The caller must then `check` it.
+
+        Raises:
+            OSError: The flash is full.
+        """
+        size = min(APP_CHUNK_MAX, self._total - offset)
+        if size <= 0 or len(data) != size or offset % APP_CHUNK_MAX or not self.needs_chunk(offset):
+            return False
+        self._write(data)
+        self._slots[offset // APP_CHUNK_MAX] = self._count
+        self._count += 1
+        if self._count < len(self._slots):
+            self._write(bytes(APP_CHUNK_MAX - size))
+            return False
+        self._write(self._slots)
+        self._write(self._total.to_bytes(2, "little"))
+        self._file.close()
+        return True
+
+    def check(self):
+        """Verify the complete app, reading one chunk per iteration.
+
+        Yields:
+            None until the result is known. Then True if the app is ready for use, or False if it
+            was damaged and has been deleted.
+        """
+        for is_valid in _check(self._files, _NEW, self._number):
+            if is_valid:
+                self._files.rename(_NEW, _FILES + str(self._number))
+            elif is_valid is not None:
+                self.close()
+            yield is_valid
+
+    def _write(self, data: bytes | bytearray):
+        """Write all of `data`. If the flash is full, use the reserve."""
+        end = self._file.tell() + len(data)
+        while self._file.tell() < end:
+            try:
+                self._file.write(data[self._file.tell() - end :])
+            except OSError as error:
+                if error.errno != FULL:
+                    raise
+                self._files.release_reserve()
+                self._uses_reserve = True
+
+    def close(self):
+        """Abort the download and delete the partial file."""
+        try:
+            self._file.close()
+        except OSError:
+            pass  # the flash may be full
+        self._files.remove(_NEW)
+        if self._uses_reserve:
+            for _ in self._files.keep_reserve():
+                pass  # reserve all blocks at once, before the running app can use the space
+
+
+class AppFile:
+    """The app in file `name`. Raises OSError or ValueError if the file is missing or damaged."""
+
+    def __init__(self, files: "Files", name: str):
+        self._file = files.open(name, "rb")
+        end = self._file.seek(0, 2) - 2
+        if end < 0:
+            raise ValueError("the app is not complete")
+        self._file.seek(end)
+        self.total = int.from_bytes(self._file.read(2), "little")
+        self._file.seek(end - count_chunks(self.total))
+        self._slots = self._file.read(count_chunks(self.total))
+
+    def read(self, at: int):
+        """Return the bytes from offset `at` to the end of its chunk."""
+        start = at % APP_CHUNK_MAX
+        self._file.seek(self._slots[at // APP_CHUNK_MAX] * APP_CHUNK_MAX + start)
+        return self._file.read(min(APP_CHUNK_MAX - start, self.total - at))
+
+    def close(self):
+        self._file.close()
+
+
+def load(files: "Files", number: int):
+    """Open app `number` as an AppFile. Raises OSError or ValueError if that fails."""
+    return AppFile(files, _FILES + str(number) if number else FLASHED)
+
+
+class AppFileSystem:
+    """A read-only MicroPython VFS that serves the modules of `app`, an AppFile.
+
+    Attributes:
+        names: The module names.
+
+    Raises:
+        ValueError: The app's header line is damaged.
+    """
+
+    def __init__(self, app: "AppFile"):
+        self._app = app
+        head = b""
+        for at in range(0, app.total, APP_CHUNK_MAX):
+            head += app.read(at)
+            if b"\n" in head:
+                break
+        head = head.split(b"\n")[0]
+        words = str(head, "utf8").split()
+        if not words or len(words) % 2:
+            raise ValueError("the app's header is invalid")
+        self.names = words[::2]
+        self._spans = {}
+        at = len(head) + 1
+        for i in range(0, len(words), 2):
+            end = at + int(words[i + 1])
+            self._spans["/" + words[i] + ".mpy"] = at, end
+            at = end
+
+    def mount(self, readonly: bool, mkfs: bool):
+        pass
+
+    def umount(self):
+        self._app.close()
+
+    def ilistdir(self, path: str):
+        """List nothing: tools that walk all files, as `raftnow flash` does, find the bundle."""
+        return iter(())
+
+    def stat(self, path: str):
+        if path in self._spans:
+            return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        path += "/"
+        for file in self._spans:
+            if file.startswith(path):
+                return (_IS_FOLDER, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        raise OSError(errno.ENOENT)
+
+    def open(self, path: str, mode: str):
+        return _Module(self._app, *self._spans[path])
+
+
+class _Module(io.IOBase):
+    """An open module file, as read by MicroPython's import."""
+
+    def __init__(self, app: "AppFile", at: int, end: int):
+        self._app = app
+        self._at = at
+        self._end = end
+
+    def readinto(self, buffer: bytearray):
+        """Fill `buffer` completely except at EOF: MicroPython treats a short read as EOF."""
+        count = 0
+        size = min(len(buffer), self._end - self._at)
+        while count < size:
+            data = self._app.read(self._at)[: size - count]
+            buffer[count : count + len(data)] = data
+            count += len(data)
+            self._at += len(data)
+        return count
+
+    def ioctl(self, request: int, argument: int):
+        return APP_CHUNK_MAX if request == _GET_BUFFER_SIZE else 0

@@ -1,0 +1,64 @@
+"""Human-readable descriptions of the codes in `firmware.node.admin`. Not loaded on boards."""
+
+from raftnow.firmware.node import admin
+from raftnow.raft.results import RESULT_TEXTS
+
+ADMIN_TEXTS = {
+    admin.ADMIN_TRANSFER: "transfer leadership",
+    admin.ADMIN_REMOVE: "remove the node",
+    admin.ADMIN_PROMOTE: "make the node a voter",
+    admin.ADMIN_DEMOTE: "make the node a learner",
+    admin.ADMIN_MOVE: "move the cluster to that channel",
+    admin.ADMIN_RUN: "run that app on all nodes",
+    admin.ADMIN_FAILS: "roll back an app that fails on most nodes",
+    admin.ADMIN_GATEWAY_REPORT: "report that the sender can be the MQTT gateway",
+    admin.ADMIN_RESTART: "restart the node",
+    admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
+    admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",
+}
+
+# The meaning of the `argument` field for each operation.
+ADMIN_ARGUMENTS = {
+    admin.ADMIN_TRANSFER: "node id",
+    admin.ADMIN_REMOVE: "node id",
+    admin.ADMIN_PROMOTE: "node id",
+    admin.ADMIN_DEMOTE: "node id",
+    admin.ADMIN_MOVE: "radio channel",
+    admin.ADMIN_RUN: "app number",
+    admin.ADMIN_FAILS: "app number",
+    admin.ADMIN_GATEWAY_REPORT: "the sender's gateway state",
+    admin.ADMIN_RESTART: "the epoch of the node: in another one, it ignores the request",
+    admin.ADMIN_DIVERGED: "applied index of the checkpoint",
+    admin.ADMIN_REPAIR: "node id",
+}
+
+PART_TEXTS = {
+    admin.STORE: "a range of keys of the store",
+    admin.MEMBERS: "configuration",
+    admin.COUNTS: "frame counters",
+    admin.NEIGHBOURS: "link quality to each neighbour",
+    admin.WEAR: "flash wear",
+    admin.APP_STATUS: "app status",
+    admin.GATEWAY_STATUS: "MQTT gateway status",
+    admin.CORRUPTION: "one byte: 1 if the store has diverged",
+}
+
+# Every code that a RESULT frame can carry.
+ALL_RESULT_TEXTS = RESULT_TEXTS | {
+    admin.NOT_A_VOTER: (
+        "rejected: that node is not a voter that could become leader: it needs a majority of the"
+        " voters within its radio range"
+    ),
+    admin.BAD_ADMIN_REQUEST: "rejected: this firmware does not support the admin request",
+    admin.BAD_CHANGE: (
+        "rejected: the node is not a member or already has that role, or there would be too many"
+        " voters, or too few voters that are reachable: see 'raftnow status'"
+    ),
+    admin.MAY_NOT_VOTE: (
+        "rejected: that node has vote = false, or has not answered the leader: switch it on, or"
+        " flash it with --vote"
+    ),
+    admin.NOT_NOW: "rejected: a membership change is in progress, or the leader is new: try again",
+    admin.NO_FAULTS: "rejected: set faults = true in the cluster file, and flash the boards",
+    admin.DIVERGED: "rejected: the store of that node has diverged: see 'raftnow status'",
+}

@@ -1,0 +1,468 @@
+"""Commands that manage a cluster: status, radio, backup, restore, recover."""
+
+import json
+import time
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.collector import protocol
+from raftnow.firmware.node.admin import MEMBERS
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
+from raftnow.host_ui.client import requests as client_requests
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
+from raftnow.raft.message import (
+    APPEND,
+    COMMITTED,
+    FOLLOWER,
+    LEADER,
+    LEARNER,
+    NOBODY,
+    REMOVED,
+    VOTER,
+)
+from raftnow.tools.boards import BoardError, recovery
+from raftnow.tools.cli import main as cli
+from raftnow.tools.cluster import backup, radio, status
+from rigs.virtual.cluster import VirtualCluster
+from tests.demo_cluster import DemoCluster
+from tests.portable.network import holding
+from tests.waiting import WAIT_S
+
+VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
+
+
+def test_restore_rewrites_an_equal_value_of_another_type():
+    assert [text for text, _ in backup.changes({"k": 1}, {"k": True})] == ['"k": 1 → true']
+
+
+def test_restore_into_a_full_store_deletes_old_keys_first():
+    """There is no space for both, so old values must be deleted first."""
+    store = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
+    for text, command in backup.changes(dict(store.items()), VALUES):
+        assert store.apply(command) == COMMITTED, text
+    assert dict(store.items()) == VALUES and backup.changes(VALUES, VALUES) == []
+
+
+class FakeLink:
+    """A fake link to one node, which fails after `commands` commands."""
+
+    def __init__(self, values, commands=0):
+        self.store = holding(values)
+        self.commands = commands
+
+    @property
+    def values(self):
+        return dict(self.store.items())
+
+    def change(self, node, data, timeout_s):
+        if not self.commands:
+            raise LinkError("the cable was pulled")
+        self.commands -= 1
+        assert self.store.apply(data) == COMMITTED
+        return client_requests.Command(0, 1, 0, "", data, state=client_requests.DONE)
+
+
+@pytest.fixture
+def reads(monkeypatch):
+    monkeypatch.setattr(backup, "read", lambda link: (12, link.values))
+
+
+def saved(path, values):
+    backup.save(backup.take(FakeLink(values), ClusterConfig("garden", b"k" * 32, [1])), path)
+    return path
+
+
+def test_a_backup_is_read_back(tmp_path, reads):
+    path = saved(tmp_path / "x", VALUES)
+    assert repr(sorted(backup.load(path).items())) == repr(sorted(VALUES.items()))
+    assert path.stat().st_mode & 0o777 == 0o600
+    with pytest.raises(UserError, match="already exists: choose another name"):
+        saved(path, VALUES)
+
+
+def test_damaged_backup_is_rejected(tmp_path, reads):
+    path = saved(tmp_path / "x", [1, 2, 3])
+    whole = path.read_text()
+    for broken in (
+        whole[: len(whole) // 2],
+        "[]",
+        whole.replace(" 3", " %d" % (1 << 40)),
+        whole.replace(" 3", " NaN"),
+        whole.replace(" 3", " null"),
+        whole.replace(" 3", ' {"bytes": "x"}'),
+        whole.replace("values", "other"),
+        '{"values": [1, 2]}',
+        '{"values": {"": 1}}',
+    ):
+        path.write_text(broken)
+        with pytest.raises(UserError, match="is not a backup, or is damaged"):
+            backup.load(path)
+    with pytest.raises(UserError, match="cannot read"):
+        backup.load(tmp_path / "none")
+    path.write_text(whole.replace(" 3", " 4"), "utf-8-sig")
+    assert backup.load(path) == {"0": 1, "1": 2, "2": 4}, "edited, as Notepad saves it"
+
+
+def test_interrupted_restore_resumes(reads):
+    wanted = dict.fromkeys(map(str, range(30)), 1)
+    node, output = FakeLink(dict.fromkeys(range(10, 40), 0), 11), []
+    with pytest.raises(LinkError):
+        backup.restore(node, wanted, lambda: output.append(1))
+    assert len(output) == 11 and node.values != wanted
+    node.commands = 100
+    backup.restore(node, wanted, lambda: output.append(1))
+    assert node.values == wanted and len(output) == 40
+
+
+# --- status ---
+
+COUNTS = {"lost_datagrams": 0, "wrong_secret_frames": 0, "is_rotating_secret": False}
+ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
+
+
+def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
+    """Return the status of a healthy cluster, with per-node overrides such as node2={...}."""
+    model = Model()
+    model.term, model.commit_index = 7, 100
+    for node in ROLES:
+        role = LEADER if node == leader else FOLLOWER
+        known = {"applied_index": 100, "commit_index": 100, "heap": 90_000, "frames": 50}
+        known |= {"role": role, "uptime_s": 500, "leader_rssi": -50, "silent": node == 5}
+        model.nodes[node] = NodeState(node, 4000, **(known | nodes.get("node%d" % node, {})))
+    return status.build_summary(model, leader, members, counts, 5000)
+
+
+def test_a_healthy_cluster_has_no_problems():
+    found = status_of()
+    assert found["state"] == status.HEALTHY and found["problems"] == []
+    assert (found["voters"], found["voters_reachable"], found["may_fail"]) == (3, 3, 1)
+    assert [node["id"] for node in found["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
+    assert "node 1 leads, term 7, 3 of 3 voters reachable, 1 more may fail" in "\n".join(
+        status.lines(found)
+    )
+
+
+@pytest.mark.parametrize(
+    "known,what",
+    [
+        ({"applied_index": 10}, "node 2 is 90 entries behind"),
+        ({"leader_rssi": -91}, "node 2 has a weak signal from the leader (-91 dBm)"),
+        ({"missed": 50}, "50 % of the frames of node 2"),
+        ({"app_error": "app.py line 6: NameError: x"}, "node 2: app.py line 6: NameError: x"),
+    ],
+)
+def test_problems_of_a_node_are_reported(known, what):
+    found = status_of(node2=known)
+    assert found["state"] == status.DEGRADED
+    assert [problem["what"][: len(what)] for problem in found["problems"]] == [what]
+    assert json.loads(json.dumps(found)) == found
+    assert what in "\n".join(status.lines(found))
+
+
+def test_an_error_of_an_app_is_reported_once_for_all_nodes():
+    name, key = ({"app_error": "app.py line 6: %s" % error} for error in ("NameError", "KeyError"))
+    for nodes, what in (
+        ({1: name, 2: name, 3: name, 4: name}, ["all nodes: app.py line 6: NameError"]),
+        (
+            {1: name, 3: name, 4: key},
+            ["nodes 1, 3: app.py line 6: NameError", "node 4: app.py line 6: KeyError"],
+        ),
+    ):
+        problems = status_of(**{"node%d" % node: known for node, known in nodes.items()})[
+            "problems"
+        ]
+        assert [problem["what"] for problem in problems] == what
+
+
+def test_a_flash_that_wears_out_is_reported():
+    good = {"years": 0, "bad": 0, "sectors": 64}
+    wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}
+    problems = status_of(**wear)["problems"]
+    assert [problem["what"] for problem in problems] == [
+        "at this rate, the flash of node 2 wears out in a year or two",
+        "2 of 64 flash sectors of node 3 are bad",
+    ]
+
+
+@pytest.mark.parametrize(
+    "known,what",
+    [
+        ({"silent": True}, "node 2, a voter, is silent"),
+        ({"leader": NOBODY}, "node 2 follows no leader: its frames do not reach the others"),
+    ],
+)
+def test_unavailable_voter_leaves_no_fault_tolerance(known, what):
+    found = status_of(node2=known)
+    whats = [problem["what"] for problem in found["problems"]]
+    assert whats[0] == what and "one more failure loses the quorum" in whats[1]
+    assert found["state"] == status.DEGRADED and found["may_fail"] == 0
+
+
+def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
+    found = status.build_summary(Model(), None, {}, COUNTS | {"switched_off": [1, 2]}, 0)
+    assert "! node 2 is switched off: 'raftnow fault start 2' switches it on" in status.lines(found)
+
+
+def test_status_explains_how_to_start_a_switched_off_simulated_node():
+    found = status_of(counts=COUNTS | {"switched_off": [2]}, node2={"silent": True})
+    assert found["problems"][0] == {
+        "what": "node 2 is switched off",
+        "do": "'raftnow fault start 2' switches it on",
+    }
+
+
+def test_a_voter_that_follows_an_old_leader_does_not_count():
+    assert status_of(node2={"leader": 3})["may_fail"] == 0
+
+
+def test_cluster_without_a_quorum_is_down():
+    found = status_of(None, node2={"silent": True}, node3={"silent": True})
+    assert found["state"] == status.DOWN
+    problem = found["problems"][0]
+    assert "1 of 3 voters are reachable, 2 are needed" in problem["what"]
+    assert "cluster recover" in problem["do"]
+
+
+def test_leader_that_has_lost_its_followers_is_not_reported_as_leader():
+    with DemoCluster(nodes=3) as cluster:
+        cluster.world.at(cluster.world.now_us + 300_000, cluster.kill, 2)
+        cluster.kill(3)
+        found = status.collect(cluster.cluster)
+    assert (found["state"], found["leader"]) == (status.DOWN, None)
+    assert "1 of 3 voters are reachable, 2 are needed" in found["problems"][0]["what"]
+
+
+def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
+    """Replayed frames authenticate, but only a live node can answer a request."""
+    monkeypatch.setattr(status, "READ_S", 0.3)
+    monkeypatch.setattr(status, "PART_S", 0.2)
+    with DemoCluster(nodes=3) as cluster:
+        sent = []
+        cluster.network.on_sent = sent.append
+        assert status.collect(cluster.cluster)["voters_reachable"] == 3
+        with cluster.link() as link:
+            link.run(lambda: False, 2)
+        recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
+        for node in cluster.nodes:
+            cluster.kill(node)
+        cluster.sleep(1)
+
+        def play(datagrams):
+            if cluster.subscribed and datagrams:
+                cluster.inject(datagrams.pop(0))
+            cluster.world.at(cluster.world.now_us + 10_000, play, datagrams)
+
+        unplayed = list(recording)
+        play(unplayed)
+        found = status.collect(cluster.cluster, 0.5)
+    assert len(unplayed) < len(recording) - 10
+    assert found["state"] == status.DOWN and found["leader"] is None
+    assert found["nodes"] == []
+    assert found["problems"][0]["what"] == "no node answers"
+
+
+def test_a_cluster_that_does_not_report_its_members_is_degraded():
+    found = status_of(members={})
+    assert found["state"] == status.DEGRADED
+    assert "did not report the membership" in found["problems"][0]["what"]
+
+
+# --- radio ---
+
+
+def test_radio_report_gives_advice():
+    links = [(1, 2, -50, 0.0), (2, 1, -88, 0.4), (3, 1, -60, None)]
+    output = list(radio.advice(links, [4], 0.3, 6))
+    assert [text[:11] for text in output] == ["node 4 does", "node 1 miss", "the cluster"]
+    loud = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, 6))
+    assert len(loud) == 1 and "move to channel 1 or 11" in loud[0]
+    found = {"channel": 6, "airtime": 0.1, "nodes": [1, 2], "links": links, "advice": loud}
+    found |= {"rate": "fast", "allows": radio.allowed_rate(links)}
+    shown = "\n".join(radio.lines(found))
+    assert "-88 dBm 40%" in shown and loud[0] in shown
+    assert "works here is 'far'; cluster.toml sets 'fast'" in shown
+
+
+def test_radio_report_names_the_fastest_usable_rate():
+    for weakest, rate in ((-60, "fast"), (-83, "fast"), (-84, "far"), (-89, "farthest")):
+        assert radio.allowed_rate([(1, 2, -50, 0.0), (2, 1, weakest, 0.0)]) == rate
+
+
+# --- on virtual boards ---
+
+
+def raftnow(demo, *words):
+    path = demo.boards.directory / "cluster.toml"
+    return CliRunner().invoke(cli.app, [*words, "--cluster", str(path)])
+
+
+def write_and_read(demo):
+    for words, output in (
+        (("set", "lamp", "on"), "committed as entry"),
+        (("set", "lamp", "off", "--if", "on"), "committed as entry"),
+        (("set", "2", "20"), "committed as entry"),
+        (("set", "2", "22.0"), "committed as entry"),
+        (("add", "2", "-26"), "committed as entry"),
+        (("set", "2", "warm"), "value “warm” must be a number, like the current value (-4)"),
+        (("set", "k" * 33, "1"), "must have 1 to 32 bytes"),
+        (("delete", "x"), "committed as entry"),
+    ):
+        done = raftnow(demo, *words)
+        assert output in done.output and done.exit_code == ("committed" not in output), done.output
+    read = json.loads(raftnow(demo, "get", "2", "--node", "2", "--json").stdout)
+    assert read == -4
+    watched = raftnow(demo, "watch", "--seconds", "2")
+    assert "node" in watched.stdout and not watched.stderr, watched
+
+
+@pytest.mark.slow
+@pytest.mark.needs("virtual boards")
+def test_backup_destroy_restore(tmp_path):
+    """A backup of one cluster is restored on another."""
+    lives = []
+    saved = tmp_path / "saved.json"
+    for life in range(2):
+        with VirtualCluster("operations", 3) as demo:
+            with Link.to(demo.cluster) as link:
+                link.wait_leader(WAIT_S)
+                if life == 0:
+                    write_and_read(demo)
+                    backup.restore(link, VALUES, lambda: None)
+                    done = raftnow(demo, "backup", str(saved))
+                    assert done.exit_code == 0, done.stderr
+                else:
+                    rejected = raftnow(demo, "restore", str(saved))
+                    assert "pass --yes" in str(rejected.exception)
+                    for output in ("has the values of the backup", "has these values already"):
+                        done = raftnow(demo, "restore", str(saved), "--yes")
+                        assert done.exit_code == 0 and output in done.stderr, done.stderr
+                values = backup.read(link)[1]
+                lives.append(values)
+            reported = raftnow(demo, "status", "--json")
+            assert reported.exit_code == 0, reported.stdout
+            assert json.loads(reported.stdout)["voters_reachable"] == 3
+            if life == 0:
+                port = str(demo.boards.directory / "node2" / "port")
+                done = raftnow(demo, "update", "--port", port)
+                assert done.exit_code == 0 and "node 2 is back" in done.stderr, done.stderr
+                done = raftnow(demo, "logs", "--port", port)
+                assert done.exit_code == 0 and "never crashed" in done.stdout, done.stderr
+            if life == 1:
+                demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
+                output = json.loads(raftnow(demo, "radio", "--seconds", "5", "--json").stdout)
+                losses = {(sender, to): loss for sender, to, _, loss in output["links"]}
+                assert losses[2, 3] > 0.2 and losses[3, 2] < 0.1, output
+                assert (
+                    0 < output["airtime"] < 0.2
+                    and "interference on channel 1" in output["advice"][0]
+                )
+                assert output["rate"] == output["allows"] == "fast"
+    assert lives == [VALUES, VALUES]
+
+
+class FakeBoard:
+    """A fake board on USB that has only a config."""
+
+    def __init__(self, **config):
+        self.config = config
+
+    def read(self, path):
+        return json.dumps(self.config).encode()
+
+
+def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
+    cluster = ClusterConfig("garden", b"k" * 32, [1, 2, 3])
+    found = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
+    assert found.missing == [1, 3]
+    for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
+        with pytest.raises(BoardError, match="connect node 2"):
+            recovery.recover(cluster, tmp_path / "file", found, FakeBoard(**config))
+    assert not (tmp_path / "file").exists(), "no generation was used up"
+
+
+@pytest.mark.slow
+@pytest.mark.needs("virtual boards")
+def test_cluster_recovers_from_the_loss_of_its_majority():
+    """Three of five nodes fail, the other two recover the cluster, and the three rejoin."""
+    with VirtualCluster("recovery", 5) as demo:
+        path = demo.boards.directory / "cluster.toml"
+        with Link.to(demo.cluster) as link:
+            link.wait_leader(WAIT_S)
+            with pytest.raises(BoardError, match="nothing to recover"):
+                recovery.examine(demo.cluster)
+            backup.restore(link, VALUES, lambda: None)
+        for node in (1, 2, 3):
+            demo.boards.kill(demo.board(node))
+        time.sleep(1.5)
+        found = recovery.examine(demo.cluster)
+        assert found.missing == [1, 2, 3] and len(list(recovery.warnings(found))) == 4
+        seed = found.seed[0]
+        port = demo.boards.port(demo.board(seed))
+        done = raftnow(demo, "cluster", "recover", "--yes", "--port", port)
+        assert done.exit_code == 0 and "leads generation 2" in done.stderr, done.stderr
+        cluster = ClusterConfig.load(path)
+        overheard = []
+        old = Link.to(demo.cluster, overheard.append)
+        with old, Link.to(cluster) as link:
+            assert link.wait_leader(WAIT_S) == seed
+            backup.restore(link, VALUES | {"2": 6}, lambda: None)
+            for node in (1, 2, 3):
+                demo.boards.start(demo.board(node))
+
+            def all_joined():
+                old.poll()
+                stores = link.stores()
+                return [stores.get(n, (0, 0))[1] for n in range(1, 6)] == [VALUES | {"2": 6}] * 5
+
+            assert link.run(all_joined, WAIT_S), link.stores()
+            assert link.leader() == seed
+            members = link.read(seed, WAIT_S, part=MEMBERS).values
+        assert {m[0]: (m[1], m[2]) for m in members} == {
+            n: (1, VOTER) if n == seed else (2, LEARNER) for n in range(1, 6)
+        }
+        types = {one.message.type for one in overheard if one.message is not None and not one.ours}
+        assert APPEND not in types, "the old generation must not have a leader"
+
+
+@pytest.mark.parametrize(
+    ("is_wiped", "word", "difference"),
+    [
+        (True, "bytes_max=6000", "bytes_max = 6000 instead of 4500"),
+        (False, "drift_percent=0", "drift_percent = 0 instead of 2"),
+    ],
+)
+def test_status_says_why_the_others_refuse_a_node(is_wiped, word, difference):
+    with DemoCluster(3) as cluster:
+        if is_wiped:
+            cluster.world.wipe(3)
+        cluster.world.configure(3, [word])
+        cluster.world.restart(3)
+        found = status.collect(cluster.cluster)
+    assert found["state"] == status.DEGRADED and found["may_fail"] == 0
+    assert found["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
+
+
+def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect():
+    with DemoCluster(3) as cluster:
+        cluster.cluster.settings["bytes_max"] = 6000
+        [problem] = status.collect(cluster.cluster)["problems"]
+    assert "the store was created with 4500" in problem["what"]
+
+
+def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
+    with DemoCluster(3, names=["hall", "shed"]) as cluster:
+        store = cluster.nodes[2].running.state_machine
+        store.apply(set_command("damage", True))
+        cluster.sleep(3)
+        [problem] = status.collect(cluster.cluster)["problems"]
+        assert "the store of shed differs" in problem["what"]
+        assert "'raftnow cluster repair 2'" in problem["do"] and store.get("damage")
+        arguments = ["cluster", "repair", "shed", "--yes", "--cluster", str(cluster.cluster.path)]
+        assert CliRunner().invoke(cli.app, arguments).stdout == "shed is repaired\n"
+        assert cluster.world.stores()[2] == cluster.world.stores()[1]
+        assert status.collect(cluster.cluster)["problems"] == []

@@ -1,0 +1,95 @@
+"""How `status`, `radio` and the topology view show nodes that are out of range."""
+
+import importlib
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.model.scene import GONE, SceneBuilder, routed
+from raftnow.host_ui.watch import Watch
+from raftnow.raft.message import ACK, APPEND
+from raftnow.tools.cli import main as cli
+from raftnow.tools.cluster import radio, status
+from raftnow.tools.sim.recorder import Recorder
+from tests.demo_cluster import DemoCluster
+from tests.sim.test_relay import led_by
+
+
+def test_status_and_radio_name_the_relay_node():
+    with DemoCluster(nodes=3) as demo, demo.link() as link:
+        demo.world.cut_link(1, 3)
+        assert link.run(lambda: demo.world.relays() and demo.world.nodes[3].raft.leader, 10)
+        found = radio.listen(demo.cluster, 1.2)
+        (row,) = [line for line in status.lines(status.collect(demo.cluster)) if "via" in line]
+    assert row.split()[0] == "3" and "via node 2" in row and "dBm" not in row
+    assert sorted(link[:2] for link in found["links"]) == [(1, 2), (2, 1), (2, 3), (3, 2)]
+    assert "node 3 has no good link to the leader, and is served via node 2" in radio.lines(found)
+
+
+def test_node_that_only_the_collector_cannot_receive_is_not_silent():
+    with DemoCluster(nodes=3) as demo:
+        receive = demo.world.on_transmit
+        demo.world.on_transmit = lambda node, frame: node.id == 3 or receive(node, frame)
+        found = status.collect(demo.cluster, 1)
+        (advice,) = radio.listen(demo.cluster, 2)["advice"]
+    assert advice.startswith("node 3 works, but is out of the collector's range")
+    assert found["voters_reachable"] == 3 and found["may_fail"] == 1
+    problems = [problem["what"] for problem in found["problems"]]
+    assert problems == ["node 3 works, but is out of the collector's range"]
+
+
+def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_too():
+    with DemoCluster(nodes=4) as demo, Watch(demo.cluster) as watching:
+
+        def shown(seconds):
+            for _ in range(20 * seconds):
+                demo.sleep(0.05)
+                watching.poll()
+            return SceneBuilder().show(watching.live.model, demo.world.now_ms).nodes
+
+        shown(1)
+        receive = demo.world.on_transmit
+        demo.world.on_transmit = lambda node, frame: node.id == 3 or receive(node, frame)
+        demo.world.kill(4)
+        nodes = shown(7)  # the first of three neighbour tables may predate the silence
+        assert nodes[3].shape != GONE and nodes[3].word == "far from collector"
+        assert nodes[4].shape == GONE
+        demo.world.restart(4)
+        demo.world.kill(3)
+        assert shown(5)[3].shape == GONE
+        demo.world.restart(3)
+        assert shown(5)[3].shape != GONE
+        demo.world.kill(1)
+        demo.world.kill(3)
+        assert shown(6)[3].shape == GONE, "there is no leader to confirm it"
+
+
+@pytest.mark.parametrize("option", ["--row", "--cut 1-3", "--cut a-b-c --nodes a-b,b,c"])
+def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
+    demo = DemoCluster(nodes=3)
+    importlib.import_module("raftnow.tools.demo.bugs")  # it derives a class from the real Demo
+    monkeypatch.setattr("raftnow.tools.demo.demo.Demo", lambda **options: demo)
+    monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: demo.sleep(2))
+    done = CliRunner().invoke(cli.app, ["demo", "--plain", "--nodes", "3", *option.split()])
+    assert done.exit_code == 0 and demo.world.relays() == {3: 2}
+
+
+@pytest.mark.parametrize("link", ["1-4", "2-2", "1", "a-b"])
+def test_demo_rejects_a_link_that_does_not_exist(link):
+    done = CliRunner().invoke(cli.app, ["demo", "--plain", "--nodes", "3", "--cut", link])
+    assert done.exit_code == 1 and "name two of the nodes 1 to 3" in done.output
+
+
+def test_topology_view_shows_each_hop():
+    world = led_by(1, 3)
+    model = Recorder(world).live.model
+    world.row()
+    world.run(1500)
+    assert SceneBuilder().show(model, world.now_ms).nodes[3].word == "follower via node 2"
+    marks = [Mark(0, APPEND, 1, None, 1, 1, True, False), Mark(0, ACK, 3, 1, 1, 1, True, False)]
+    hops = [(mark.src, mark.dst) for mark in routed(marks, model)]
+    assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
+    world.heal()
+    world.run(9000)
+    assert list(routed(marks, model)) == marks

@@ -1,0 +1,406 @@
+"""The `cluster` object of apps: writes, reads, watchers, errors and the cluster's state."""
+
+import asyncio
+
+import raftnow
+from raftnow.firmware.api.cluster import wake_tasks
+from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
+from raftnow.raft import membership
+from raftnow.raft.message import LEADER, LEARNER, REMOVED
+from raftnow.raft.proposals import CAPACITY
+from rigs.rng import Rng
+from tests.portable.network import raises
+from tests.portable.testbed import running
+
+TURN_MS = 5  # interval at which the apps' tasks run
+QUORUM_BOUND_MS = 2000  # as documented for `has_quorum`
+
+
+class Nodes:
+    """Three nodes, each with the `Cluster` that its app gets."""
+
+    def __init__(self, **settings):
+        self.testbed = running(**settings)
+        self.seen = {}
+        for node_id in self.testbed.nodes:
+            self.start_app(node_id)
+
+    def __getitem__(self, node_id):
+        return self.seen[node_id]
+
+    def start_app(self, node_id):
+        self.seen[node_id] = raftnow.Cluster(self.testbed[node_id].driver.replica)
+
+    def run(self, ms):
+        for _ in range(ms):
+            self.testbed.run(1)
+            for cluster in self.seen.values():
+                wake_tasks(cluster)
+
+    def isolate(self, *alone):
+        """Cut all links of these nodes, and restore the others."""
+        self.testbed.cut = {
+            (a, b) for a in self.seen for b in self.seen if a in alone or b in alone
+        }
+
+    def leader(self):
+        return self.testbed.leader().number
+
+    def follower(self):
+        return self.testbed.other_than()
+
+    async def sleep(self, ms):
+        """Wait for `ms` of the nodes' time. Only for coroutines that `do` runs."""
+        until_ms = self.testbed.now_ms + ms
+        while self.testbed.now_ms < until_ms:
+            await asyncio.sleep(0)
+
+    def do(self, coroutine, ms=400):
+        """Run the nodes until `coroutine` finishes, at most for `ms`, and return its result."""
+
+        async def caught():
+            try:
+                return await coroutine, None
+            except Exception as error:
+                return None, error
+
+        async def both():
+            task = asyncio.create_task(caught())
+            for _ in range(ms // TURN_MS):
+                for _ in range(8):
+                    await asyncio.sleep(0)
+                if task.done():
+                    break
+                self.run(TURN_MS)
+            assert task.done(), "the app still waits"
+            return await task
+
+        result, error = asyncio.run(both())
+        if error is not None:
+            raise error
+        return result
+
+
+async def together(*coroutines):
+    return await asyncio.gather(*coroutines)
+
+
+def test_every_public_name_can_be_imported():
+    for name in raftnow.__all__:
+        assert getattr(raftnow, name).__name__ == name
+    assert not hasattr(raftnow, "NoLeader")
+    assert issubclass(raftnow.StoreFull, raftnow.Rejected)
+    for kind in (raftnow.Unavailable, raftnow.Indeterminate, raftnow.Rejected):
+        assert issubclass(kind, raftnow.Error)
+
+
+def test_any_node_reads_what_any_other_has_written():
+    nodes = Nodes()
+    for number, value in enumerate((0, -5, 21.5, False, "", "grün", b"\xff")):
+        assert nodes.do(nodes[1 + number % 3].set(7, value)) is None
+        for node_id in (1, 2, 3):
+            for stale in (False, True):
+                read = nodes.do(nodes[node_id].get("7", "default", stale=stale))
+                assert read == value and type(read) is type(value)
+    nodes.do(nodes[2].delete(7))
+    assert nodes.do(nodes[1].get(7)) is None and nodes.do(nodes[3].get(7, [])) == []
+
+
+def test_concurrent_adds_return_their_own_sums():
+    nodes = Nodes()
+    adds = [nodes[node_id].add("ticket") for node_id in (1, 2, 3) for _ in range(3)]
+    assert sorted(nodes.do(together(*adds))) == list(range(1, 10))
+    assert nodes.do(nodes[1].add("ticket", -9)) == 0
+
+
+def test_cas_and_update_return_whether_their_expectations_held():
+    nodes = Nodes()
+    tries = [nodes[node_id].cas("winner", None, node_id) for node_id in (1, 2, 3)]
+    won = nodes.do(together(*tries))
+    assert sorted(won) == [False, False, True]
+    winner = won.index(True) + 1
+    changes = {"a/2": 2, "a/1": 1.5, "winner": None}
+    assert nodes.do(nodes[1].update(changes, expect={"winner": 9})) is False
+    assert nodes.do(nodes[2].items()) == [("winner", winner)]
+    assert nodes.do(nodes[1].update(changes, expect={"winner": winner, "b": None})) is True
+    assert nodes.do(nodes[3].update({"b": 0})) is True
+    assert nodes.do(nodes[2].items("a/")) == [("a/1", 1.5), ("a/2", 2)]
+
+
+def test_rejected_writes_raise_and_change_nothing():
+    nodes = Nodes(bytes_max=100)
+    nodes.do(nodes[1].update({"text": "a", "top": (1 << 31) - 1}))
+    assert "integer" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("text")))
+    assert "32 bits" in str(raises(raftnow.Rejected, nodes.do, nodes[2].add("top")))
+    raises(raftnow.StoreFull, nodes.do, nodes[2].set("text", 100 * "a"))
+    raises(raftnow.StoreFull, nodes.do, nodes[2].cas("text", "a", 100 * "a"))
+    assert nodes.do(nodes[3].items()) == [("text", "a"), ("top", (1 << 31) - 1)]
+
+
+def test_write_that_was_sent_is_indeterminate_and_one_that_was_not_is_unavailable():
+    nodes = Nodes()
+    node_id = nodes.leader()
+    cluster = nodes[node_id]
+    nodes.do(cluster.set("sent", 1))
+    nodes.testbed.cut = {(other, node_id) for other in (1, 2, 3)}  # it is heard, but hears nobody
+    raises(raftnow.Indeterminate, nodes.do, cluster.set("sent", 2), 3100)
+    raises(raftnow.Unavailable, nodes.do, cluster.set("unsent", 1), 3100)
+    raises(raftnow.Unavailable, nodes.do, cluster.get("sent"), 3100)
+    assert nodes.do(cluster.get("sent", stale=True), TURN_MS) == 1
+    nodes.isolate()
+    nodes.run(1000)
+    assert nodes.do(cluster.items()) == [("sent", 2)]
+
+
+def test_call_waits_for_a_quorum_that_returns_in_time():
+    nodes = Nodes()
+    nodes.isolate(1, 2, 3)
+    nodes.run(2000)
+
+    async def heal():
+        await nodes.sleep(1500)
+        nodes.isolate()
+
+    assert nodes.do(together(nodes[1].add("a"), nodes[2].get("b", 5), heal()), 3000) == [1, 5, None]
+
+
+def test_more_calls_than_the_queues_hold_wait_for_their_turn():
+    nodes = Nodes()
+    cluster = nodes[nodes.follower()]
+    count = 3 * CAPACITY
+    assert nodes.do(together(*[cluster.add("n") for _ in range(count)]), 3000) == list(
+        range(1, count + 1)
+    )
+    assert nodes.do(together(*[cluster.get("n") for _ in range(30)]), 3000) == 30 * [count]
+
+
+def test_cancelled_writes_that_were_not_sent_are_never_committed():
+    nodes = Nodes()
+    node_id = nodes.follower()
+    nodes.isolate(node_id)
+    nodes.run(500)
+
+    async def cancel():
+        tasks = [asyncio.create_task(nodes[node_id].add("n")) for _ in range(CAPACITY + 2)]
+        await nodes.sleep(50)
+        for task in tasks:
+            task.cancel()
+        nodes.isolate()
+        await nodes.sleep(500)
+        return await nodes[node_id].add("n")
+
+    assert nodes.do(cancel(), 2000) == 1
+
+
+def test_every_call_lets_other_tasks_run():
+    nodes = Nodes()
+    for node_id in (1, 2, 3):
+        nodes.do(nodes[node_id].set("key", node_id))
+    for node_id in [other for other in (1, 2, 3) if other != nodes.leader()]:
+        nodes.testbed.at_leader(membership.change_role, node_id, LEARNER)
+    cluster = nodes[nodes.leader()]  # the only voter confirms a read at once
+
+    async def nothing():
+        pass
+
+    async def has_yielded(call):
+        other = asyncio.create_task(nothing())
+        await call
+        return other.done()
+
+    for call in (cluster.get("key"), cluster.get("key", stale=True), cluster.items(stale=True)):
+        assert nodes.do(has_yielded(call))
+    assert nodes.do(has_yielded(cluster.watch().__anext__()))
+
+
+# Watchers.
+
+
+async def collect(watcher, pairs):
+    async for pair in watcher:
+        pairs.append(pair)
+
+
+def test_watch_yields_the_current_values_and_then_only_changes():
+    nodes = Nodes()
+    nodes.do(nodes[1].update({"t/b": 2, "t/a": 1, "u": 3}))
+    nodes.run(100)
+    one, some, every = [], [], []
+
+    async def scenario():
+        cluster = nodes[2]
+        tasks = [
+            asyncio.create_task(collect(watcher, pairs))
+            for watcher, pairs in (
+                (cluster.watch(5), one),
+                (cluster.watch(prefix="t/"), some),
+                (cluster.watch(), every),
+            )
+        ]
+        for changes in ({"u": 3}, {5: 1}, {5: 1}, {5: True}, {"t/a": None}, {5: None}):
+            await nodes[3].update(changes)
+            await nodes.sleep(100)
+        for task in tasks:
+            task.cancel()
+
+    nodes.do(scenario(), 2000)
+    assert one == [("5", None), ("5", 1), ("5", True), ("5", None)] and one[2][1] is True
+    assert some == [("t/a", 1), ("t/b", 2), ("t/a", None)]
+    assert every == some[:2] + [("u", 3)] + one[1:3] + some[2:] + one[3:]
+
+
+def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellations():
+    """Values only grow, so a watcher that went back or repeated itself would show it."""
+    nodes = Nodes()
+    store = nodes.testbed[1].driver.state_machine
+    random = Rng(1)
+    values = iter(range(1, 1 << 20))
+
+    def change(target, count):
+        for _ in range(count):
+            key = "%s\n%d" % ("ab"[random.below(2)], random.below(40))
+            is_set = random.below(3)
+            target.apply(set_command(key, next(values)) if is_set else delete_command(key))
+
+    async def follow(watcher, copy, latest):
+        async for key, value in watcher:
+            if value is None:
+                del copy[key]
+            else:
+                assert value > latest.get(key, 0)
+                copy[key] = latest[key] = value
+
+    async def scenario(prefix):
+        watcher, copy, latest = nodes[1].watch(prefix=prefix), {}, {}
+        for number in range(1, 61):
+            task = asyncio.create_task(follow(watcher, copy, latest))
+            if random.below(4):
+                change(store, (1, 3, 90)[random.below(3)])
+            else:
+                other = KeyValueStore()
+                other.restore(store.snapshot())
+                change(other, 10)
+                store.restore(other.snapshot())
+            for _ in range(random.below(30) if number % 10 else 400):
+                wake_tasks(nodes[1])
+                await asyncio.sleep(0)
+            assert number % 10 or copy == dict(store.items(prefix))
+            assert not task.done()
+            task.cancel()
+
+    for prefix in ("", "a"):
+        nodes.start_app(1)  # a Cluster belongs to one event loop
+        asyncio.run(scenario(prefix))
+
+
+# The cluster's state.
+
+
+def test_nodes_are_the_current_members():
+    nodes = Nodes()
+    cluster = nodes[nodes.leader()]
+    assert [(node.id, node.name, node.voter) for node in cluster.nodes] == [
+        (node_id, "node%d" % node_id, True) for node_id in (1, 2, 3)
+    ]
+    assert cluster.leader == cluster.node and cluster.node in cluster.nodes
+    follower = nodes[nodes.follower()]
+    assert follower.leader != follower.node and follower.leader.id == cluster.node.id
+    node = follower.node
+    nodes.testbed.at_leader(membership.change_role, node.id, LEARNER)
+    assert not node.voter and len(cluster.nodes) == 3
+    nodes.testbed.at_leader(membership.change_role, node.id, REMOVED)
+    assert [one.id for one in cluster.nodes] == [one for one in (1, 2, 3) if one != node.id]
+
+
+def test_isolated_node_loses_its_quorum_within_the_bound_and_regains_it():
+    for choose in (Nodes.leader, Nodes.follower):
+        nodes = Nodes()
+        cluster = nodes[choose(nodes)]
+        assert cluster.has_quorum
+        nodes.isolate(cluster.node.id)
+        nodes.run(QUORUM_BOUND_MS)
+        assert not cluster.has_quorum and cluster.leader is None
+        nodes.isolate()
+        nodes.run(1500)
+        assert cluster.has_quorum and cluster.leader.id == nodes.leader()
+
+
+def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound():
+    """Two timeouts add up: the leader's CheckQuorum, then the follower's leader timeout."""
+    nodes = Nodes()
+    leader, gone = nodes.leader(), nodes.follower()
+    other = nodes.testbed.other_than(gone)
+    nodes.isolate(gone)
+    nodes.run(500)
+    assert nodes[other].has_quorum
+    nodes.testbed.cut.add((other, leader))
+    nodes.run(QUORUM_BOUND_MS)
+    assert not nodes[other].has_quorum
+
+
+def test_follower_that_is_not_heard_has_no_quorum():
+    """If it has missed an entry, its store is frozen, because it cannot ask for a repetition."""
+    for has_gap, bound_ms in ((True, QUORUM_BOUND_MS), (False, 2 * QUORUM_BOUND_MS)):
+        nodes = Nodes()
+        mute, leader = nodes.follower(), nodes.leader()
+        unheard = {(mute, other) for other in nodes.seen}
+        nodes.testbed.cut = unheard | ({(leader, mute)} if has_gap else set())
+        nodes.do(nodes[leader].set("lamp", True))
+        nodes.testbed.cut = unheard
+        nodes.run(bound_ms)
+        assert nodes.do(nodes[mute].get("lamp", False, stale=True)) is not has_gap
+        assert not nodes[mute].has_quorum and nodes[mute].leader is None
+        nodes.isolate()
+        nodes.run(QUORUM_BOUND_MS)
+        assert nodes[mute].has_quorum and nodes.do(nodes[mute].get("lamp", stale=True))
+
+
+def test_restarted_node_has_no_quorum_until_it_has_caught_up():
+    nodes = Nodes(snapshot_entries=4, keep_entries=0)
+    late, leader = nodes.follower(), nodes.leader()
+    nodes.testbed[late].off()
+    for number in range(12):
+        nodes.do(nodes[leader].set(number, 100 * "x"))
+    nodes.testbed.boot(late)
+    nodes.start_app(late)
+    for _ in range(QUORUM_BOUND_MS):
+        if not nodes[late].has_quorum:
+            nodes.run(1)
+    assert nodes[late].has_quorum and len(nodes.testbed[late].values) == 12
+
+
+def test_stalled_leader_has_no_quorum_even_before_its_next_step():
+    nodes = Nodes()
+    nodes.testbed.now_ms += QUORUM_BOUND_MS
+    assert not nodes[nodes.leader()].has_quorum
+
+
+def test_clocks_agree_again_after_a_node_that_has_just_booted_becomes_leader():
+    """The survivor's clock then jumps back, which is why `clock_ms` does not promise otherwise."""
+    nodes = Nodes()
+    nodes.run(2000)
+    leader, booted = nodes.leader(), nodes.follower()
+    survivor = nodes[nodes.testbed.other_than(booted)]
+    before_ms = survivor.clock_ms()
+    nodes.testbed[leader].off()
+    nodes.testbed.boot(booted)
+    nodes.start_app(booted)
+    clock = nodes.testbed[booted].driver.replica.cluster_clock
+    clock.on_heartbeat(0, nodes.testbed.now_ms)  # the testbed's own clock does not restart
+    nodes.run(1000)
+    assert nodes.testbed[booted].raft.role == LEADER and survivor.clock_ms() < before_ms
+    assert abs(survivor.clock_ms() - nodes[booted].clock_ms()) <= 2
+
+
+def test_clock_pauses_instead_of_stepping_back_a_little():
+    nodes = Nodes()
+    node_id = nodes.follower()
+    nodes.isolate(node_id)
+    before_ms = nodes[node_id].clock_ms()
+    for _ in range(8):  # enough heartbeats to be believed
+        clock = nodes.testbed[node_id].driver.replica.cluster_clock
+        clock.on_heartbeat(before_ms - 100, nodes.testbed.now_ms)
+    nodes.run(60)
+    assert nodes[node_id].clock_ms() == before_ms
+    nodes.run(60)
+    assert nodes[node_id].clock_ms() == before_ms + 20

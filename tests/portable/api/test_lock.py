@@ -1,0 +1,209 @@
+"""`cluster.lock` and ephemeral keys, as apps use them."""
+
+import asyncio
+
+import raftnow
+from raftnow.firmware.api.cluster import end_leases, wake_tasks
+from tests.portable.api.test_cluster import Nodes, together
+from tests.portable.network import raises
+
+
+def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
+    nodes, events = Nodes(), []
+
+    async def work(node_id):
+        async with nodes[node_id].lock("pump") as lock:
+            events.append(lock.token)
+            await nodes[node_id].set("pump", node_id)  # another namespace
+            assert await nodes[node_id].items() == [("pump", node_id)]
+            events.append(lock.token)
+
+    nodes.do(together(work(1), work(2), work(2), work(3)), 3000)
+    assert events == sorted(events) and len(set(events)) == 4
+
+
+def test_body_is_cancelled_once_and_lock_lost_is_raised_even_if_it_catches_that():
+    nodes, cancelled = Nodes(), []
+    node_id = nodes.follower()
+
+    async def stubborn():
+        async with nodes[node_id].lock("pump", ttl=1):
+            nodes.isolate(node_id)
+            for ms in (600, 50, 50):
+                try:
+                    await nodes.sleep(ms)
+                except asyncio.CancelledError:
+                    cancelled.append(nodes.testbed.now_ms)
+                    nodes.isolate()  # too late
+
+    assert raises(raftnow.LockLost, nodes.do, stubborn(), 2500)
+    assert len(cancelled) == 1
+
+
+def test_entering_in_another_task_is_refused():
+    nodes = Nodes()
+
+    async def main():
+        await asyncio.create_task(nodes[1].lock("pump").__aenter__())
+
+    assert raises(RuntimeError, nodes.do, main())
+
+
+def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
+    nodes = Nodes()
+
+    async def hold(node_id, ms):
+        async with nodes[node_id].lock("pump", ttl=60):
+            await nodes.sleep(ms)
+
+    async def main():
+        holder = asyncio.create_task(hold(1, 60_000))
+        await nodes.sleep(200)
+        waiter = asyncio.create_task(hold(2, 60_000))
+        await nodes.sleep(100)
+        for task in (waiter, holder):
+            task.cancel()
+            try:
+                await task
+                raise AssertionError("not cancelled")
+            except asyncio.CancelledError:
+                pass
+        await hold(3, 0)
+
+    nodes.do(main(), 1000)
+
+
+def ending_of_a_holder(body, steps):
+    """Let a holder's lease run out, take `steps` before it runs, and return what it raises."""
+    nodes, raised = Nodes(), []
+    cluster = nodes[nodes.follower()]
+
+    async def hold():
+        try:
+            async with cluster.lock("pump", ttl=1), cluster.lock("inner", ttl=1):
+                await body()
+        except (raftnow.LockLost, asyncio.CancelledError) as error:
+            raised.append(type(error))
+
+    async def main():
+        holder = asyncio.create_task(hold())
+        await nodes.sleep(400)
+        nodes.isolate(cluster.node.id)
+        nodes.testbed.run(600)  # the app is paused
+        for step in steps:
+            holder.cancel() if step == "cancel" else wake_tasks(cluster)
+        await holder
+        assert not getattr(holder, "cancelling", int)() or "cancel" in steps  # for asyncio.timeout
+
+    nodes.do(main(), 1000)
+    return raised
+
+
+def test_cancellation_from_outside_stays_a_cancellation_when_the_lock_is_lost_too():
+    def forever():
+        return asyncio.Event().wait()
+
+    for body in (
+        forever,
+        lambda: asyncio.create_task(forever()),
+        lambda: asyncio.wait_for(forever(), 60),
+        lambda: together(forever(), forever()),
+    ):
+        assert ending_of_a_holder(body, ["lose"]) == [raftnow.LockLost]
+        assert ending_of_a_holder(body, ["lose", "cancel"]) == [asyncio.CancelledError]
+        assert ending_of_a_holder(body, ["cancel", "lose"]) == [asyncio.CancelledError]
+
+
+def test_update_with_a_lock_commits_only_while_it_is_held():
+    nodes = Nodes()
+    cluster = nodes[nodes.follower()]
+
+    async def main():
+        async with cluster.lock("pump") as lock:
+            assert await cluster.update({"a": 1}, lock=lock)
+            assert not await cluster.update({"a": 2}, expect={"a": 0}, lock=lock)
+            await nodes.sleep(200)
+            nodes.testbed.leader().leases.tick(nodes.testbed.now_ms + 2001)
+            await cluster.update({"a": 3}, lock=lock)  # it follows the expiry in the log
+
+    assert raises(raftnow.LockLost, nodes.do, main(), 1000)
+    assert raises(raftnow.LockLost, nodes.do, cluster.update({"a": 4}, lock=cluster.lock("x")))
+    assert raises(TypeError, nodes.do, cluster.update({"a": 5}, lock="pump"))
+    assert nodes.do(cluster.get("a")) == 1
+
+
+def test_update_with_a_lost_lock_raises_even_if_an_expectation_fails_too():
+    nodes = Nodes()
+    cluster = nodes[nodes.follower()]
+
+    async def main():
+        async with cluster.lock("pump") as lock:
+            await nodes.sleep(200)
+            nodes.testbed.leader().leases.tick(nodes.testbed.now_ms + 2001)
+            await cluster.update({"a": 2}, expect={"a": 1}, lock=lock)
+
+    assert raises(raftnow.LockLost, nodes.do, main(), 1000)
+
+
+def test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock():
+    nodes = Nodes()
+    cluster = nodes[nodes.follower()]
+
+    async def read(until_ms):
+        while nodes.testbed.now_ms < until_ms:
+            await cluster.get("a")
+
+    async def main():
+        async with cluster.lock("pump", ttl=1):
+            await together(*[read(nodes.testbed.now_ms + 800) for _ in range(20)])
+
+    nodes.do(main(), 2000)
+
+
+def test_bad_arguments_and_a_full_store_raise():
+    nodes = Nodes(bytes_max=100)
+    for name, ttl in (("", 2), ("x" * 33, 2), ("x", 0.5), ("x", 3601), ("x", float("nan"))):
+        assert raises(ValueError, lambda name=name, ttl=ttl: nodes[1].lock(name, ttl=ttl))
+    for name, ttl in ((1, 2), ("x", "2"), ("x", True)):
+        assert raises(TypeError, lambda name=name, ttl=ttl: nodes[1].lock(name, ttl=ttl))
+    nodes.do(nodes[1].set("a", "x" * 90))
+
+    async def enter():
+        async with nodes[1].lock("pump"):
+            pass
+
+    assert raises(raftnow.StoreFull, nodes.do, enter())
+
+
+def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():
+    nodes = Nodes()
+    owner, other = nodes[1], nodes[2]
+    nodes.do(owner.set("a", 1, ephemeral=True))
+    nodes.do(owner.set("b", 1, ephemeral=True))
+    for call in (other.set("a", 2), other.set("a", 2, ephemeral=True), other.delete("a")):
+        assert raises(raftnow.Rejected, nodes.do, call)
+    nodes.do(owner.set("a", 2))
+    assert nodes.do(owner.add("a")) == 3
+    nodes.do(owner.delete("b"))
+    nodes.do(other.set("b", "stays"))
+    assert nodes.do(other.items()) == [("a", 3), ("b", "stays")]
+    end_leases(owner)
+    nodes.run(100)
+    assert nodes.do(other.items()) == [("b", "stays")]
+
+
+def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again():
+    nodes = Nodes(ephemeral_s=1)
+    node_id, leader = nodes.follower(), nodes[nodes.leader()]
+    nodes.do(nodes[node_id].set("a", 1, ephemeral=True))
+    nodes.run(1500)
+    nodes.isolate(node_id)
+    nodes.run(800)
+    assert nodes.do(leader.get("a")) == 1
+    nodes.run(300)
+    nodes.isolate()
+    nodes.run(300)
+    assert nodes.do(nodes[node_id].get("a")) is None
+    nodes.do(nodes[node_id].set("a", 2, ephemeral=True))
+    nodes.run(1500)
+    assert nodes.do(leader.get("a")) == 2

@@ -1,0 +1,142 @@
+"""A node counts consecutive crashes, and its crash log stays small."""
+
+import os
+
+from raftnow.firmware.board import crashes
+from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
+from raftnow.tools.sim.memory_storage import MemoryIntegers
+from tests.portable.folder import TemporaryFolder
+
+POWER_ON, RESET, WATCHDOG, SOFT = 1, 2, 3, 5
+
+
+def read(path=LOG):
+    with open(path) as file:
+        return file.read()
+
+
+def boot(numbers, cause):
+    """Boot a node, and return (the crash that it could not log, whether it stays at the REPL)."""
+    node = Crashes(numbers)
+    crash = node.count_unlogged(cause)
+    stops = node.limit_reached()
+    if not stops:
+        node.record_start()
+    return crash, stops
+
+
+def test_several_crashes_in_a_row_stop_the_node_only_once():
+    numbers = MemoryIntegers()
+    assert boot(numbers, POWER_ON) == (None, False)
+    for n in range(1, CRASHES_MAX):
+        assert Crashes(numbers).crashed()
+        assert boot(numbers, RESET) == (None, False), n
+    Crashes(numbers).crashed()
+    assert boot(numbers, RESET) == (None, True)
+    assert boot(numbers, RESET) == (None, False)
+    assert Crashes(numbers).starts() == CRASHES_MAX + 1
+
+
+def test_healthy_run_resets_the_crash_count():
+    numbers = MemoryIntegers()
+    for _ in range(3 * CRASHES_MAX):
+        boot(numbers, POWER_ON)
+        Crashes(numbers).crashed()
+        assert boot(numbers, RESET) == (None, False)
+        Crashes(numbers).forget()
+
+
+def test_power_cuts_and_manual_restarts_are_not_crashes():
+    numbers = MemoryIntegers()
+    for cause in (POWER_ON, SOFT, POWER_ON, SOFT, 0):
+        assert boot(numbers, cause) == (None, False)
+    for _ in range(2 * CRASHES_MAX):
+        Crashes(numbers).record_clean_stop()
+        assert boot(numbers, RESET) == (None, False)
+
+
+def test_a_crash_that_the_firmware_could_not_log_is_counted():
+    numbers = MemoryIntegers()
+    boot(numbers, POWER_ON)
+    crash, stops = boot(numbers, WATCHDOG)
+    assert "watchdog" in crash and not stops
+    crash, stops = boot(numbers, RESET)
+    assert "panicked" in crash and not stops
+    assert boot(numbers, WATCHDOG)[1]
+    assert boot(numbers, WATCHDOG) == (None, False), "it was at the REPL"
+
+
+def test_if_nvs_is_full_nothing_is_counted():
+    numbers = MemoryIntegers()
+    numbers.set = lambda name, value: False
+    for node in (Crashes(numbers), Crashes(None)):
+        node.record_start()
+        assert not node.crashed()
+        assert node.count_unlogged(WATCHDOG) is None and not node.limit_reached()
+
+
+def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
+    """An app can fill NVS and then crash the node. Only booting without the app ends that loop."""
+    for is_full in (False, True):
+        for cause in (POWER_ON, SOFT, RESET, WATCHDOG):
+            numbers = MemoryIntegers()
+            if is_full:
+                numbers.set = lambda name, value: False
+            node = Crashes(numbers)
+            node.count_unlogged(cause)
+            node.record_start()
+            assert node.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
+
+
+def test_the_log_keeps_the_last_entries_and_stays_small():
+    with TemporaryFolder("crashes"):
+        crashes.write("first")
+        crashes.write("second", lambda stream: stream.write(b"why"))
+        assert read() == "first\n\nsecond\nwhy\n"
+        for n in range(100):
+            crashes.write("entry %d" % n, lambda stream: stream.write(b"x" * 300))
+            for path in (LOG, OLD_LOG):
+                assert path not in os.listdir(".") or os.stat(path)[6] <= LOG_MAX
+        together = read(OLD_LOG) + read()
+        assert "first" not in together
+        for n in range(90, 100):
+            assert "entry %d\n" % n in together
+
+
+def test_long_entry_is_truncated():
+    def tell(stream):
+        for _ in range(1000):
+            assert stream.write(b"deep recursion") == 14
+
+    with TemporaryFolder("crashes"):
+        crashes.write("one", tell)
+        crashes.write("two")
+        assert len(read()) < LOG_MAX // 2 and read().endswith("\ntwo\n\n")
+
+
+def test_on_a_full_flash_older_entries_are_deleted():
+    append = crashes._append
+    full = [2]
+
+    def fails(head, tell):
+        if full[0]:
+            full[0] -= 1
+            raise OSError(28)
+        append(head, tell)
+
+    with TemporaryFolder("crashes"):
+        for path in (LOG, OLD_LOG):
+            with open(path, "w") as file:
+                file.write("old")
+        try:
+            crashes._append = fails
+            crashes.write("new")
+            assert read() == "new\n\n" and OLD_LOG not in os.listdir(".")
+            full[0] = 3
+            try:
+                crashes.write("newer")
+                raise AssertionError("there was no space")
+            except OSError:
+                pass
+        finally:
+            crashes._append = append

@@ -1,0 +1,139 @@
+"""The watchdog, the radio health check, and garbage collection in idle time."""
+
+from raftnow.firmware.board.housekeeping import (
+    GARBAGE_MAX,
+    HEALTHY_MS,
+    IdleGc,
+    RadioCheck,
+    Watchdog,
+)
+
+
+class Hardware:
+    def __init__(self):
+        self.feeds = 0
+        self.forgets = 0
+
+    def feed(self):
+        self.feeds += 1
+
+    def forget_crashes(self):
+        self.forgets += 1
+
+
+def test_watchdog_is_not_fed_while_work_is_overdue():
+    hardware = Hardware()
+    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
+    watchdog.check(50, 10)
+    watchdog.check(50, 20)
+    assert hardware.feeds == 2, "nothing is due yet"
+    for now_ms in range(50, 100_000, 10):
+        watchdog.check(50, now_ms)
+    assert hardware.feeds == 2 and hardware.forgets == 0
+
+
+def test_the_watchdog_is_fed_if_the_loop_is_late_but_works():
+    hardware = Hardware()
+    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 0)
+    for now_ms in range(0, 1000, 10):
+        watchdog.check(now_ms - 500, now_ms)
+    assert hardware.feeds == 100
+
+
+def test_crash_count_is_reset_once_after_a_healthy_minute():
+    hardware = Hardware()
+    watchdog = Watchdog(hardware.feed, hardware.forget_crashes, 7)
+    for now_ms in range(7, HEALTHY_MS, 100):
+        watchdog.check(now_ms + 1, now_ms)
+    assert hardware.forgets == 0
+    for now_ms in range(HEALTHY_MS, 3 * HEALTHY_MS, 100):
+        watchdog.check(now_ms + 1, now_ms)
+    assert hardware.forgets == 1
+
+
+class CountingRadio:
+    received = 0
+    is_silent = False
+
+
+def test_radio_that_cannot_send_is_detected_immediately():
+    radio = CountingRadio()
+    check = RadioCheck(radio)
+    assert check.failure(1000) is None
+    radio.is_silent = True
+    assert "stopped sending" in check.failure(1010, may_be_alone=True)
+
+
+def test_node_that_stops_receiving_restarts_once():
+    radio = CountingRadio()
+    check = RadioCheck(radio)
+    for now_ms in range(0, 86_400_000, 60_000):
+        assert check.failure(now_ms) is None, "it has seen no cluster since it booted"
+        radio.received += now_ms % 300_000 == 0  # an unrelated sensor nearby
+    check = RadioCheck(radio)
+    radio.received = 1200
+    assert check.failure(200_000) is None and check.failure(259_999) is None
+    assert check.failure(260_000, may_be_alone=True) is None
+    assert "received nothing" in check.failure(260_000)
+    radio.received += 1
+    assert check.failure(260_010) is None
+
+
+class Heap:
+    """A fake heap. The tests allocate 1200 bytes of it per frame."""
+
+    def __init__(self, free):
+        self.size = free
+        self.left = free
+        self.collections = self.measurements = 0
+
+    def collect(self):
+        self.left = self.size
+        self.collections += 1
+
+    def free(self):
+        self.measurements += 1
+        return self.left
+
+
+def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached():
+    heap = Heap(120_000)
+    garbage = IdleGc(heap.collect, heap.free)
+    least = heap.left
+    for received in range(1, 10_000):
+        heap.left -= 800  # bytes per frame: see tools/sim/costs.json
+        least = min(least, heap.left)
+        garbage.collect_if_quiet(received, lambda received=received: received % 10 == 0)
+    assert heap.size - least < GARBAGE_MAX
+    assert heap.collections == 500
+
+
+def test_node_that_is_never_quiet_still_measures_its_heap():
+    heap = Heap(120_000)
+    garbage = IdleGc(heap.collect, heap.free)
+    heap.size = 90_000
+    for frames in range(1000):
+        garbage.collect_if_quiet(frames, lambda: False)
+    assert garbage.free() == 90_000 and heap.collections == 2
+
+
+def test_free_heap_is_measured_rarely_and_only_after_a_collection():
+    heap = Heap(120_000)
+    garbage = IdleGc(heap.collect, heap.free)
+    heap.size = 90_000
+    for frames in range(1000):
+        heap.left -= 1200
+        garbage.collect_if_quiet(frames, lambda: True)
+        assert garbage.free() in (120_000, 90_000)
+    assert garbage.free() == 90_000 and heap.measurements < 10
+
+
+def test_no_garbage_is_collected_while_busy_or_if_there_is_little():
+    heap = Heap(120_000)
+    garbage = IdleGc(heap.collect, heap.free)
+    for received in range(512):  # until a measurement is due
+        garbage.collect_if_quiet(received, lambda: False)
+    garbage = IdleGc(heap.collect, heap.free)
+    for _ in range(1000):
+        garbage.collect_if_quiet(0, lambda: True)
+    assert heap.collections == 2, "one at the start of each"

@@ -1,0 +1,71 @@
+"""Each state has its own LED pattern: the number and the length of the flashes differ."""
+
+from raftnow.firmware.board.led import PATTERNS, Led, is_on, pattern_of
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import (
+    CANDIDATE,
+    FOLLOWER,
+    LEADER,
+    LEARNER,
+    NOBODY,
+    PRE_CANDIDATE,
+    REMOVED,
+    VOTER,
+)
+
+_PERIOD_MS = 2000
+LEADS, FOLLOWS, CAMPAIGNS, ALONE = [pattern for _, pattern in PATTERNS]
+
+
+class FakeRaft:
+    """The parts of `raft.core.Raft` that the LED displays."""
+
+    def __init__(self, role=FOLLOWER, leader=2, standing=VOTER):
+        self.id = 1
+        self.role = role
+        self.leader = leader
+        self.configuration = Configuration([(1, 1, standing, 0), (2, 1, VOTER, 0)])
+
+
+def flashes(pattern, begin_ms=0):
+    """Return (number of flashes, milliseconds that the LED is on) for one period."""
+    is_lit = [is_on(pattern, begin_ms + ms) for ms in range(_PERIOD_MS)]
+    begins = [is_lit[ms] and not is_lit[ms - 1] for ms in range(_PERIOD_MS)]
+    return sum(begins), sum(is_lit)
+
+
+def test_each_state_has_its_pattern():
+    assert flashes(LEADS) == (0, 2000)
+    assert flashes(FOLLOWS) == (1, 125)
+    assert flashes(CAMPAIGNS) == (8, 1000)
+    assert flashes(ALONE) == (2, 250)
+    assert len(PATTERNS) == 4
+    for _, pattern in PATTERNS:
+        assert flashes(pattern, 12_345_678_000) == flashes(pattern), "days later"
+
+
+def test_the_pattern_follows_the_state_of_the_member():
+    for raft, pattern in (
+        (FakeRaft(LEADER, 1), LEADS),
+        (FakeRaft(), FOLLOWS),
+        (FakeRaft(standing=LEARNER), FOLLOWS),
+        (FakeRaft(leader=NOBODY), ALONE),
+        (FakeRaft(CANDIDATE, NOBODY), CAMPAIGNS),
+        (FakeRaft(PRE_CANDIDATE, NOBODY), CAMPAIGNS),
+        (FakeRaft(standing=REMOVED), ALONE),
+    ):
+        assert pattern_of(raft, True) == pattern, (raft.role, pattern)
+        assert pattern_of(raft, False) == ALONE
+
+
+def test_the_led_is_switched_only_when_it_changes():
+    switched = []
+    led = Led(switched.append)
+    follower = FakeRaft()
+    for ms in range(2 * _PERIOD_MS):
+        led.show(follower, True, ms)
+    assert switched == [True, False, True, False]
+    leader = FakeRaft(LEADER, 1)
+    for ms in range(_PERIOD_MS):
+        led.show(leader, True, ms)
+    assert switched[4:] == [True]

@@ -1,0 +1,44 @@
+"""The cluster clock tracks the leader's clock despite frame delays and crystal drift."""
+
+from raftnow.firmware.node.cluster_clock import ClusterClock, difference
+
+_BEAT_MS = 50
+_WRAP_MS = 1 << 30
+
+
+def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
+    """Feed a ClusterClock one heartbeat per item of `delays` (ms).
+
+    Returns the clock, and its error (ms) after each heartbeat.
+    """
+    clock = clock or ClusterClock()
+    errors = []
+    for beat, delay in enumerate(delays):
+        now_ms = begin + (beat * _BEAT_MS + delay) * (1_000_000 + drift_ppm) // 1_000_000
+        clock.on_heartbeat((leader_ms + beat * _BEAT_MS) % _WRAP_MS, now_ms)
+        errors.append(difference(clock.at(now_ms), leader_ms + beat * _BEAT_MS + delay))
+    return clock, errors
+
+
+def test_least_delayed_heartbeat_sets_the_clock():
+    _, errors = follow([9, 30, 2, 80, 7, 3, 1, 15, 22, 40, 3])
+    assert errors[0] == -9 and errors[2:6] == [-2] * 4
+    assert all(-4 <= error <= 0 for error in errors[2:])
+
+
+def test_a_clock_that_drifts_is_corrected():
+    for drift_ppm in (-200, 200):
+        _, errors = follow([1 + beat * 7 % 5 for beat in range(20_000)], drift_ppm)
+        assert all(-6 <= error <= 0 for error in errors), (min(errors), max(errors))
+
+
+def test_clock_wraps_around_at_2_to_the_30():
+    _, errors = follow([0] * 40, leader_ms=_WRAP_MS - 1000)
+    assert set(errors) == {0}
+    assert difference(5, _WRAP_MS - 5) == 10 and difference(_WRAP_MS - 5, 5) == -10
+
+
+def test_a_leader_with_a_very_different_time_is_followed_at_once():
+    clock, _ = follow([1] * 10)
+    _, errors = follow([4], leader_ms=500_000_000, begin=2_000_000, clock=clock)
+    assert errors == [-4]

@@ -1,0 +1,103 @@
+"""The corruption check (firmware.node.corruption), on three nodes."""
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.corruption import CorruptionCheck
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import (
+    FORWARD,
+    LEARNER,
+    LINEARIZABLE,
+    OPEN_SESSION,
+    POLL,
+    RESULT,
+    SNAPSHOT,
+    VOTER,
+)
+from tests.portable.testbed import CLIENT, bootstrapped
+
+
+def damage(node, value=-1):
+    node.driver.state_machine.apply(set_command(0, value))
+
+
+def diverged(testbed):
+    return [node.number for node in testbed.on() if node.driver.replica.is_diverged]
+
+
+def repair(testbed, number):
+    """Repair the node, and restart it if it asks for that."""
+    testbed[number].driver.replica.find(CorruptionCheck).repair()
+    testbed.run(2500)
+    if testbed.done:
+        assert testbed.done.pop() == (number, "to repair its store")
+        testbed.boot(number)
+        testbed.run(3000)
+
+
+def test_damage_is_found_on_a_follower_and_on_the_leader():
+    for is_leader in (False, True):
+        testbed = bootstrapped()
+        node = testbed.leader() if is_leader else testbed[testbed.other_than()]
+        damage(node)
+        testbed.run(3000)
+        assert diverged(testbed) == [node.number] and not node.driver.replica.is_current()
+        assert testbed.leader() is not node and testbed.members()[node.number] == (1, LEARNER)
+        assert node.values == {"0": -1}
+
+
+def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    damage(testbed[number])
+    testbed.run(3000)
+    testbed.boot(number)
+    testbed.run(2000)
+    assert diverged(testbed) == [number] and testbed.members()[number] == (1, LEARNER)
+    repair(testbed, number)
+    assert diverged(testbed) == [] and testbed[number].values == {"0": 7}
+    assert testbed.members()[number] == (2, VOTER)
+
+
+def test_diverged_node_gives_a_client_neither_a_read_nor_a_result():
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    testbed.open_session(number)
+    damage(testbed[number])
+    testbed.run(3000)
+    testbed.client_sends(FORWARD, number, 2, CLIENT, OPEN_SESSION)
+    testbed.client_sends(POLL, number, 3, level=LINEARIZABLE)
+    testbed.run(300)
+    assert [(m.request, m.code) for m in testbed.client_receives(RESULT)] == [(3, admin.DIVERGED)]
+
+
+def test_repair_waits_until_the_others_can_do_without_the_node():
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    dead = testbed.other_than(number)
+    testbed[dead].off()
+    testbed.run(500)
+    repair(testbed, number)
+    assert testbed.members()[number] == (1, VOTER)
+    testbed.write(8)
+    testbed.boot(dead)
+    testbed.run(2000)
+    assert testbed.done == [(number, "to repair its store")]
+
+
+def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired():
+    testbed = bootstrapped()
+    for node in testbed.on():
+        damage(node, -node.number)
+    testbed.run(4000)
+    assert diverged(testbed) == [1, 2, 3]
+    last = testbed.leader().number
+    first, second = [number for number in (1, 2, 3) if number != last]
+    for number in range(12):
+        testbed.leader().driver.replica.propose(set_command(1, number), lambda *result: None)
+        testbed.run(100)
+    repair(testbed, first)
+    assert not testbed.recorded(SNAPSHOT)
+    repair(testbed, last)
+    repair(testbed, second)
+    assert diverged(testbed) == []
+    assert all(node.values == testbed[last].values for node in testbed.on())

@@ -1,0 +1,529 @@
+"""The driver persists before it sends, and survives power cuts, replays and random frames."""
+
+from struct import calcsize
+
+from raftnow.firmware.node import counts
+from raftnow.firmware.node.admin import ADMIN_TRANSFER, APP_STATUS, NEIGHBOURS, WEAR
+from raftnow.firmware.node.peers import echo
+from raftnow.firmware.services.apps import HEAD, AppManager
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.pages import PAGE_HEAD_SIZE
+from raftnow.raft.auth import SecretRing
+from raftnow.raft.message import (
+    ACCEPTED,
+    ACK,
+    ADMIN_REQUEST,
+    APPEND,
+    COMMITTED,
+    EVERYONE,
+    FORWARD,
+    GRANTED,
+    HELLO,
+    LEADER,
+    LEASE,
+    NO_LEADER,
+    NOOP,
+    OPEN_SESSION,
+    POLL,
+    READ,
+    READ_INDEX,
+    RESULT,
+    STATUS,
+    TIMEOUT_NOW,
+    VOTE,
+)
+from raftnow.raft.sessions import commands_entry
+from raftnow.raft.wire import Codec
+from tests.portable.network import holding, make_message, raises
+from tests.portable.testbed import CLIENT, CLIENT_ID, SECRET, Testbed, bootstrapped, running
+
+
+def test_verified_client_opens_a_session_and_writes():
+    testbed = running()
+    follower = testbed.other_than()
+    session = testbed.open_session(follower)
+    testbed.client_sends(FORWARD, follower, 5, commands_entry(session, 1, 0, set_command(2, 34)))
+    testbed.run(200)
+    assert [m.code for m in testbed.client_receives(RESULT)] == [COMMITTED]
+    for node in testbed.on():
+        assert node.values["2"] == 34
+
+
+def test_replayed_write_changes_nothing():
+    testbed = running()
+    leader = testbed.leader().number
+    session = testbed.open_session(leader)
+    recorded = testbed.client_sends(
+        FORWARD, leader, 5, commands_entry(session, 1, 0, set_command(2, 34))
+    )
+    testbed.run(100)
+    testbed.client_sends(FORWARD, leader, 6, commands_entry(session, 2, 0, set_command(2, 35)))
+    testbed.run(100)
+    last = testbed.leader().raft.log.last_index
+    testbed[leader].radio.inbox.append(recorded)
+    testbed.run(100)
+    assert testbed[leader].values["2"] == 35
+    assert testbed.leader().raft.log.last_index == last, "nor does the log grow"
+
+
+def test_replayed_request_opens_no_session():
+    """Otherwise, replays could evict live sessions."""
+    testbed = running()
+    leader = testbed.leader().number
+    testbed.open_session(leader)
+    testbed.client_sends(FORWARD, leader, 1, CLIENT, OPEN_SESSION)
+    testbed.run(1)
+    recorded = testbed.client_sends(FORWARD, leader, 1, CLIENT, OPEN_SESSION)
+    testbed.run(100)
+    last = testbed.leader().raft.log.last_index
+    testbed[leader].radio.inbox.append(recorded)
+    testbed.run(100)
+    assert testbed[leader].driver.transport.drops["replay"] == 1
+    assert testbed.leader().raft.log.last_index == last
+
+
+def test_restarted_node_rejects_replayed_command():
+    """Replay protection rule: after a restart, the client must repeat the handshake."""
+    testbed = running()
+    follower = testbed.other_than()
+    session = testbed.open_session(follower)
+    testbed.cut = {(follower, number) for number in testbed.nodes}
+    recorded = testbed.client_sends(
+        FORWARD, follower, 5, commands_entry(session, 1, 0, set_command(2, 34))
+    )
+    testbed.run(1)
+    testbed.cut = set()
+    testbed.boot(follower)
+    testbed.run(300)
+    before = testbed[follower].driver.transport.drops["unverified"]
+    testbed[follower].radio.inbox.append(recorded)
+    testbed.run(300)
+    assert testbed[follower].values == {}
+    assert testbed[follower].driver.transport.drops["unverified"] == before + 1
+
+
+def test_a_poll_is_answered_with_state_and_store():
+    testbed = running()
+    testbed.write(7)
+    testbed.run(100)
+    testbed.introduce(2)
+    recorded = testbed.client_sends(POLL, 2, 9)
+    testbed.run(5)
+    status = testbed.client_receives(STATUS)[0]
+    assert (status.src, status.request, status.leader) == (2, 9, testbed.leader().number)
+    assert status.data[PAGE_HEAD_SIZE:] == holding([7]).snapshot()
+    assert status.total == len(status.data)
+    assert status.commit_index == status.applied_index == testbed.leader().raft.commit_index > 1
+    assert status.digest == testbed[2].driver.state_machine.digest()
+    testbed[2].radio.inbox += 100 * [recorded]
+    before = testbed[2].driver.transport.drops["replay"]
+    testbed.run(200)
+    assert not testbed.client_receives(STATUS), "replayed polls cost no airtime"
+    assert testbed[2].driver.transport.drops["replay"] == before + 100
+
+
+def test_retried_admin_request_is_executed_once():
+    """The client retries a leadership transfer at a node that is no longer the leader."""
+    testbed = running()
+    leader, other = testbed.leader().number, testbed.other_than()
+    testbed.introduce(leader)
+    for _ in range(2):
+        testbed.client_receives(RESULT)
+        testbed.client_sends(ADMIN_REQUEST, leader, 9, operation=ADMIN_TRANSFER, argument=other)
+        testbed.run(500)
+        assert [answer.code for answer in testbed.client_receives(RESULT)] == [ACCEPTED]
+        assert testbed.leader().number == other
+    testbed.client_sends(ADMIN_REQUEST, leader, 10, operation=ADMIN_TRANSFER, argument=leader)
+    testbed.run(500)
+    assert [answer.code for answer in testbed.client_receives(RESULT)] == [NO_LEADER]
+
+
+def test_a_vote_is_on_flash_before_it_is_sent():
+    """Figure 2; CurvineIO #1368."""
+    testbed = Testbed(step_ms=1)
+    spoken = []
+
+    def watch(message, to):
+        if message.type == VOTE and message.flags == GRANTED:
+            found = testbed[message.src].found()
+            spoken.append((message.dst, message.term) == (found.vote & 0xFF, found.term))
+        return False
+
+    testbed.drop = watch
+    testbed.boot(1, 2, 3)
+    testbed.run(800)
+    assert spoken and all(spoken)
+
+
+def test_if_the_journal_fails_nothing_is_sent():
+    testbed = running()
+    leader = testbed.leader()
+    follower = testbed[testbed.other_than()]
+    follower.storage.failing = True
+    leader.driver.replica.propose(set_command(0, 1), lambda *answer: None)
+    testbed.now_ms += 1
+    leader.driver.step()
+    testbed.frames = []
+    raises(OSError, follower.driver.step)
+    assert testbed.frames == []
+
+
+def test_acknowledged_writes_survive_a_power_cut_of_all_nodes():
+    testbed = running()
+    testbed.write(11)
+    next_epochs = [node.driver.transport.codec.epoch + 1 for node in testbed.on()]
+    testbed.boot(1, 2, 3)
+    assert [node.driver.transport.codec.epoch for node in testbed.on()] == next_epochs
+    testbed.run(800)
+    assert [node.values["0"] for node in testbed.on()] == [11, 11, 11]
+
+
+def test_random_frames_do_no_harm_and_are_counted():
+    testbed = running()
+    node_id = testbed.other_than()
+    node = testbed[node_id]
+    for n in range(300):
+        node.radio.inbox.append(bytes((n * 7 + i * 13) & 0xFF for i in range(n % 260 + 1)))
+    testbed.run(50)
+    assert sum(node.driver.transport.codec.drops.values()) == 300
+    testbed.introduce(node_id)
+    testbed.client_sends(POLL, node_id, 3)
+    testbed.run(5)
+    assert testbed.client_receives(STATUS)
+
+
+def test_frames_for_others_are_skipped_unless_they_are_counted():
+    testbed = running()
+    node = testbed[1]
+    testbed.introduce(1)
+    read = []
+    decode = node.driver.transport.codec.decode
+
+    def counted(frame, length, message):
+        read.append(frame[1])
+        return decode(frame, length, message)
+
+    node.driver.transport.codec.decode = counted
+    poll = testbed.client_sends(POLL, 2)
+    node.radio.inbox = [poll]
+    node.driver.step()
+    assert read == []
+    testbed.client_sends(POLL, 1, part=NEIGHBOURS)  # from now on, it counts all frames
+    node.radio.inbox.append(poll)
+    node.driver.step()
+    assert read == [POLL, POLL]
+
+
+def test_redundant_acks_and_votes_are_skipped():
+    """Examples: an ack when everything is committed, or a vote for the current leader."""
+    testbed = running()
+    leader, other = testbed.leader().number, testbed.other_than()
+    third = testbed.other_than(other)
+    for number, kind in ((other, ACK), (leader, VOTE)):
+        node = testbed[number]
+        frame = testbed.made(kind, third, dst=leader)
+        node.radio.frame[: len(frame)] = frame
+        assert node.driver.transport.can_skip(len(frame), testbed.now_ms)
+        node.raft.become_follower(1, leader)
+        node.raft.log.append((1, NOOP, b""))
+        assert not node.driver.transport.can_skip(len(frame), testbed.now_ms)
+
+
+def test_overloaded_leader_drops_proposals():
+    """Heartbeats and acks have priority. The client retries the proposal."""
+    testbed = running()
+    leader = testbed.leader()
+    session = testbed.open_session(leader.number)
+    write = commands_entry(session, 1, 1, set_command(0, 5))
+    poll = testbed.client_sends(POLL, leader.number)
+    for _ in range(80):
+        testbed.now_ms += 1
+        leader.radio.inbox = [poll] * 40
+        leader.driver.step()
+    leader.radio.inbox = []
+    testbed.client_sends(FORWARD, leader.number, 9, write)
+    leader.driver.step()
+    last = leader.raft.log.last_index
+    assert leader.driver.transport.drops["late"] == 1 and last == session
+    testbed.client_sends(FORWARD, leader.number, 9, write)
+    leader.driver.step()
+    assert leader.driver.transport.drops["late"] == 1 and leader.raft.log.last_index == last + 1
+
+
+def test_a_proposal_that_arrives_during_a_stall_is_accepted():
+    """A stall from a flash write, a sector erase or an app does not mean overload."""
+    testbed = running()
+    leader = testbed.leader()
+    session = testbed.open_session(leader.number)
+    journal = leader.driver.persistence.journal
+    sync, background_erase = journal.sync, journal.storage.background_erase
+
+    def slow(do):
+        testbed.now_ms += 70
+        do()
+
+    def propose(sequence):
+        command = commands_entry(session, sequence, sequence - 1, set_command(0, 5))
+        testbed.client_sends(FORWARD, leader.number, 9 + sequence, command)
+
+    journal.sync = lambda: slow(sync)
+    for sequence in (1, 2):
+        propose(sequence)
+        last_index = leader.raft.log.last_index
+        leader.driver.step()
+        assert leader.raft.log.last_index == last_index + 1
+    journal.sync = sync
+    testbed.run(1000)
+
+    def erase():
+        journal.storage.dirty = 0
+        slow(background_erase)
+        propose(3)
+
+    journal.storage.background_erase, journal.storage.dirty = erase, 1
+    last_index = leader.raft.log.last_index
+    testbed.run(300)
+    assert leader.driver.transport.drops["late"] == 0
+    assert leader.raft.log.last_index == last_index + 1
+
+
+def test_restarted_node_has_its_last_values_without_a_quorum():
+    testbed = running()
+    leader = testbed.leader()
+    leader.driver.replica.propose(set_command("lamp", 1), lambda *answer: None)
+    testbed.run(5000)
+    digest = leader.driver.state_machine.digest()
+    for node in testbed.on():
+        node.off()
+    leader.boot()
+    assert leader.driver.state_machine.digest() == digest
+
+
+def test_replay_of_own_frame_is_dropped():
+    testbed = running()
+    leader = testbed.leader()
+    testbed.frames = []
+    testbed.run(60)
+    leader.radio.inbox.append(testbed.recorded(APPEND)[0])
+    testbed.run(1)
+    assert leader.driver.transport.drops["own"] == 1 and leader.raft.role == LEADER
+
+
+def test_a_second_leader_in_a_term_is_counted_and_ignored():
+    """Frame validation rule: the sender has the secret, but violates the protocol."""
+    testbed = running()
+    leader = testbed.leader()
+    follower = testbed[testbed.other_than()].driver.transport.codec
+    other = Codec(
+        testbed.client_codec.cluster, SecretRing(SECRET), follower.src, 1, follower.epoch + 1
+    )
+    received = make_message(
+        APPEND, leader.number, epoch=leader.driver.transport.codec.epoch, seq=testbed.now_ms
+    )
+    proof = testbed.sealed(other, HELLO, {"data": echo(received, False)})
+    testbed.deliver_to(
+        leader.number, proof, testbed.sealed(other, APPEND, {"term": leader.raft.term})
+    )
+    assert leader.driver.transport.drops["contradiction"] == 1 and leader.raft.role == LEADER
+
+
+def test_nodes_stay_awake_while_the_leader_is_missing():
+    testbed = running()
+    testbed.run(300)
+    follower = testbed[testbed.other_than()]
+    assert not follower.driver.expects_frames()
+    testbed.leader().off()
+    testbed.run(120)
+    assert follower.driver.expects_frames() and not follower.raft.role
+
+
+def slow_down_records(testbed, node, time_ms):
+    """Make each record in the journal of `node` take `time_ms`."""
+    append = node.storage.append
+
+    def slow_append(record, sequence):
+        testbed.now_ms += time_ms
+        append(record, sequence)
+
+    node.storage.append = slow_append
+
+
+def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journal():
+    for is_rewrite in (False, True):
+        testbed = running()
+        leader = testbed.leader()
+        raft, journal, record_ms = leader.raft, leader.driver.persistence.journal, 20
+        for number in range(30):
+            raft.propose(set_command(number, "x" * 128))
+            leader.driver.replica.wake()
+            testbed.run(20)
+        beats_ms, send = [], leader.radio.send
+
+        def note_heartbeat(frame, testbed=testbed, beats_ms=beats_ms, send=send):
+            if frame[1] == APPEND:
+                beats_ms.append(testbed.now_ms)
+            send(frame)
+
+        leader.radio.send = note_heartbeat
+        slow_down_records(testbed, leader, record_ms)
+        if is_rewrite:
+            journal.storage.needs_compaction = lambda raft=raft: raft.snapshot.index > 0
+        raft.settings.snapshot_entries = 1
+        raft.propose(set_command("last", 1))
+        leader.driver.replica.wake()
+        began_ms = testbed.now_ms
+        testbed.run(50)
+        assert leader.found().snapshot.index == raft.log.last_index
+        assert testbed.now_ms - began_ms > raft.settings.election_min_ms
+        beats_ms.append(testbed.now_ms)
+        longest_ms = max([beats_ms[n + 1] - beats_ms[n] for n in range(len(beats_ms) - 1)])
+        assert longest_ms <= raft.settings.heartbeat_ms + record_ms
+
+
+def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_campaigns():
+    testbed = bootstrapped(5)
+    leader = testbed.leader()
+    leader.raft.propose(set_command("lamp", 1))
+    leader.driver.replica.wake()
+    for node in [leader] + testbed.on():
+        node.driver.step()
+    asked = [node for node in testbed.on() if node.raft.ack_state.is_requested]
+    follower = [node for node in asked if node.raft.ack_state.due_ms][0]  # awaits its ack slot
+    raft = follower.raft
+    testbed.now_ms += raft.settings.election_max_ms
+    leader.driver.step()
+    follower.driver.step()
+    assert raft.leader == leader.raft.id
+
+
+def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
+    testbed = running()
+    testbed.run(10_000)
+    leader = testbed.leader()
+    raft, term = leader.raft, leader.raft.term
+    silences_ms = []
+
+    def erase():
+        silences_ms.append(leader.driver.replica.now_ms() - raft.sent_at_ms(raft.append_seq))
+
+    leader.storage.needs_erase, leader.storage.background_erase = lambda: True, erase
+    testbed.run(30)
+    for _ in range(500):
+        leader.driver.replica.wake()
+        testbed.run(1)
+    assert testbed.leader() is leader and raft.term == term
+    assert len(silences_ms) > 3 and max(silences_ms) <= raft.settings.heartbeat_ms // 2
+
+
+def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
+    testbed = running()
+    testbed.run(1200)
+    testbed[2].apps.failed("app.py line 6: " + "long " * 99)
+    testbed.run(5)
+    message = testbed.client_receives(STATUS, EVERYONE)[0]
+    assert message.data[calcsize(HEAD) :].startswith(b"\napp.py line 6: long long")
+    testbed.introduce(2)
+    testbed.client_sends(POLL, 2, 9, part=APP_STATUS)
+    testbed.run(5)
+    assert testbed.client_receives(STATUS)[-1].data == message.data
+    testbed[2].apps.started("app")
+    testbed.run(5)
+    assert testbed.client_receives(STATUS, EVERYONE)[-1].data[calcsize(HEAD) :] == b"app\n"
+
+
+def test_a_poll_shows_the_wear_of_the_flash():
+    testbed = running()
+    testbed.run(1200)
+    testbed.introduce(2)
+    testbed.client_sends(POLL, 2, 9, part=WEAR)
+    testbed.run(5)
+    wear = counts.decode_wear(testbed.client_receives(STATUS)[0].data)
+    storage = testbed[2].storage
+    assert wear["records"] == storage.writes > 2 and wear["bytes"] == storage.written
+    assert wear["saves"] == storage.saves > 0 and wear["years"] == 0
+
+
+def stalled():
+    """Return (testbed, stale leader), which stalled while the others elected and wrote."""
+    testbed = running()
+    testbed.run(200)
+    leader = testbed.leader()
+    testbed.introduce(leader.number)
+    assert leader.raft.has_lease()
+    sleeping = leader.driver
+    leader.off()
+    testbed.run(1000)
+    testbed.write(9)
+    leader.driver = sleeping
+    leader.radio.inbox = []
+    testbed.frames = []
+    return testbed, leader
+
+
+def test_lease_poll_after_a_stall_needs_a_new_lease():
+    """Leader lease rule: a Poll may be the first frame after a stall.
+
+    The lease must not be checked against the time from before the stall.
+    """
+    testbed, leader = stalled()
+    testbed.client_sends(POLL, leader.number, 5, level=LEASE)
+    leader.driver.step()
+    stale = testbed.client_receives(STATUS)
+    assert not stale, "a lease read returns a value that was overwritten 300 ms ago"
+
+
+def test_after_a_stall_a_followers_read_needs_a_new_lease():
+    """A follower's READ may come from the other side of a partition."""
+    testbed, leader = stalled()
+    asked = {"dst": leader.number, "request": 5, "level": LEASE, "term": 1}
+    testbed.deliver_to(
+        leader.number, testbed.made(READ, testbed.other_than(leader.number), **asked), ms=1
+    )
+    assert not testbed.recorded(READ_INDEX)
+
+
+def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
+    """The rotation spreads from a client to one node, then to all. A thief has the old secret."""
+    testbed = running(next_secret="31" * 16)
+
+    def answers(codec, node):
+        testbed.client_codec = codec
+        testbed.introduce(node)
+        testbed.client_sends(POLL, node)
+        testbed.run(5)
+        return len(testbed.client_receives(STATUS))
+
+    thief = testbed.client_codec
+    owner = Codec(thief.cluster, SecretRing(b"1" * 16, 1), CLIENT_ID, 78, 1)
+    leader = testbed.leader().number
+    assert answers(thief, leader), "until then, the old secret is valid"
+    assert answers(owner, leader % 3 + 1)
+    testbed.run(400)
+    testbed.boot(1)
+    testbed.run(400)
+    testbed.write(34)
+    for node_id, node in testbed.nodes.items():
+        assert node.values["0"] == 34
+        rejected = node.driver.transport.codec.drops["secret"]
+        testbed.client_codec = thief
+        testbed.client_sends(POLL, node_id)
+        testbed.run(5)
+        assert node.driver.transport.codec.drops[
+            "secret"
+        ] == rejected + 1 and not testbed.client_receives(HELLO)
+
+
+def test_a_change_between_two_steps_is_sent_by_the_next_step():
+    testbed = Testbed()
+    testbed.boot(1, 2, 3)
+    testbed.run(2000)
+    driver = testbed.leader().driver
+    for change in (
+        lambda: driver.replica.send(TIMEOUT_NOW, 9),
+        lambda: driver.replica.find(AppManager).failed("an error"),
+    ):
+        assert driver.step() > testbed.now_ms, "no timer is due"
+        testbed.frames.clear()
+        change()
+        driver.step()
+        assert len(testbed.frames) == 1

@@ -1,0 +1,90 @@
+"""Epoch rollover: frame numbers run out after 12 days, and encryption must never reuse one."""
+
+from raftnow.collector.finder import ChannelFinder
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import COMMITTED, LEADER
+from tests.portable.testbed import SECRET, FakeRadio, Testbed
+
+END_MS = 2**30
+
+
+def led():
+    testbed = Testbed(step_ms=1)
+    testbed.boot(1, 2, 3)
+    testbed.run(800)
+    return testbed
+
+
+def age(testbed, number):
+    """Advance the frame numbers of node `number` until they are almost exhausted."""
+    codec = testbed[number].driver.transport.codec
+    codec.began_ms -= END_MS - 2**20 - 100 - codec.clock(testbed.now_ms)
+    testbed[number].driver.replica.schedule(testbed[number].driver.transport)
+
+
+def test_before_frame_numbers_run_out_a_new_epoch_begins():
+    testbed = led()
+    leader = testbed.leader().number
+    epochs = {node_id: testbed[node_id].driver.transport.codec.epoch for node_id in testbed.nodes}
+    for node_id in testbed.nodes:
+        age(testbed, node_id)
+    silent_ms = 0
+    for _ in range(2000):
+        testbed.run(1)
+        silent_ms += testbed.leader() is None
+    for node_id, node in testbed.nodes.items():
+        assert node.driver.transport.codec.epoch == epochs[node_id] + 1 == node.raft.epoch
+        assert node.driver.transport.codec.seq < 10_000
+    assert testbed[leader].raft.role != LEADER, "it has transferred leadership"
+    assert silent_ms < 300
+    testbed.open_session(testbed.leader().number)
+
+
+def test_writes_before_during_and_after_an_epoch_change_are_committed():
+    testbed = led()
+    writer = testbed[testbed.other_than()]
+    epoch = writer.driver.transport.codec.epoch
+    results = []
+    for value in range(20):
+        if value == 5:
+            age(testbed, writer.number)
+        writer.driver.replica.propose(set_command(0, value), lambda code, *_: results.append(code))
+        testbed.run(33)
+    testbed.run(500)
+    assert writer.driver.transport.codec.epoch == epoch + 1
+    assert results == [COMMITTED] * 20
+
+
+def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
+    testbed = Testbed(1, step_ms=50)
+    testbed.boot(1)
+    testbed.run(1000)
+    codec = testbed[1].driver.transport.codec
+    epoch = codec.epoch
+    age(testbed, 1)
+    testbed.run(59_000)
+    assert codec.epoch == epoch
+    testbed.run(2000)
+    assert codec.epoch == epoch + 1
+    testbed.write(7)
+
+
+def test_after_a_power_cut_no_frame_number_is_used_again():
+    testbed = led()
+    age(testbed, 2)
+    testbed.run(500)
+    epoch = testbed[2].driver.transport.codec.epoch
+    testbed[2].off()
+    testbed.boot(2)
+    assert testbed[2].driver.transport.codec.epoch == epoch + 1
+
+
+def test_a_collector_begins_new_epochs_too():
+    epochs = set()
+    radio = FakeRadio(lambda view: epochs.add(view[8]))
+    for go in (None, lambda channel: None):
+        epochs.clear()
+        finder = ChannelFinder((1,), SECRET, 0, radio, bytes, 0, go, go)
+        for now_ms in range(0, 2 * END_MS, 2**19):  # an epoch ends 2**20 ms before END_MS
+            finder.tick(now_ms)
+        assert epochs == {0, 1, 2}

@@ -1,0 +1,308 @@
+"""Node identity rule: nodes that are new, have lost their flash, or are clones."""
+
+from raftnow.firmware.node.join import Joining
+from raftnow.firmware.node.peers import Peers
+from raftnow.firmware.node.persistence import Persistence
+from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.core import Raft
+from raftnow.raft.membership import change, change_role
+from raftnow.raft.message import (
+    ANNOUNCE,
+    COMMITTED,
+    DISCOVER,
+    FIRST_CLIENT_ID,
+    HELLO,
+    JOINED,
+    LEARNER,
+    LOST,
+    NEW,
+    NOBODY,
+    RELAY_REQUEST,
+    REMOVED,
+    VOTER,
+    WELCOME,
+    identity,
+)
+from raftnow.tools.sim.memory_storage import MemoryIdentity, MemoryStorage
+from tests.portable.network import make_message, raises, with_leader
+from tests.portable.testbed import bootstrapped
+
+
+def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
+    """The identity is durable before the node sends anything under it."""
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    node, early = testbed[number], []
+    testbed.frames = []
+    testbed.drop = lambda message, to: message.type == WELCOME
+    testbed.lose_flash(number, 1500)
+    assert node.state == LOST and testbed.kinds(number) == {HELLO}
+    assert node.raft.term == 0 and node.raft.log.last_index == 0
+    assert len(testbed.of(WELCOME)) > 2, "it is repeated"
+    assert testbed.members()[number] == (2, LEARNER), "it is offered the same identity each time"
+
+    def watch(message, to):
+        if message.src == number and message.incarnation == 2:
+            early.append(node.found().identity)
+        return False
+
+    testbed.drop = watch
+    testbed.run(500)
+    assert node.state == JOINED and node.raft.identity == identity(number, 2)
+    assert set(early) == {(number, 2, 1000 + number)}
+
+
+def test_node_is_lost_if_its_journal_is_foreign_empty_or_damaged():
+    """Also covers similar cases in which it is not lost."""
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    node = testbed[number]
+    node.off()
+    whole = bytes(node.storage.image)
+
+    def boots(image, chip=1000 + number, mark=True):
+        node.storage = MemoryStorage(image)
+        node.identity = MemoryIdentity(chip, mark)
+        node.boot()
+        return node.state, node.driver.persistence.lost
+
+    assert boots(whole) == (JOINED, None)
+    assert "another node" in boots(whole, chip=5)[1]
+    assert "empty" in boots(b"")[1]
+    assert "damaged" in boots(whole[:30] + bytes([whole[30] ^ 1]) + whole[31:])[1]
+    assert boots(b"", mark=False) == (NEW, None)
+    assert node.identity.joined is False
+    assert boots(whole, mark=False) == (JOINED, None)
+    assert node.identity.joined is True, "flashing MicroPython erases NVS, so this is saved again"
+
+
+def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
+    """It joins as a learner with an empty journal, and never under an identity that was used."""
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    node = testbed[number]
+    for incarnation in (2, 3):
+        testbed.lose_flash(number)
+        assert testbed.members()[number] == (incarnation, LEARNER)
+        assert node.found().identity == (number, incarnation, 1000 + number)
+        assert node.state == JOINED and node.driver.persistence.lost is None
+        epoch = node.driver.transport.codec.epoch
+        assert epoch == node.raft.epoch == node.found().epoch
+        testbed.run(1500)
+        assert testbed.members()[number] == (incarnation, VOTER) and node.values["0"] == 7
+    testbed.boot(number)
+    assert node.state == JOINED and node.raft.identity == identity(number, 3)
+    assert node.driver.transport.codec.epoch == node.raft.epoch == epoch + 1
+
+
+def test_replayed_hello_admits_no_node():
+    """It echoes an older boot of the leader."""
+    testbed = bootstrapped()
+    testbed.join(4, 4)
+    testbed.run(600)
+    recorded = [f for f in testbed.recorded(HELLO, 4)]
+    assert [m.state for m in testbed.of(HELLO, 4)].count(LOST) > 0
+    testbed[4].off()
+    for number in (1, 2, 3):
+        testbed[number].off()
+    testbed.boot(1, 2, 3)
+    testbed.run(1000)
+    leader = testbed.leader()
+    before = leader.raft.configuration.members
+    for frame in recorded:
+        testbed.deliver_to(leader.number, frame, ms=30)
+    testbed.run(300)
+    assert testbed.leader() is leader and leader.raft.configuration.members == before
+
+
+def test_a_node_whose_identity_was_replaced_gets_a_new_one():
+    """Two leaders admitted the node, and it accepted the first identity. It keeps its log."""
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    node = testbed[number]
+    leader = testbed.leader()
+    testbed.write(8)
+    last = node.raft.log.last_index
+    testbed.at_leader(change, number, 2, LEARNER, 1000 + number)
+    testbed.run(2200)
+    assert node.raft.identity == identity(number, 3) and node.found().identity[1] == 3
+    assert node.raft.log.last_index > last and node.raft.term == leader.raft.term
+    assert testbed.members()[number][0] == 3
+
+
+def test_clone_gets_no_identity_while_the_original_is_reachable():
+    """moby/swarmkit #1148, cockroach #42769."""
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    before = testbed.members()
+    testbed.clone(number, 9)
+    testbed.frames = []
+    testbed.run(4000)
+    assert testbed[9].state == LOST and testbed.members() == before and not testbed.of(WELCOME)
+    assert testbed.kinds(9) - {RELAY_REQUEST, DISCOVER, ANNOUNCE} == {
+        HELLO
+    }  # it may look for a leader
+    testbed.write(9)
+    assert testbed[number].values["0"] == 9
+
+
+def test_invalid_identity_is_rejected():
+    """Examples: an id outside the node range, or one whose incarnations are exhausted."""
+    testbed = bootstrapped()
+    leader = testbed.leader()
+    before = testbed.members()
+    for src in (NOBODY, FIRST_CLIENT_ID):
+        testbed.deliver_to(leader.number, testbed.hello(src, 0, LOST, 9, [leader.number]), ms=100)
+        raises(ValueError, change, leader.raft, src, 1, LEARNER, 9)
+    assert testbed.members() == before and leader.driver.transport.drops["no node"] == 1
+    testbed.at_leader(change, 9, 65535, LEARNER, 7)
+    testbed.deliver_to(leader.number, testbed.hello(9, 0, LOST, 7, [leader.number]), ms=100)
+    assert testbed.members()[9] == (65535, LEARNER)
+    raises(ValueError, change, leader.raft, 9, 65536, LEARNER, 7)
+
+
+def test_two_nodes_do_not_exchange_hellos_for_ever():
+    """Otherwise each would answer the other's Hello until a frame is lost."""
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    testbed[number].off()
+    testbed.run(400)
+    testbed.at_leader(change_role, number, REMOVED)
+    testbed.boot(number)
+    testbed.run(3000)
+    assert testbed.members()[number][1] != REMOVED, "it is a member again"
+    testbed.frames = []
+    testbed.run(5000)
+    assert len(testbed.of(HELLO)) < 10, "%d Hellos in 5 s" % len(testbed.of(HELLO))
+
+
+def test_replayed_hello_of_a_lost_node_removes_no_voter():
+    """Replay protection rule: the node sent the Hello while it was lost, and is now a voter.
+
+    Accepting the replay would demote it to a learner. One replay per voter would leave a
+    single-voter cluster.
+    """
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    testbed.lose_flash(number, 2500)
+    assert testbed.members()[number] == (2, VOTER)
+    leader = testbed.leader()
+    hellos = testbed.recorded(HELLO, number)
+    leader.radio.inbox += [frame for frame in hellos if testbed.read(frame).state == LOST]
+    testbed.run(100)
+    assert testbed.members()[number] == (2, VOTER), testbed.members()
+
+
+def test_replayed_hello_removes_no_voter_under_the_next_leader():
+    """All nodes received the original Hello, so a later leader must reject the replay too."""
+    testbed = bootstrapped()
+    number = testbed.other_than()
+    testbed.lose_flash(number, 2500)
+    assert testbed.members()[number] == (2, VOTER)
+    first = testbed.leader()
+    testbed.at_leader(Raft.transfer, testbed.other_than(number))
+    assert testbed.leader() not in (first, testbed[number])
+    for frame in testbed.recorded(HELLO, number):
+        testbed.deliver_to(testbed.leader().number, frame, ms=100)
+    assert testbed.members()[number] == (2, VOTER), testbed.members()
+
+
+def test_uncommitted_identity_is_not_assigned_again():
+    """Two nodes have the same id.
+
+    A leader assigns an identity to the first, but cannot commit it. The next leader assigns it to
+    the second. When the old leader is re-elected, it must not offer that identity to the first.
+    """
+    network = with_leader()
+    raft = network[1]
+    replica = Replica(raft, raft.state_machine, lambda: network.now_ms)
+    replica.names[1] = ""
+    peers = Peers(network.members[1].codec, 300, lambda n: 0)
+    persistence = Persistence(replica, raft, Journal(MemoryStorage()), MemoryIdentity(1), None)
+    joining = Joining(replica, raft, peers, persistence, JOINED, 1, lambda now_ms: None)
+
+    def greets():
+        joining.on_hello(make_message(HELLO, 4, state=LOST, chip=77))
+
+    network.isolate(1)
+    greets()
+    assert network[1].configuration.find(4) == (1, LEARNER, 77)
+    network.elect(2)
+    change(network[2], 4, 1, LEARNER, 88)
+    network.replicate(2)
+    network.cut = set()
+    network.run_heartbeats(2)
+    network.elect(1)
+    assert network[1].configuration.find(4) == (1, LEARNER, 88)
+    network.flush(1)
+    greets()
+    assert network[1].outbox.find(WELCOME) is None
+
+
+def test_idle_learner_can_be_promoted_at_any_moment_while_a_voter_is_dead():
+    """An idle learner acks less often than once per election timeout."""
+    for delay_ms in range(0, 400, 80):
+        testbed = bootstrapped()
+        testbed.join(4, 4)
+        testbed.run(3000)
+        testbed[testbed.leader().number % 3 + 1].driver = None
+        testbed.run(1000 + delay_ms)
+        testbed.at_leader(change_role, 4, VOTER)
+
+
+def test_stale_leader_does_not_assign_an_identity_twice():
+    """Node identity rule: a voter that has lost its votes must not get its identity back.
+
+    A leader admits node 4 as (4, 1), and then stalls. Another leader promotes (4, 1), which votes,
+    acks entries, and loses its flash. When the first leader resumes, it must not assign (4, 1)
+    again.
+    """
+    testbed = bootstrapped()
+    stale = testbed.leader()
+    testbed.join(4, 4)
+    while testbed[4].state != JOINED:
+        testbed.run(5)
+        testbed.cut = {(4, stale.number)} if testbed[4].state == JOINED else set()
+    greeting = testbed.recorded(HELLO, stale.number)[-1]
+    assert stale.raft.followers[identity(4, 1)].acked_seq == 0
+    sleeping = stale.driver
+    stale.driver = None  # it stalls
+    testbed.run(1500)
+    testbed.at_leader(change_role, 4, VOTER)
+    testbed.write(9)
+    assert testbed.members()[4] == (1, VOTER) and testbed[4].values["0"] == 9
+    testbed[4].wipe()
+    # When node 4 returns, only the stalled leader receives its frames.
+    testbed.cut = {(4, n) for n in testbed.nodes if n != stale.number}
+    testbed.cut |= {(n, 4) for n in testbed.nodes if n != stale.number}
+    testbed.boot(4)
+    testbed[4].radio.inbox.append(greeting)  # a replayed or delayed frame
+    stale.radio.inbox = []
+    stale.driver = sleeping
+    awake, testbed.nodes = testbed.nodes, {4: testbed[4], stale.number: stale}
+    testbed[4].driver.step()
+    testbed.now_ms += 200
+    testbed[4].driver.step()
+    stale.radio.inbox = [f for f in stale.radio.inbox if f[1] == HELLO]
+    stale.driver.step()
+    testbed[4].driver.step()
+    testbed.nodes = awake
+    assert not testbed.of(WELCOME, stale.number)[1:], "a used identity is assigned again"
+    assert testbed[4].state == LOST
+
+
+def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_applied():
+    """It repeats an epoch, whose session has cached results for the same sequence numbers."""
+    testbed = bootstrapped()
+    node = testbed[testbed.other_than()]
+    image = bytes(node.storage.image)
+    for value in (1, 2):
+        node.storage.image = bytearray(image)
+        node.boot()
+        testbed.run(3000 * value)  # until its sequence numbers exceed those of the last boot
+        answers = []
+        node.driver.replica.propose(set_command("k", value), lambda *a, to=answers: to.append(a[0]))
+        testbed.write(value)
+        assert answers == [COMMITTED] and testbed.leader().values["k"] == value

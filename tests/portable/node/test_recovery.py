@@ -1,0 +1,205 @@
+"""Disaster recovery after the loss of a majority, and the later return of the lost nodes."""
+
+from raftnow.firmware.config import Config
+from raftnow.firmware.node import metadata
+from raftnow.firmware.node.recovery import MustRejoin
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import (
+    HELLO,
+    LEADER,
+    LEARNER,
+    REMOVED,
+)
+from raftnow.tools.sim.memory_storage import MemoryStorage
+from tests.portable.testbed import QUICK, Testbed
+
+
+class Generations(Testbed):
+    """A testbed with nodes of several generations. MustRejoin restarts a node, as on a board."""
+
+    def __init__(self, n):
+        super().__init__(n, **QUICK)
+        self.rejoined = []
+        self.leaders = set()  # (generation, term, number)
+
+    def run(self, ms):
+        for _ in range(ms // 5):
+            self.now_ms += 5
+            for node in self.on():
+                try:
+                    node.driver.step()
+                except MustRejoin:
+                    self.rejoined.append(node.number)
+                    node.boot()
+                if node.raft.role == LEADER:
+                    leadership = (
+                        node.driver.persistence.journal.generation,
+                        node.raft.term,
+                        node.number,
+                    )
+                    self.leaders.add(leadership)
+
+    def recover(self, number, generation):
+        """Do what `raftnow cluster recover` does to the surviving node."""
+        node = self.nodes[number]
+        node.off()
+        values = {"id": number, "cluster": "demo", "secret": "30" * 16, "generation": generation}
+        values["voters"] = [[number, node.found().identity[1], 1000 + number]]
+        values["promote_ms"] = 500
+        node.config = Config(values)
+        node.boot()
+
+    def values(self):
+        return {node.number: node.values["0"] for node in self.on()}
+
+
+def majority_gone():
+    """Switch off three of five nodes, and return (testbed, lost nodes, surviving nodes)."""
+    testbed = Generations(5)
+    testbed.boot(1, 2, 3, 4, 5)
+    testbed.run(1500)
+    testbed.write(7)
+    testbed.at_leader(lambda raft: raft.propose_metadata((6, 0, 0, 0)))
+    gone = (1, 2, 3)
+    for number in gone:
+        testbed[number].off()
+    testbed.run(2000)
+    assert testbed.leader() is None
+    testbed.leaders.clear()
+    return testbed, gone, (4, 5)
+
+
+def power_cut(storage):
+    raise OSError(5)
+
+
+def test_a_power_cut_during_the_recovery_does_no_harm():
+    testbed, _, _ = majority_gone()
+    finish, MemoryStorage.finish = MemoryStorage.finish, power_cut
+    was_cut = False
+    try:
+        testbed.recover(4, 2)
+    except OSError:
+        was_cut = True
+    finally:
+        MemoryStorage.finish = finish
+    assert was_cut
+    assert testbed[4].found().identity == (4, 1, 1004)
+    testbed.boot(4)
+    testbed.run(1500)
+    assert testbed.leader().number == 4 and testbed.values() == {4: 7, 5: 7}
+
+
+def recovered():
+    testbed, gone, rest = majority_gone()
+    testbed.recover(4, 2)
+    testbed.run(1500)
+    assert testbed.leader().number == 4 and testbed.leaders == {(2, testbed[4].raft.term, 4)}
+    return testbed
+
+
+def test_one_node_continues_and_the_other_joins_it():
+    testbed = recovered()
+    assert (
+        testbed.rejoined == [5] and testbed.leader().raft.sessions.metadata[metadata.CHANNEL] == 6
+    )
+    assert testbed.members()[5] == (2, LEARNER), "with a new identity"
+    assert {testbed.members()[n] for n in (1, 2, 3)} == {(1, REMOVED)}
+    testbed.write(8)
+    assert testbed.values() == {4: 8, 5: 8}
+    for number in (4, 5):
+        testbed[number].off()
+    testbed.boot(4, 5)
+    testbed.run(1500)
+    assert testbed.leader().number == 4 and testbed.values() == {4: 8, 5: 8}, "it is durable"
+    assert testbed.rejoined == [5]
+
+
+def test_lost_nodes_that_return_become_learners():
+    """They are a majority of the old generation, but elect no second leader."""
+    testbed = recovered()
+    testbed.write(8)
+    testbed.boot(1, 2, 3)
+    testbed.run(5000)
+    assert sorted(testbed.rejoined) == [1, 2, 3, 5]
+    assert {leadership[0] for leadership in testbed.leaders} == {2}, (
+        "nobody leads the old generation"
+    )
+    assert {testbed.members()[n][0] for n in (1, 2, 3, 5)} == {2}
+    assert testbed.values() == {n: 8 for n in range(1, 6)}
+    testbed.write(9)
+    assert len(set(testbed.values().values())) == 1
+
+
+def test_lost_nodes_discard_their_divergent_writes():
+    """They kept running as a cluster while they were partitioned from the others."""
+    testbed = recovered()
+    testbed.cut = {(a, b) for a in range(1, 6) for b in range(1, 6) if (a < 4) != (b < 4)}
+    testbed.boot(1, 2, 3)
+    testbed.run(1500)
+    assert {leadership[0] for leadership in testbed.leaders} == {1, 2}
+    old = [n for n in (1, 2, 3) if testbed[n].raft.role == LEADER][0]
+    testbed[old].driver.replica.propose(set_command(0, 66), lambda *told: None)
+    testbed.run(300)
+    assert testbed.values() == {1: 66, 2: 66, 3: 66, 4: 7, 5: 7}
+    testbed.now_ms += 2**30  # 12 days
+    testbed.run(1500)
+    testbed.cut = set()
+    testbed.run(5000)
+    assert testbed.values() == {n: 7 for n in range(1, 6)}
+    assert [n for n in testbed.nodes if testbed[n].raft.role == LEADER] == [4]
+
+
+def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
+    testbed = recovered()
+    testbed[4].off()
+    testbed.boot(1, 2, 3)
+    testbed.run(3000)
+    assert testbed.rejoined == [5] and testbed.leader().driver.persistence.journal.generation == 1
+    testbed.boot(4)
+    testbed.run(5000)
+    assert sorted(testbed.rejoined) == [1, 2, 3, 5] and testbed.leader().number == 4
+
+
+def recording():
+    """Return (a healthy first-generation cluster, all frames of a second generation)."""
+    testbed = recovered()
+    frames = [f for _, f in testbed.frames if f[2:4] == testbed.frames[-1][1][2:4]]
+    healthy = Generations(3)
+    healthy.boot(1, 2, 3)
+    healthy.run(1500)
+    healthy.write(7)
+    return healthy, frames
+
+
+def test_replay_of_a_later_generation_does_no_harm():
+    testbed, frames = recording()
+    assert any(f[1] == HELLO for f in frames)
+    leaders = set(testbed.leaders)
+    for _ in range(3):
+        for frame in frames:
+            for node in testbed.nodes.values():
+                node.radio.inbox.append(frame)
+            testbed.run(5)
+    assert testbed.rejoined == [] and testbed.leaders == leaders
+    testbed.write(8)
+
+
+def test_replay_of_a_later_generation_delays_only_one_election():
+    testbed, frames = recording()
+    leader = testbed.leader().number
+    rest = [n for n in (1, 2, 3) if n != leader]
+    for least_ms, most_ms in ((1000, 2500), (0, 1000)):
+        testbed[leader].off()
+        testbed.leaders.clear()
+        since_ms = testbed.now_ms
+        while not testbed.leaders:
+            for number in rest:
+                testbed[number].radio.inbox.append(frames[-1])
+            testbed.run(5)
+            assert testbed.now_ms - since_ms < most_ms
+        assert testbed.now_ms - since_ms >= least_ms
+        testbed.boot(leader)
+        testbed.run(1000)
+        leader = testbed.leader().number
+        rest = [n for n in rest if n != leader]

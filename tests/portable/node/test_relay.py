@@ -1,0 +1,75 @@
+"""The guards of relaying, also on MicroPython. Topologies are tested in tests/sim/test_relay.py."""
+
+from raftnow.firmware.node.relay import COPY
+from raftnow.raft.message import APPEND, HELLO, OUT_OF_RANGE, RELAY_REQUEST, VOTE_REQUEST
+from tests.portable.testbed import bootstrapped, running
+
+
+def row(**settings):
+    """Return (testbed, leader, middle, far) for three nodes, of which two are out of range."""
+    testbed = running(**settings)
+    leader, far = testbed.leader().number, testbed.other_than()
+    testbed.cut = {(leader, far), (far, leader)}
+    testbed.run(1000)
+    return testbed, leader, testbed.other_than(far), far
+
+
+def test_far_node_receives_one_copy_of_each_frame_of_the_leader():
+    testbed, leader, middle, far = row()
+    testbed.frames = []
+    testbed.write(7)
+    assert testbed[far].raft.applied_index == testbed[leader].raft.applied_index
+    testbed.run(250)
+    while testbed.frames[-1][1] == APPEND:  # its copy is still to come
+        testbed.run(1)
+    copies = [frame[2:] for frame in testbed.recorded(APPEND + COPY, middle)]
+    assert copies[-5:] == [frame[2:] for frame in testbed.recorded(APPEND, leader)][-5:]
+    assert testbed[leader].driver.transport.airtime.copies == 1
+
+
+def test_vote_requests_are_not_relayed():
+    testbed, _, middle, far = row()
+    testbed[far].for_update().set_election_timer(0)
+    testbed.run(20)
+    assert testbed.recorded(VOTE_REQUEST, far) and VOTE_REQUEST + COPY not in testbed.kinds(middle)
+
+
+def test_replayed_requests_neither_prolong_nor_restart_relaying():
+    testbed, _, middle, far = row()
+    request = testbed.recorded(RELAY_REQUEST, far)[-1]
+    testbed[far].off()
+    testbed.deliver_to(middle, *[request] * 33, ms=100)
+    testbed.frames = []
+    testbed.deliver_to(middle, request, ms=200)
+    assert max(testbed.kinds(middle)) < COPY
+    assert not testbed[middle].driver.transport.airtime.copies
+
+
+def test_leadership_is_not_transferred_to_a_node_without_a_majority_in_range():
+    testbed = bootstrapped(5)
+    leader, far = testbed.leader().number, testbed.other_than()
+    middle = testbed.other_than(far)
+    others = [number for number in testbed.nodes if number != middle]
+    testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
+    testbed.run(3000)
+    try:
+        testbed[leader].raft.transfer(far)
+    except ValueError:
+        testbed[leader].raft.transfer(middle)
+    assert testbed[leader].raft.transfer_to & 0xFF == middle
+
+
+def test_forged_headers_do_not_put_a_majority_in_range():
+    testbed = bootstrapped(5)
+    far = testbed.other_than()
+    middle = testbed.other_than(far)
+    others = [number for number in testbed.nodes if number not in (middle, far)]
+    forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]
+    testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
+    testbed.deliver_to(far, *forged * 50)
+    assert testbed[far].driver.transport.relay.ack_flags == OUT_OF_RANGE
+
+
+def test_nobody_asks_if_relaying_is_disabled():
+    testbed, _, _, _ = row(relay=False)
+    assert RELAY_REQUEST not in testbed.kinds()

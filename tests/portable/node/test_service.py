@@ -1,0 +1,169 @@
+"""A service is one class and one line of wiring: it needs no change in firmware.node."""
+
+from raftnow.firmware.board.housekeeping import Watchdog
+from raftnow.firmware.node import replica as door
+from raftnow.firmware.node.metadata import APP
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft import message as codes
+from raftnow.raft import wire
+from tests.portable.testbed import Testbed, running
+
+PING = 31  # a frame type that the firmware does not have
+PINGS_HEARD = 200  # likewise a status part
+FORGET = 201  # and an admin operation
+
+
+class Pings:
+    """Broadcasts a numbered frame every 100 ms, and reports the last number of each peer."""
+
+    due_ms = wakes_on = 0
+
+    def __init__(self, replica):
+        self._replica = replica
+        self._sent = 0
+        self.heard = {}
+        replica.route(PING, door.FROM_NODES, self._on_ping)
+        replica.on_poll(PINGS_HEARD, lambda: bytes([self.heard[n] for n in sorted(self.heard)]))
+        replica.on_admin(FORGET, lambda sender, node_id: self.heard.pop(node_id))
+
+    def tick(self, now_ms):
+        self._sent += 1
+        self._replica.send(PING, codes.EVERYONE).index = self._sent
+        return now_ms + 100
+
+    def _on_ping(self, message):
+        self.heard[message.src] = message.index
+
+
+class Recorder:
+    """A service without a timer of its own, which counts its ticks."""
+
+    due_ms = 0
+
+    def __init__(self, wakes_on):
+        self.wakes_on = wakes_on
+        self.ticks = 0
+
+    def tick(self, now_ms):
+        self.ticks += 1
+        return now_ms + door.IDLE_MS
+
+
+def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation():
+    codes.FIELDS[PING] = (("index", "I", "number of this ping"),)  # one line in raft/message.py
+    wire.BODY_SIZES[PING] = 4
+    try:
+        testbed = running()
+        testbed.introduce(1)
+        for node in testbed.on():
+            node.driver.replica.add(Pings(node.driver.replica))
+        testbed.run(950)
+        testbed.client_sends(PING, 1, index=99)  # clients may not send it
+        testbed[2].driver.replica.tell(1, FORGET, 3)
+        testbed.run(5)
+        testbed.client_sends(codes.POLL, 1, part=PINGS_HEARD)
+        testbed.run(5)
+        assert [bytes(m.data) for m in testbed.client_receives(codes.STATUS)] == [bytes([10])]
+        assert testbed[2].driver.replica.find(Pings).heard == {1: 10, 3: 10}
+    finally:
+        del codes.FIELDS[PING], wire.BODY_SIZES[PING]
+
+
+def test_a_service_is_woken_by_its_events_and_no_others():
+    testbed = running()
+    testbed.write(1)
+    replica = testbed[testbed.other_than()].driver.replica
+    services = [Recorder(events) for events in (0, door.APPLIED, door.METADATA, door.LEADER_CHANGE)]
+    for service in services:
+        replica.add(service)
+
+    def woken():
+        testbed.run(1000)
+        found = [service.ticks > 0 for service in services]
+        for service in services:
+            service.ticks = 0
+        return found
+
+    assert woken() == [True] * 4
+    assert woken() == [False] * 4
+    testbed.write(2)
+    assert woken() == [False, True, False, False]
+    testbed.leader().driver.replica.set_metadata({APP: 7})
+    assert woken() == [False, True, True, False]
+    testbed.leader().driver.replica.step_down()
+    assert woken() == [False, True, True, True]
+
+
+def stall_in_syncs(testbed, node, ms, meanwhile=lambda: None):
+    """Make each journal sync of `node` take `ms`, in which the other nodes keep running."""
+    sync = node.storage.sync
+
+    def slow_sync():
+        sync()
+        for _ in range(ms):
+            testbed.now_ms += 1
+            meanwhile()
+            for other in testbed.on():
+                if other is not node:
+                    other.driver.step()
+
+    node.storage.sync = slow_sync
+
+
+def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
+    testbed = running()
+    leader, follower = testbed.leader(), testbed[testbed.other_than()]
+    follower.driver.replica.add(Recorder(door.APPLIED))
+
+    def write():
+        if testbed.now_ms % 10 == 0:
+            leader.driver.replica.propose(set_command(0, testbed.now_ms), lambda *result: None)
+
+    testbed.write(0)
+    stall_in_syncs(testbed, follower, 30, write)
+    leader.driver.replica.propose(set_command(0, 1), lambda *result: None)
+    leader.driver.step()
+    feeds = []
+    watchdog = Watchdog(lambda: feeds.append(1), lambda: None, testbed.now_ms)
+    for _ in range(20):
+        watchdog.check(follower.driver.step(), testbed.now_ms)
+    assert len(feeds) == 20
+
+
+def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stalled():
+    testbed = running()
+    follower = testbed[testbed.other_than()]
+    testbed.write(1)
+    testbed.run(follower.driver.persistence._applied_ms - testbed.now_ms - 1)
+    stall_in_syncs(testbed, follower, 400)
+    follower.driver.replica.read(lambda code: None)
+    testbed.frames = []
+    testbed.run(50)
+    assert not testbed.recorded(codes.VOTE_REQUEST)
+
+
+def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
+    testbed = Testbed(1, step_ms=1)
+    testbed.boot(1)
+    testbed.run(1500)
+    testbed[1].for_update().withhold_votes(testbed.now_ms + 100)  # as at the end of an epoch
+    testbed[1].channels._moved_ms -= 10_000
+    testbed[1].channels.request_move(6, testbed.now_ms)
+    testbed.run(3000)
+    assert testbed[1].channels.home == 6
+
+
+def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
+    testbed = running()
+    asker = testbed.other_than()
+    replica, named = testbed[asker].driver.replica, testbed.other_than(asker)
+    service = Recorder(0)
+    service.tick = lambda now_ms: replica.name_of(named) or now_ms + 10
+    testbed.run(3000)
+    del replica.names[named]
+    testbed.drop = lambda message, to: message.type == codes.HELLO and to == asker
+    replica.add(service)
+    testbed.run(1500)
+    testbed.drop = None
+    testbed.run(1500)
+    assert named in replica.names

@@ -1,0 +1,97 @@
+"""Nodes whose settings differ, or change at a restart (docs/design/protocol.md, "Settings")."""
+
+from raftnow.firmware.store.kvstore import add_command, set_command
+from raftnow.raft.message import COMMITTED, FULL, JOINED, LOST, NEW, VOTE
+from tests.portable.testbed import QUICK, Testbed, running
+
+SLOW = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
+
+
+def propose(testbed, command):
+    codes = []
+    testbed.leader().driver.replica.propose(command, lambda *result: codes.append(result[0]))
+    testbed.run(200)
+    return codes[0]
+
+
+def restart(testbed, number, **settings):
+    testbed[number].configure(**settings)
+    testbed.boot(number)
+
+
+def full_store():
+    testbed = running(bytes_max=200)
+    assert propose(testbed, set_command("a", 95 * "a")) == COMMITTED
+    assert propose(testbed, set_command("b", 96 * "b")) == COMMITTED
+    assert propose(testbed, add_command("visits", 1)) == FULL
+    return testbed
+
+
+def test_store_keeps_the_capacity_with_which_it_was_created():
+    for bytes_max in (100, 6000):
+        testbed = full_store()
+        for number in (1, 2, 3):
+            restart(testbed, number, bytes_max=bytes_max)
+            testbed.run(1000)
+            assert propose(testbed, add_command("visits", 1)) == FULL
+        for node in testbed.on():
+            assert sorted(node.values) == ["a", "b"]
+
+
+def test_node_with_another_capacity_does_not_join():
+    testbed = full_store()
+    new = testbed.other_than()
+    testbed[new].wipe()
+    restart(testbed, new, bytes_max=6000)
+    testbed.run(3000)
+    assert testbed[new].state == LOST and testbed.leader().driver.transport.drops["settings"]
+    restart(testbed, new)
+    testbed.run(3000)
+    assert sorted(testbed[new].values) == ["a", "b"]
+
+
+def test_new_cluster_is_formed_only_by_nodes_with_the_same_capacity():
+    testbed = Testbed(**QUICK)
+    testbed[1].configure(bytes_max=6000)
+    testbed.boot(1, 2, 3)
+    testbed.run(3000)
+    assert [node.state for node in testbed.on()] == [NEW, JOINED, JOINED]
+    testbed.write(7)
+
+
+def test_node_with_other_timing_takes_no_part():
+    for settings in (SLOW, {"drift_percent": 0}):
+        testbed = running()
+        odd = testbed.other_than()
+        restart(testbed, odd, **settings)
+        testbed.run(2000)
+        testbed.write(7)
+        assert testbed[odd].values == {} and not testbed[odd].driver.replica.is_current()
+
+
+def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():
+    testbed = Testbed(step_ms=1, **SLOW)
+    testbed.boot(1, 2, 3)
+    testbed.run(4000)
+    old = testbed.leader()
+    assert old.raft.has_lease()
+    testbed.frames = []
+    for _ in range(2):
+        for node in testbed.on():
+            if node is not old:
+                restart(
+                    testbed, node.number, election_min_ms=60, election_max_ms=120, heartbeat_ms=20
+                )
+    testbed.run(SLOW["election_min_ms"] - 1)
+    assert not testbed.recorded(VOTE)
+    testbed.run(1000)
+    assert testbed.leader() is not old
+
+
+def test_nodes_work_together_whatever_their_other_settings_are():
+    testbed = running()
+    restart(testbed, 1, relay=False, planned_voters=1, ephemeral_s=60, rate="far", txpower=8)
+    restart(testbed, 2, faults=True, planned_voters=7, watchdog_s=5, cpu_mhz=80, channel=6)
+    testbed.run(1000)
+    testbed.write(7)
+    assert all(node.values == {"0": 7} for node in testbed.on())

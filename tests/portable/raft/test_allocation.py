@@ -1,0 +1,42 @@
+"""Heap allocation per frame: only the cryptography, and the tuple of an APPEND or ACK received.
+
+CPython does not count allocated bytes, so nothing is measured there.
+"""
+
+import gc
+from struct import unpack_from
+
+from raftnow.raft.message import ACK, APPEND, FIELDS, VOTE, Message
+from raftnow.raft.wire import FRAME_MAX, TAG_SIZE
+from tests.portable.raft.test_wire import codec
+
+_TIMES = 20
+_KINDS = (APPEND, ACK, VOTE) if hasattr(gc, "mem_alloc") else ()
+
+
+def allocated(function, *arguments):
+    """Return the bytes that one call allocates, including garbage."""
+    function(*arguments)
+    gc.collect()
+    gc.disable()
+    before = gc.mem_alloc()
+    for _ in range(_TIMES):
+        function(*arguments)
+    after = gc.mem_alloc()
+    gc.enable()
+    return (after - before) // _TIMES
+
+
+def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
+    sender, receiver = codec(1), codec(2)
+    buf = bytearray(FRAME_MAX)
+    message, decoded = Message(), Message()
+    for kind in _KINDS:
+        message.type = kind
+        message.term = message.index = (1 << 30) - 1
+        length = sender.encode(message, buf)
+        end = length - TAG_SIZE
+        to_open = allocated(receiver.secrets.open, buf, end, 0)
+        fields = 0 if kind == VOTE else allocated(unpack_from, "B" * len(FIELDS[kind]), buf)
+        assert allocated(receiver.decode, buf, length, decoded) == to_open + fields, kind
+        assert allocated(sender.encode, message, buf) == allocated(sender.secrets.seal, buf, end)

@@ -1,0 +1,192 @@
+"""Channel scanning: when a node visits other channels, and which answers make it switch."""
+
+from raftnow.firmware.node.peers import echo
+from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.services.channels import Channels
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
+from raftnow.raft.core import Raft
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import ADMIN_REQUEST, ANNOUNCE, DISCOVER, LEARNER, NOBODY, VOTER
+from raftnow.raft.proposals import Proposals
+from raftnow.raft.settings import Settings
+from raftnow.raft.wire import Codec
+from tests.portable.network import make_message
+
+
+class ChannelNode:
+    """A fake radio for `Channels`, tuned to channel 1, with a Raft core that receives nothing."""
+
+    def __init__(self):
+        self.now = 0
+        self.channel = 1
+        self.router = None  # channel of the router that the app is connected to
+        self.kept = []
+        self.seq = 0
+        first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])
+        self.raft = Raft(1, 1, first, KeyValueStore(), Settings(), lambda n: 0)
+        self.replica = Replica(self.raft, self.raft.state_machine, lambda: self.now)
+        self.proposals = self.replica.proposals
+        self.codec = Codec(1, None, 1, 1, 1)
+        self.channels = Channels(self.replica, self.codec, self, self.kept.append)
+
+    def tune(self, channel):
+        self.channel = self.router or channel
+        return self.channel == channel
+
+    def run(self, ms):
+        """Advance time by `ms`, and return the sent messages as (type, data, argument)."""
+        sent = []
+        for _ in range(ms):
+            self.now += 1
+            self.raft.now_ms = self.now
+            self.channels.tick(self.now)
+            self.raft.outbox.drain(lambda m: sent.append((m.type, m.data, m.argument)), True)
+        return sent
+
+    def visit(self):
+        """Run until the next Discover, and return the echo that a valid answer carries."""
+        while True:
+            for kind, *_ in self.run(1):
+                if kind == DISCOVER:
+                    codec = self.codec
+                    return echo(make_message(kind, 1, epoch=codec.epoch, seq=codec.clock(self.now)))
+
+    def requested_channels(self):
+        """Return the channels that the node asks the leader to switch to."""
+        return {member for kind, _, member in self.run(500) if kind == ADMIN_REQUEST}
+
+    def announce(self, channel, data, index=0, src=2):
+        self.seq += 1
+        fields = {"channel": channel, "index": index, "data": data, "seq": self.seq}
+        self.channels.on_frame(make_message(ANNOUNCE, src, **fields))
+
+
+def test_leaderless_node_scans_all_channels_and_returns_home_in_between():
+    node = ChannelNode()
+    assert node.run(1990) == [] and node.channel == 1
+    seen = {}
+    for _ in range(5000):
+        node.run(1)
+        seen[node.channel] = seen.get(node.channel, 0) + 1
+    assert sorted(seen) == list(range(1, 14)), seen
+    assert seen[1] > 4000, "mostly on the home channel, where there may be an election"
+
+
+def test_a_node_that_gets_answers_stays_on_its_channel():
+    """A node without an identity has no leader, but others answer its Hello.
+
+    It would miss those answers on another channel (fuzz seed 740).
+    """
+    node = ChannelNode()
+    for _ in range(6):
+        sent = node.run(1500)
+        assert sent == [] and node.channel == 1
+        node.channels.postpone_scan(node.now)
+    node.visit()
+    node.channels.postpone_scan(node.now)  # on another channel, an answer does not count
+    assert DISCOVER in [kind for kind, _, _ in node.run(100)]
+
+
+def test_only_an_answer_to_the_latest_discover_switches_the_channel():
+    node = ChannelNode()
+    old = node.visit()
+    node.run(400)
+    data = node.visit()
+    node.announce(6, b"", 9)
+    node.announce(6, old, 9)
+    node.announce(6, bytes(8), 9)
+    node.announce(77, data, 9)
+    assert node.channels.home == 1 and not node.kept
+    node.announce(6, data, 9)
+    assert node.channels.home == node.channel == 6 and node.kept == [6]
+
+
+def test_announcement_with_higher_commit_index_wins():
+    node = ChannelNode()
+    node.announce(6, node.visit(), 9)
+    node.announce(4, node.visit(), 8)
+    assert node.channels.home == 6
+    node.announce(4, node.visit(), 10)
+    assert node.channels.home == 4
+
+
+def test_node_reports_the_collector_channel_to_the_leader():
+    node = ChannelNode()
+    node.announce(6, node.visit(), src=NOBODY)
+    assert node.channels.home == 1, "a collector alone cannot switch a node's channel"
+    node.run(2)
+    assert node.channel == 1
+    node.raft.leader = 2
+    assert node.requested_channels() == {6}
+
+
+def test_a_node_that_has_begun_a_new_epoch_finds_a_collector():
+    node = ChannelNode()
+    for channel in (6, 4):
+        node.run(1000 * channel)
+        node.announce(channel, node.visit(), src=NOBODY)
+        node.raft.leader = 2
+        assert node.requested_channels() == {channel}
+        node.raft.leader = NOBODY
+        node.codec.begin_epoch(node.now)
+
+
+def test_node_with_a_pending_proposal_does_not_scan():
+    node = ChannelNode()
+    node.raft.leader = 2
+    node.raft.election_at_ms = 1_000_000
+    node.proposals.propose(set_command(1, 2), None)
+    assert DISCOVER not in [kind for kind, _, _ in node.run(15_000)]
+    node.replica.proposals = Proposals(node.raft)
+    assert DISCOVER in [kind for kind, _, _ in node.run(15_000)]
+
+
+def test_node_connected_to_a_router_does_not_scan():
+    node = ChannelNode()
+    node.router = 1
+    assert node.run(10_000) == [] and not node.channels.is_held
+    node.router = None
+    node.visit()
+
+
+def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
+    node = ChannelNode()
+    node.router = 4
+    assert node.run(5000) == [] and node.channel == 4 and node.channels.is_held
+    node.router = None
+    node.run(2000)
+    assert node.channel == 1 and not node.channels.is_held
+
+
+def test_replayed_collector_frames_do_not_stop_the_scan():
+    """Every 2.5 s, an attacker replays a frame from before the collector changed its channel."""
+    node = ChannelNode()
+    node.raft.leader = 2
+    calls = []
+
+    def announce_here(data):
+        call = make_message(ANNOUNCE, NOBODY, channel=1, index=0, data=data, seq=node.now)
+        calls.append(call)
+        node.channels.on_frame(call)
+
+    announce_here(b"")
+    announce_here(echo(make_message(DISCOVER, 1, seq=node.now)))
+    looks = 0
+    for _ in range(12):
+        for _ in range(2500):
+            node.raft.election_at_ms = node.now + 500
+            node.run(1)
+            looks += node.channel != 1
+        node.channels.on_frame(calls[-1])
+    assert looks > 100
+
+
+def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
+    """The node would save it, and then fail to start its radio at every boot."""
+    for channel, kept in ((200, []), (13, [13])):
+        node = ChannelNode()
+        raft = node.raft
+        raft.leader, raft.is_current = 2, lambda: True
+        raft.sessions.metadata = (channel, 0, 0, 0)
+        node.run(1000)
+        assert node.kept == kept

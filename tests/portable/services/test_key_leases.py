@@ -1,0 +1,232 @@
+"""Key leases: one directed test for each guard, as random faults rarely reach the subtle ones."""
+
+from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, Leases
+from raftnow.firmware.store.encoding import LOCK, OWNER_OF
+from raftnow.firmware.store.kvstore import (
+    AS_EPHEMERAL,
+    AS_OWNER,
+    KeyValueStore,
+    delete_command,
+    set_command,
+    swap_command,
+    update_command,
+    with_header,
+)
+from raftnow.raft import membership
+from raftnow.raft import message as codes
+from raftnow.raft.core import Raft
+from tests.portable.network import make_message
+from tests.portable.testbed import running
+
+KEY = LOCK + b"pump"
+
+
+class Held:
+    """Three nodes, of which the follower `node` claims a lock. `other` is the second follower."""
+
+    def __init__(self, ttl_ms=2000, drop=None):
+        self.testbed = testbed = running()
+        testbed.drop = drop
+        self.leader = testbed.leader()
+        self.node = testbed[testbed.other_than()]
+        self.other = testbed[testbed.other_than(self.node.number)]
+        self.leases = self.node.leases
+        self.claim = self.leases.claim(KEY, ttl_ms)
+        testbed.run(300)
+        assert self.is_stored() and self.leases.enter(self.claim) == (drop is None)
+
+    def is_stored(self):
+        return self.testbed.leader().driver.state_machine.leases() == {KEY: self.claim.lease}
+
+    def is_valid(self):
+        return self.leases.is_valid(self.claim)
+
+    def transfer(self, node):
+        self.testbed.at_leader(Raft.transfer, node.number)
+        assert self.testbed.leader() is node
+
+
+def drop_reads(message, to):
+    return message.type == codes.READ
+
+
+def test_holding_a_lock_writes_nothing():
+    held = Held(1000)
+    held.testbed.run(3100)  # until the applied index has been persisted
+    images = [bytes(node.storage.image) for node in held.testbed.on()]
+    for _ in range(30):
+        held.testbed.run(100)
+        assert held.is_valid()
+    assert [bytes(node.storage.image) for node in held.testbed.on()] == images
+
+
+def test_a_cluster_without_leases_does_not_load_their_code():
+    testbed = running()
+    testbed.write(1)
+    assert [node.driver.replica.find(Leases) for node in testbed.on()] == [None] * 3
+
+
+def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late_response():
+    held = Held(4000)
+    testbed, driver = held.testbed, held.node.driver
+    testbed.frames = []
+    while not testbed.recorded(codes.READ):
+        testbed.run(1)
+    read_ms, testbed.drop = testbed.now_ms, drop_reads
+    step, driver.step = driver.step, lambda: 0
+    testbed.run(100)  # the response waits in the receive buffer
+    driver.step = step
+    while held.is_valid():
+        testbed.run(1)
+    lost_ms, index = testbed.now_ms, held.leader.raft.log.last_index
+    assert held.claim.renewed_ms >= read_ms, "the late response counts"
+    while held.leader.raft.log.last_index == index:
+        testbed.run(1)
+    spare_ms = testbed.now_ms - lost_ms - (CHECK_MS + MARGIN_MS + 4000 * 2 // 100)
+    assert 0 <= spare_ms <= 10, spare_ms
+
+
+def test_a_lock_is_not_entered_before_a_read_confirms_it():
+    held = Held(drop=drop_reads)
+    held.testbed.drop = None
+    held.testbed.run(200)
+    assert held.leases.enter(held.claim)
+
+
+def test_a_leader_that_is_elected_again_restarts_all_ttls():
+    held = Held()
+    held.transfer(held.other)
+    held.testbed.run(2000)
+    held.transfer(held.leader)
+    assert held.is_stored() and held.is_valid()
+
+
+def test_no_read_is_granted_while_an_expiry_is_unsent():
+    held = Held()
+    leases, raft = held.leader.leases, held.leader.raft
+    leases.tick(held.testbed.now_ms + 2001)
+    assert raft.log.last_index > raft.sent_index and not leases.on_read(held.node.raft.identity)
+    held.testbed.run(60)
+    assert leases.on_read(held.node.raft.identity)
+
+
+def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
+    held = Held()
+    held.testbed.drop = lambda message, to: to == held.node.number and bool(message.entries)
+    held.transfer(held.other)
+    # As from a leader that has not sent its first entry yet: its read index is already applied.
+    reads = held.node.driver.replica.reads
+    for read in reads._reads:
+        read.index, read.term = held.node.raft.applied_index, held.other.raft.term
+    reads.begin = lambda done, level: done(codes.COMMITTED)
+    held.testbed.run(1400)
+    assert held.node.raft.term == held.other.raft.term and not held.is_valid()
+
+
+def test_a_read_from_an_earlier_term_is_dropped():
+    testbed = running()
+    driver, received = testbed.leader().driver, []
+    driver.replica.reads.on_read = lambda message: received.append(message.term)
+    for term in (driver.raft.term - 1, driver.raft.term):
+        driver.replica.node_routes[codes.READ](
+            make_message(codes.READ, testbed.other_than(), term=term)
+        )
+    assert received == [driver.raft.term]
+
+
+def test_a_deposed_leader_does_not_forward_its_expiry():
+    held = Held(1000)
+    testbed, old = held.testbed, held.leader
+    index = old.raft.log.last_index
+    testbed.cut = {(a, b) for a in (1, 2, 3) for b in (1, 2, 3) if old.number in (a, b)}
+    testbed.run(1200)
+    assert old.raft.log.last_index > index and testbed.leader() is not old
+    testbed.cut = set()
+    testbed.run(600)
+    assert held.is_stored() and held.is_valid()
+
+
+def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
+    held = Held()
+    late = swap_command(KEY, held.claim.lease, None)
+    held.leases.release(held.claim)
+    held.claim = held.leases.claim(KEY, 2000)
+    held.testbed.run(300)
+    assert held.leases.enter(held.claim)
+    held.testbed.at_leader(Raft.propose, late)
+    assert held.is_stored()
+
+
+def test_a_restarted_node_releases_its_lock_before_the_ttl():
+    held = Held(60_000)
+    held.node.boot()
+    held.testbed.run(800)
+    assert not held.leader.driver.state_machine.has_leases()
+
+
+def test_a_removed_node_cannot_keep_its_lock():
+    held = Held()
+    sender = held.node.raft.identity
+    held.node.off()
+    held.testbed.at_leader(membership.change_role, held.node.number, codes.REMOVED)
+    leases = held.leader.leases
+    for _ in range(21):
+        leases.on_read(sender)
+        held.testbed.run(100)
+    assert not held.leader.driver.state_machine.has_leases()
+
+
+def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
+    held = Held()
+    assert 0 < held.claim.token < codes.COUNTER_LIMIT
+    testbed = running(n=3)
+    survivor = testbed[1]
+    for node in testbed.on():
+        node.off()
+    testbed.settings = {"generation": 2}
+    survivor.config = type(survivor)(testbed, 1, 1, [[1, 1, 1001]]).config
+    survivor.boot()
+    leases = survivor.leases
+    claim = leases.claim(KEY, 2000)
+    testbed.run(1000)
+    assert leases.enter(claim) and claim.token >= codes.COUNTER_LIMIT
+
+
+def lease_of(node_id, serial):
+    return bytes([0, 1, node_id, 0, 0, 1, 0, 0, 0, serial, 0, 50])
+
+
+def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
+    store, key = KeyValueStore(), "k" * 32
+    longest = with_header(AS_EPHEMERAL, lease_of(2, 5), set_command(key, bytes(128)))
+    assert store.apply(longest) == codes.COMMITTED
+    before = store.snapshot()
+    for command in (set_command(key, 1), delete_command(key), update_command({"a": 1, key: 1})):
+        assert store.apply(command) == codes.NOT_OWNER
+        for lease in (lease_of(1, 5), lease_of(3, 5), lease_of(2, 4)):
+            for op in (AS_OWNER, AS_EPHEMERAL):
+                assert store.apply(with_header(op, lease, command)) == codes.NOT_OWNER
+    assert store.snapshot() == before
+    store = KeyValueStore()
+    store.restore(before)
+    newer = with_header(AS_EPHEMERAL, lease_of(2, 6), set_command(key, 1))
+    assert store.apply(newer) == codes.COMMITTED and list(store.items()) == [(key, 1)]
+    lease_key = OWNER_OF + key.encode()
+    assert store.apply(swap_command(lease_key, lease_of(2, 5), None)) == codes.MISMATCH
+    assert store.apply(swap_command(lease_key, lease_of(2, 6), None)) == codes.COMMITTED
+    assert store.snapshot() == b""
+
+
+def test_the_key_of_a_lease_takes_only_a_lease_and_only_from_a_command_of_its_own():
+    acquire = swap_command(KEY, None, lease_of(1, 1))
+    for command in (swap_command(KEY, None, 1), set_command("a", 1) + acquire, b"\x01\x01\xf8\xff"):
+        assert KeyValueStore().apply(command) == codes.BAD_COMMAND
+    assert KeyValueStore().apply(acquire) == codes.COMMITTED
+
+
+def test_waiter_is_woken_when_it_can_enter_and_not_for_later_renewals():
+    held = Held()
+    entered = []
+    claim = held.leases.claim(KEY + b"2", 2000, lambda: entered.append(held.leases.enter(claim)))
+    held.testbed.run(2000)
+    assert entered == [True]

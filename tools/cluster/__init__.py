@@ -1,0 +1,19 @@
+"""Tools that work with a running cluster, by radio.
+
+source.py   checks and compiles a user's app
+modules.py  finds the modules that the app imports
+apps.py     bundles the app and pushes it to the nodes
+status.py   reports cluster health, with advice
+radio.py    reports link quality between the nodes
+backup.py   backs up and restores the store
+"""
+
+from collections.abc import Iterator
+
+
+def table(rows: list[list]) -> Iterator[str]:
+    """Format `rows` as lines with right-aligned columns."""
+    widths = [max(len(str(cell)) for cell in column) for column in zip(*rows, strict=True)]
+    for row in rows:
+        cells = ["%*s" % (width, cell) for width, cell in zip(widths, row, strict=True)]
+        yield "  ".join(cells).rstrip()

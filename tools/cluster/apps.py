@@ -1,0 +1,101 @@
+"""Checking and bundling of a user's app, and its push to the nodes by radio."""
+
+import hashlib
+from pathlib import Path
+from typing import NamedTuple
+
+from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, number_of
+from raftnow.host_ui.client.apps import Push
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.cluster import modules, source
+
+PUSH_S = 120
+SOURCE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX
+
+
+class PackedApp(NamedTuple):
+    """An app that is ready to be pushed.
+
+    Attributes:
+        name: The name of its main file.
+        bundle: All its modules, concatenated after a header line.
+        number: Its identifier on the nodes, derived from the bundle's hash.
+    """
+
+    name: str
+    bundle: bytes
+    number: int
+
+
+def load(path: Path, is_source: bool = False) -> PackedApp:
+    """Check and bundle an app.
+
+    Args:
+        path: A Python file, or a folder in which exactly one file defines `main`. The folder may
+            have packages, and libraries in `lib`.
+        is_source: Bundle source code, for simulated nodes. The app must still compile for boards.
+
+    Raises:
+        UserError: The nodes could not run the app. The message names the file and line.
+    """
+    if not is_source:
+        return _compile(modules.find(path))
+    app = _pack_app(sources(path))
+    if len(app.bundle) > SOURCE_MAX:
+        text = "%s: it has %.1f KB of source code, and simulated nodes accept %d KB by radio:"
+        text += " start it with 'raftnow demo --app'"
+        raise UserError(text % (app.name, len(app.bundle) / 1024, SOURCE_MAX // 1024))
+    return app
+
+
+def sources(path: Path) -> dict[str, bytes]:
+    """Check an app as `load` does, and return {module path: source} for simulated nodes."""
+    found = modules.find(path)
+    for module in found:
+        if module.is_compiled:
+            text = "%s: simulated nodes cannot run .mpy files: install it with 'mip install"
+            raise UserError(text % module.file + " --no-mpy', or put its .py file next to it")
+    _compile(found)
+    return {module.name: source.read(module.file) for module in found}
+
+
+def _compile(found: list[modules.AppModule]) -> PackedApp:
+    compiled = {module.name: module.compiled() for module in found}
+    app = _pack_app(compiled)
+    advice = "shorten its strings and tables, or remove some code"
+    if len(found) > 1:
+        largest = sorted(found, key=lambda module: -len(compiled[module.name]))[:3]
+        sizes = ["%s (%.1f KB)" % (one.file, len(compiled[one.name]) / 1024) for one in largest]
+        advice += ". Its largest modules are " + ", ".join(sizes)
+    source.check_size(app.name, len(app.bundle), source.SIZE_MAX, advice)
+    return app
+
+
+def _pack_app(contents: dict[str, bytes]) -> PackedApp:
+    return pack(next(iter(contents)) + ".py", contents)
+
+
+def pack(name: str, contents: dict[str, bytes]) -> PackedApp:
+    """Bundle modules, given as {module path: .mpy data}."""
+    head = " ".join("%s %d" % (module, len(data)) for module, data in contents.items())
+    bundle = head.encode() + b"\n" + b"".join(contents.values())
+    return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
+
+
+def push(link: Link, app: PackedApp, nodes: list[int]) -> list[int]:
+    """Send `app` to `nodes` without activating it.
+
+    Returns:
+        The ids of the nodes that now have the app.
+
+    Raises:
+        UserError: The push timed out, or did not reach a majority.
+    """
+    pushed = Push(link.client, app.number, app.bundle, nodes)
+    if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
+        text = "the nodes did not receive the app within %d s; nothing has changed: try again"
+        raise UserError(text % PUSH_S)
+    if pushed.problem:
+        raise UserError("nothing has changed: " + pushed.problem)
+    return pushed.holds

@@ -1,0 +1,193 @@
+"""Backup of the store to a JSON file, and restore from it.
+
+    {"cluster": name, "taken": UTC, "applied_index": log index, "values": {key: value}}
+
+A value is a JSON number, boolean or string, or {"bytes": hexadecimal digits}. A number with a
+decimal point or an exponent is a float. A backup may be edited by hand.
+It contains neither locks nor ephemeral keys, and a restore leaves those alone.
+"""
+
+import json
+import time
+
+from raftnow.firmware.config import Config
+from raftnow.firmware.store.encoding import encode_value
+from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.files import open_private, read_text
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.store_text import (
+    change_text,
+    ephemeral_owners,
+    key_text,
+    store_of,
+    to_json,
+)
+from raftnow.raft.message import COMMITTED
+
+READ_S = 10
+READS = 3  # attempts; a read fails if its node does
+WRITE_S = 10
+ROUNDS = 5
+
+
+def take(link, cluster):
+    """Return a backup of `cluster` that includes every write acknowledged before the call.
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        UserError: The store could not be read.
+    """
+    index, values = read(link)
+    return {
+        "cluster": cluster.name,
+        "taken": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+        "applied_index": index,
+        "values": values,
+    }
+
+
+def save(backup, path):
+    """Write `backup` to a new file. Raise UserError if `path` exists or cannot be written."""
+    text = json.dumps(backup, indent=1, ensure_ascii=False, default=to_json) + "\n"
+    try:
+        with open_private(path) as file:
+            file.write(text.encode())
+    except FileExistsError:
+        raise UserError("the file %s already exists: choose another name" % path) from None
+    except OSError as error:
+        raise UserError("cannot write %s: %s" % (path, error.strerror)) from None
+
+
+def load(path):
+    """Return {key: value} from a backup file. Raise UserError if it is unreadable or invalid."""
+    try:
+        values = json.loads(read_text(path))["values"]
+        values = {key: _from_json(value) for key, value in values.items()}
+        changes({}, values)
+    except OSError as error:
+        raise UserError("cannot read %s: %s" % (path, error.strerror)) from None
+    except (AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
+        text = "%s is not a backup, or is damaged: %s"
+        raise UserError(text % (path, error)) from None
+    return values
+
+
+def _from_json(value: object) -> object:
+    if value is None:
+        raise ValueError("null is not a value: remove the key instead")
+    if isinstance(value, dict) and value.keys() == {"bytes"}:
+        return bytes.fromhex(value["bytes"])
+    return value
+
+
+def read(link):
+    """Read the store from the leader, and return (applied index, {key: value}).
+
+    Ephemeral keys are left out.
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        UserError: All READS attempts failed.
+    """
+    index, store = _read_store(link)
+    return index, _durable_values(store)
+
+
+def _read_store(link: Link) -> tuple[int, KeyValueStore]:
+    why = ""
+    for _ in range(READS):
+        reading = link.read(link.wait_leader(READ_S), READ_S)
+        if reading.values is not None:
+            return reading.applied_index, store_of(reading.mirror.snapshot())
+        why = reading.reason
+    raise UserError("the store could not be read: %s" % why)
+
+
+def _durable_values(store: KeyValueStore) -> dict:
+    ephemeral = ephemeral_owners(store)
+    return {key: value for key, value in store.items() if key not in ephemeral}
+
+
+def plan(link: Link, cluster: ClusterConfig, wanted: dict) -> list[str]:
+    """Try a restore of `wanted` on a copy of the store, and return a description of each change.
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        UserError: The store could not be read, or the cluster would reject a change.
+    """
+    _, present = _read_store(link)
+    key = min(wanted.keys() & ephemeral_owners(present).keys(), default=None)
+    if key is not None:
+        text = "%s is ephemeral in this cluster, so only its app can set it."
+        raise UserError(text % key_text(key) + " Nothing was changed: remove it from the backup")
+    copy = Config(cluster.node_config(1)).new_state_machine()
+    try:
+        copy.restore(present.snapshot())
+    except ValueError:
+        text = "the store is larger than bytes_max in %s allows: use the cluster's own value"
+        raise UserError(text % cluster.path) from None
+    todo = changes(_durable_values(present), wanted)
+    excess = sum(copy.apply(command) != COMMITTED for _, command in todo)
+    if excess:
+        text = (
+            "the backup does not fit: there is no space for %d of its %d values. The store holds %d"
+            " bytes in at most %d keys, including locks and ephemeral keys. Nothing was changed:"
+            " remove keys from the backup, or restore it to a new cluster with a larger bytes_max"
+        )
+        raise UserError(text % (excess, len(wanted), copy.bytes_max, copy.keys_max))
+    return [description for description, _ in todo]
+
+
+def changes(present, wanted):
+    """Compute the commands that turn the store `present` into `wanted`.
+
+    Returns:
+        A list of (description, command). Commands that grow the store come last.
+
+    Raises:
+        TypeError, ValueError: A value cannot be stored.
+    """
+    deletions = [
+        (change_text(key, value, None), delete_command(key))
+        for key, value in present.items()
+        if key not in wanted
+    ]
+    commands = []
+    for key, value in wanted.items():
+        before = present.get(key)
+        if encode_value(before) != encode_value(value):
+            command = set_command(key, value)
+            grows = len(command) - (0 if before is None else len(set_command(key, before)))
+            commands.append((grows, change_text(key, before, value), command))
+    return deletions + [command[1:] for command in sorted(commands)]
+
+
+def restore(link, wanted, on_progress):
+    """Make the store equal to `wanted`, using ordinary writes. Call `plan` first.
+
+    Only differences are written, so an interrupted restore can be run again.
+
+    Args:
+        link: The Link to the cluster.
+        wanted: The target contents, as {key: value}.
+        on_progress: Called without arguments after each successful write.
+
+    Raises:
+        LinkError: The cluster is unreachable or has no leader.
+        UserError: The store could not be read, or still differs after ROUNDS rounds.
+    """
+    why = "another client is writing the same keys"
+    for _ in range(ROUNDS):
+        todo = changes(read(link)[1], wanted)
+        if not todo:
+            return
+        for _, data in todo:
+            command = link.change(None, data, WRITE_S)
+            if command.state == DONE:
+                on_progress()
+            else:
+                why = command.text
+    raise UserError("the store does not have all values of the backup: %s. Try again" % why)

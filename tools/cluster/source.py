@@ -1,0 +1,183 @@
+"""Static checks and compilation of a user's app, before it is sent to the nodes."""
+
+import ast
+import re
+import warnings
+from collections.abc import Iterator
+from inspect import iscoroutinefunction
+from pathlib import Path
+
+from raftnow import Cluster
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools import build
+
+# The size limit of a compiled app, in bytes. Loading takes twice that much heap, and 20 KB was too
+# much.
+SIZE_MAX = 18 * 1024
+_NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
+_COROUTINES = {name for name in _NAMES if iscoroutinefunction(getattr(Cluster, name))}
+# What to write instead of names that are easily guessed.
+_HINTS = {
+    "me": "use `cluster.node.id`",
+    "members": "use `cluster.nodes`",
+    "is_leader": "use `async with cluster.lock(name)` to do something on one node at a time",
+    "put": "use `await cluster.set(key, value)`",
+    "propose": "use `await cluster.update({key: value})`",
+    "on_change": "use `async for key, value in cluster.watch()`",
+    "on_leader": "check `cluster.leader`",
+    "on_quorum": "check `cluster.has_quorum`",
+    "on_quorum_lost": "check `cluster.has_quorum`",
+}
+_IMPORT_HINTS = {
+    "STALE": "use `await cluster.get(key, stale=True)`",
+    "NoLeader": "catch `raftnow.Unavailable`",
+}
+# A coroutine that is a direct child of one of these AST nodes can never be awaited.
+_NEVER_AWAITED = (ast.Expr, ast.If, ast.While, ast.Assert, ast.FormattedValue)
+_NEVER_AWAITED += (ast.Compare, ast.BinOp, ast.UnaryOp, ast.AugAssign)
+_FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+
+
+def read(path: Path) -> bytes:
+    """Return the contents of a file. Raises UserError if it is unreadable."""
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise UserError("cannot read %s: %s" % (path, error.strerror)) from None
+
+
+def check_api_use(path: Path) -> None:
+    """Raise UserError, with the line, if the module in `path` misuses the API."""
+    for node, mistake in _mistakes(parsed(path)):
+        raise error_at(path, node.lineno, mistake)
+
+
+def compiled(path: Path, name: str) -> bytes:
+    """Compile the module in `path` to .mpy. Tracebacks show it as `name`.
+
+    Raises:
+        UserError: The file is unreadable or has an error. The message names the line.
+    """
+    try:
+        # Keep assertions, as the board's own compiler would.
+        return build.compiled(name, read(path), "-O0")
+    except ValueError as error:  # MicroPython does not support all of Python
+        line = re.search(r"line (\d+)", str(error))
+        what = str(error).splitlines()[-1]
+        if "invalid arch" in what:
+            what = "native code depends on the chip: compile it to .mpy with `mpy-cross -march=...`"
+        raise error_at(path, line and int(line[1]), what) from None
+
+
+def check_size(name: str, size: int, most: int, instead: str) -> None:
+    """Raise UserError, with the advice `instead`, if `size` exceeds `most` bytes."""
+    if size > most:
+        text = "%s: it has %.1f KB when compiled, and boards accept %d KB: %s"
+        raise UserError(text % (name, size / 1024, most // 1024, instead))
+
+
+def parsed(path: Path) -> ast.Module:
+    """Parse with CPython, whose errors are clearer than MicroPython's. Raises UserError."""
+    source = read(path)
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            tree = ast.parse(source)
+            compile(tree, path.name, "exec", dont_inherit=True)
+            return tree
+    except SyntaxError as error:
+        raise error_at(path, error.lineno, "%s: %s" % (type(error).__name__, error.msg)) from None
+    except ValueError as error:  # a zero byte
+        raise error_at(path, None, str(error)) from None
+
+
+def error_at(path: Path, line: int | None, what: str) -> UserError:
+    """Return the error `what`, with its file and, if known, its line."""
+    return UserError("%s%s: %s" % (path, ", line %s" % line if line else "", what))
+
+
+def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.stmt | ast.expr, str]]:
+    """Yield (where, what to do) for each use of the API that cannot work."""
+    parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
+    attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
+    known = {*dir(Cluster), *(node.attr for node in attributes if isinstance(node.ctx, ast.Store))}
+    for node in ast.walk(tree):
+        if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("raftnow"):
+            for alias in node.names:
+                if alias.name in _IMPORT_HINTS:
+                    text = "`%s` is not part of the API: %s"
+                    yield node, text % (alias.name, _IMPORT_HINTS[alias.name])
+    for node in attributes:
+        functions = [outer for outer in _ancestors(node, parents) if isinstance(outer, _FUNCTIONS)]
+        if not _is_cluster(node.value, functions) or node.attr.startswith("_"):
+            continue
+        name, call = ast.unparse(node), parents[node]
+        if node.attr not in known:
+            hint = _HINTS.get(node.attr, "use one of " + ", ".join(_NAMES))
+            yield node, "there is no `%s`: %s" % (name, hint)
+        elif not isinstance(call, ast.Call) or call.func is not node:
+            continue
+        elif node.attr == "watch":
+            if isinstance(parents[call], ast.Expr | ast.Await | ast.For):
+                yield node, "`%s(...)` needs `async for key, value in`" % name
+        elif node.attr == "lock":
+            use = parents[call]
+            match parents[use] if isinstance(use, ast.withitem) else use:
+                case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
+                    yield node, "`%s(...)` needs `async with`" % name
+        elif node.attr in _COROUTINES and _is_never_awaited(call, functions[0], parents):
+            if isinstance(functions[0], ast.AsyncFunctionDef):
+                yield node, "`%s(...)` needs `await`" % name
+            else:
+                text = "`%s(...)` does nothing here: use `asyncio.create_task(%s(...))`"
+                yield node, text % (name, name)
+
+
+def _ancestors(node: ast.AST, parents: dict) -> Iterator[ast.AST]:
+    while node in parents:
+        node = parents[node]
+        yield node
+
+
+def _is_cluster(node: ast.expr, functions: list) -> bool:
+    """Return whether `node`, inside `functions` (innermost first), is the app's Cluster."""
+    if isinstance(node, ast.Name):
+        for function in functions:
+            names = _parameters(function)
+            if _is_assigned(node.id, function):
+                return False
+            if node.id in names:
+                return node.id == (names[0] if function.name == "main" else "cluster")
+    return False
+
+
+def _is_never_awaited(call: ast.Call, function: ast.AST, parents: dict) -> bool:
+    """Return True if `call`, or the local variable that gets it, is only used as a plain value."""
+    uses: list[ast.expr] = [call]
+    match parents[call]:
+        case ast.Assign(targets=[ast.Name(id=variable)]):
+            nodes = list(ast.walk(function))
+            if any(isinstance(node, ast.Global | ast.Nonlocal) for node in nodes):
+                return False
+            names = [node for node in nodes if isinstance(node, ast.Name) and node.id == variable]
+            uses = [name for name in names if isinstance(name.ctx, ast.Load)]
+    return all(_is_plain_use(parents[use]) for use in uses)
+
+
+def _is_plain_use(parent: ast.AST) -> bool:
+    match parent:
+        case ast.Call(func=ast.Name(id="print" | "str" | "int") | ast.Attribute(attr="value")):
+            return True  # `value` as in Pin.value
+    return isinstance(parent, _NEVER_AWAITED)
+
+
+def _parameters(function):
+    return [argument.arg for argument in function.args.args]
+
+
+def _is_assigned(name, function):
+    """Return whether `function` rebinds `name`."""
+    return any(
+        isinstance(node, ast.Name) and node.id == name and isinstance(node.ctx, ast.Store)
+        for node in ast.walk(function)
+    )

@@ -1,0 +1,395 @@
+"""The `raftnow status` report: the leader, each node's state, and problems with advice."""
+
+from datetime import timedelta
+
+from raftnow.firmware.node.admin import (
+    APP_STATUS,
+    CORRUPTION,
+    GATEWAY_STATUS,
+    MEMBERS,
+    NEIGHBOURS,
+    WEAR,
+)
+from raftnow.host_ui.client import gateway_status
+from raftnow.host_ui.client.apps import app_error_texts
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.names import MEMBER_NAMES
+from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import node_label
+from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE
+from raftnow.tools.cluster import table
+
+LISTEN_S = 3  # long enough for one status report per node
+COLLECTOR_S = 6  # timeout for the collector's response
+READ_S = 3
+PART_S = 1
+RELAYS_S = 1.3  # long enough for two relay requests of each far node
+YEARS_LOW = 2
+WEAK_DBM = -85  # slightly below this RSSI, most of the leader's frames are lost
+LOSS_HIGH = 0.2  # above this loss rate, a node starts spurious elections
+LOSS_FRAMES = 40  # with fewer frames, the loss rate is not assessed
+BEHIND = 16  # entries; in a busy cluster, a healthy node may lag by up to this many
+
+HEALTHY = "healthy"
+DEGRADED = "degraded"
+DOWN = "down"
+EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
+
+
+def collect(cluster, seconds=LISTEN_S):
+    """Collect the status of a cluster.
+
+    Args:
+        cluster: Its host_ui.client.cluster_config.ClusterConfig.
+        seconds: How long to wait for every node to report.
+
+    Returns:
+        A JSON-serializable dict. `state` is HEALTHY, DEGRADED (available, but with problems) or
+        DOWN (no leader, so no writes). `problems` lists each problem with advice. `locks` and
+        `ephemeral_keys` map each name to the id of the node that holds it.
+
+    Raises:
+        LinkError: The cluster is unreachable from this host.
+    """
+    model = Model()
+    with Link.to(cluster, lambda received: model.take((received,))) as link:
+
+        def is_complete():
+            nodes = model.nodes.values()
+            known = {node.node_id for node in nodes if node.uptime_s is not None}
+            return link.leader() is not None and set(cluster.nodes) <= known
+
+        link.run(is_complete, seconds)
+        if not link.client.nodes:
+            link.run(lambda: link.client.subscription.last_seen_ms is not None, COLLECTOR_S)
+            if link.connection_error():
+                raise LinkError(link.connection_error())
+        if model.copies:
+            link.run(lambda: False, RELAYS_S)
+        leader = _leader(link, model)
+        members = _members(link, leader)
+        if _leader(link, model) != leader:  # it has stepped down meanwhile
+            leader = _leader(link, model)
+            members = _members(link, leader)
+        counts = {
+            "lost_datagrams": link.client.subscription.lost,
+            "wrong_secret_frames": link.client.wrong_secret_frames,
+            "is_rotating_secret": bool(cluster.next_secret),
+            "bytes_max": cluster.bytes_max,
+        }
+        state = link.client.subscription.state
+        if state:  # simulated nodes
+            counts["switched_off"] = [
+                node_id for node_id, parts in state.nodes.items() if parts is None
+            ]
+        if cluster.gateway and leader:
+            reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
+            counts["gateway"] = gateway_status.described(cluster, reply)
+        reachable = [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
+        for node_id in reachable:
+            for part in (WEAR, APP_STATUS):
+                link.read(node_id, PART_S, STALE, part)  # the responses update the model
+        counts["diverged"] = [
+            node_id for node_id in reachable if link.read(node_id, PART_S, STALE, CORRUPTION).values
+        ]
+        if leader:
+            link.read(leader, READ_S, STALE)  # the store has the locks and ephemeral keys
+            missing = set(members) - {*reachable, *counts.get("switched_off", ())}
+            missing = [node_id for node_id in sorted(missing) if members[node_id] != REMOVED]
+            if missing and (distant := _reaching(link, leader, missing)):
+                counts["distant"] = distant
+        now_ms = link.now_ms()
+    model.tick(now_ms)
+    if leader is not None and model.nodes[leader].silent:
+        leader = None
+    return build_summary(model, leader, members, counts, now_ms, cluster.names)
+
+
+def _leader(link: Link, model: Model) -> int | None:
+    """Return the last known leader, unless it is silent or has been seen in another role since."""
+    leader = link.leader()
+    return leader if leader and model.nodes[leader].role in (LEADER, None) else None
+
+
+def _members(link, leader):
+    """Return {id: role} from the leader or, without a leader, from any node that responds."""
+    asked = [leader] if leader else sorted(link.client.nodes)
+    for node in asked:
+        reading = link.read(node, READ_S, LINEARIZABLE if leader else STALE, MEMBERS)
+        if reading.values is not None:
+            return {member: role for member, _, role, _ in reading.values}
+    return {}
+
+
+def _reaching(link: Link, leader: int, node_ids: list[int]) -> list[int]:
+    """Return those of `node_ids` whose frames reach the leader now."""
+    before = link.read(leader, PART_S, STALE, NEIGHBOURS).values_as(dict)
+    link.run(lambda: False, PART_S)
+    after = link.read(leader, PART_S, STALE, NEIGHBOURS).values_as(dict)
+    if before is None or after is None:
+        return []
+    return [node_id for node_id in node_ids if after.get(node_id) != before.get(node_id)]
+
+
+def build_summary(model, leader, members, counts, now_ms, names=None):  # noqa: C901
+    """Build the result of `collect`. `names`, from the cluster file, is for silent nodes."""
+    switched_off = counts.get("switched_off", ())
+    node_ids = sorted({*model.nodes, *members, *switched_off})
+    nodes = [_node(model, members, node_id, now_ms) for node_id in node_ids]
+    for node in nodes:
+        seen = model.nodes.get(node["id"])
+        node["name"] = (seen.name if seen else (names or {}).get(node["id"])) or None
+    agreed = _agreed_settings(nodes, leader)
+    odd = [node for node in nodes if (node.get("settings") or agreed) != agreed]
+    nodes = [
+        node for node in nodes if node["member"] != "removed" or not node["silent"] or node in odd
+    ]
+    distant = counts.get("distant", ())  # the leader receives them, but the collector does not
+    for node in nodes:
+        if node["id"] in distant:
+            node |= {"silent": False, "role": "follower"}
+    voters = [node for node in nodes if node["member"] == "voter"]
+    reachable = [node for node in voters if not node["silent"]]
+    led = [
+        node
+        for node in reachable
+        if node["id"] in distant
+        or model.nodes[node["id"]].leader in (leader, None)
+        and node not in odd
+    ]
+    majority = len(voters) // 2 + 1
+    problems = []
+    if leader is None:
+        problems.append(_no_leader(voters, reachable, majority))
+    elif not voters:
+        what = "%s is the leader, but did not report the membership" % _label(nodes, leader)
+        problems.append((what, "run this again in a moment"))
+    for node in nodes:
+        if node["id"] in switched_off:
+            what = "%s is switched off" % _label(nodes, node["id"])
+            problems.append((what, "'raftnow fault start %d' switches it on" % node["id"]))
+        elif node in odd:
+            problems.append(_other_settings(node, agreed))
+        elif node["id"] in distant:
+            what = "%s works, but is out of the collector's range" % _label(nodes, node["id"])
+            problems.append((what, "move the collector closer to it, to see its details"))
+        else:
+            problems += _node_problems(node, leader)
+    if agreed and agreed["bytes_max"] != counts.get("bytes_max", agreed["bytes_max"]):
+        what = "the cluster file has bytes_max = %d, but the store was created with %d"
+        advice = "it cannot be changed: correct the file, or no new node can join"
+        problems.append((what % (counts["bytes_max"], agreed["bytes_max"]), advice))
+    diverged = counts.get("diverged", ())
+    problems += [_diverged(nodes, node_id) for node_id in diverged]
+    app_errors = {
+        node["id"]: None if node["silent"] or node["id"] in diverged else node.get("app")
+        for node in nodes
+    }
+    for what in app_error_texts(app_errors):
+        advice = "fix your app, then deploy it with 'raftnow app push'"
+        problems.append((printable(what), advice))
+    if leader and len(voters) == 1 and len(nodes) > 1:
+        what = "only %s can vote, so everything depends on it" % _label(nodes, leader)
+        problems.append(
+            (what, "wait: after a minute, two more nodes become voters if they may vote")
+        )
+    if leader and len(led) == majority and len(led) < len(voters):
+        what = "only %d of %d voters work: one more failure loses the quorum"
+        problems.append((what % (len(led), len(voters)), "switch the others on"))
+    if model.alarms and not diverged:
+        texts = [event.text for event in model.events if event.kind == "alarm"]
+        advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
+        if texts[-1].startswith(STATE_MACHINE_SAFETY):  # without a majority, nobody is told
+            advice += "; then run 'raftnow cluster repair' for the node whose data are wrong"
+        problems.append((texts[-1], advice))
+    if counts["wrong_secret_frames"]:
+        what = "%d frames fail authentication" % counts["wrong_secret_frames"]
+        problems.append(
+            (what, "a board has another secret: connect it by USB, and 'raftnow flash'")
+        )
+    gateway = counts.get("gateway")
+    if gateway and gateway["what"]:
+        problems.append((gateway["what"], gateway["do"]))
+    if counts["is_rotating_secret"]:
+        what = "the old secret still works: not all nodes have the new one"
+        problems.append((what, "'raftnow cluster rotate-secret' lists them"))
+    state = DOWN if leader is None else DEGRADED if problems else HEALTHY
+    return {
+        "state": state,
+        "leader": leader,
+        "term": model.term,
+        "commit_index": model.commit_index,
+        "voters": len(voters),
+        "voters_reachable": len(reachable),
+        "may_fail": max(0, len(led) - majority) if leader else 0,
+        "nodes": nodes,
+        "locks": model.lock_holders(),
+        "ephemeral_keys": model.ephemeral_owners(),
+        "problems": [{"what": what, "do": do} for what, do in problems],
+        **counts,
+    }
+
+
+def _node(model, members, node_id, now_ms):
+    node = model.nodes.get(node_id)
+    role = members.get(node_id, REMOVED)
+    member = MEMBER_NAMES[role] if members else None
+    summary = {"id": node_id, "member": member, "silent": True, "role": "silent"}
+    if node is None:
+        return summary
+    applied = node.commit_index if node.role == LEADER else node.applied_index
+    behind = None
+    if applied is not None and model.commit_index is not None:
+        behind = max(0, model.commit_index - applied)
+    sent = node.frames + node.missed
+    return summary | {
+        "silent": node.silent,
+        "role": "silent" if node.silent else node.role_name,
+        "is_led": node.leader != NOBODY,
+        "applied_index": applied,
+        "behind": behind,
+        "uptime_s": node.uptime_s,
+        "heap": node.heap,
+        "settings": node.settings,
+        "app": node.app_error,
+        "flash": node.wear,
+        "leader_rssi": node.leader_rssi if node.role != LEADER else None,
+        "via": None if node.silent else node.via,
+        "frames": sent,
+        "loss": round(node.missed / sent, 3) if sent else None,
+        "last_seen_ms": now_ms - node.last_seen_ms,
+    }
+
+
+def _label(nodes, node_id):
+    return node_label(node_id, next((n["name"] for n in nodes if n["id"] == node_id), None))
+
+
+def _agreed_settings(nodes, leader):
+    """Return the settings of the leader or else of most nodes, or None if none are known."""
+    known = [node for node in nodes if node.get("settings")]
+    settings = [node["settings"] for node in [n for n in known if n["id"] == leader] or known]
+    return max(settings, key=settings.count, default=None)
+
+
+def _other_settings(node, agreed):
+    """Return (problem, advice) for a node that the others refuse (settings rule)."""
+    differences = [
+        "%s = %d instead of %d" % (name, value, agreed[name])
+        for name, value in node["settings"].items()
+        if value != agreed[name]
+    ]
+    what = "the others refuse %s, because it has %s"
+    return (
+        what % (node_label(node["id"], node["name"]), " and ".join(differences)),
+        "give it the same bytes_max and rate as they have, with 'raftnow flash'",
+    )
+
+
+def _diverged(nodes, node_id):
+    """Return (problem, advice) for a node that has failed the corruption check."""
+    what = "the store of %s differs from that of most voters, so it runs no app"
+    advice = "'raftnow get --stale --node %d' shows its data, and 'raftnow cluster repair %d' "
+    is_only_voter = [node["id"] for node in nodes if node["member"] == "voter"] == [node_id]
+    advice += "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
+    return what % _label(nodes, node_id), advice % (node_id, node_id)
+
+
+def _no_leader(voters, reachable, majority):
+    if not voters:
+        return "no node answers", "switch the nodes on, and move them closer to the collector"
+    what = "no leader: %d of %d voters are reachable, %d are needed"
+    what %= (len(reachable), len(voters), majority)
+    if len(reachable) >= majority:
+        return what, "wait a moment; if that does not help, move the nodes closer together"
+    return what, "switch the others on; if they are permanently lost: 'raftnow cluster recover'"
+
+
+def _node_problems(node, leader):
+    """Yield (problem, advice) for one node."""
+    name = node_label(node["id"], node["name"])
+    if node["silent"]:
+        if node["member"] in ("voter", "learner"):
+            do = "check its power, or move it closer"
+            if leader:
+                do += "; if it is permanently lost: 'raftnow cluster remove %d'" % node["id"]
+            yield "%s, a %s, is silent" % (name, node["member"]), do
+        return
+    if leader and not node["is_led"]:
+        # A node follows a leader only after a two-way handshake (firmware.node.peers).
+        what = "%s follows no leader: its frames do not reach the others" % name
+        yield what, "move it closer, or restart it"
+    if node["behind"] is not None and node["behind"] > BEHIND:
+        yield "%s is %d entries behind" % (name, node["behind"]), "if that persists, move it closer"
+    if node["via"] is None and node["leader_rssi"] and node["leader_rssi"] < WEAK_DBM:
+        what = "%s has a weak signal from the leader (%d dBm)" % (name, node["leader_rssi"])
+        yield what, "move it closer, or make a central node the leader: 'raftnow transfer'"
+    flash = node["flash"]
+    if flash and 0 < flash["years"] <= YEARS_LOW:
+        what = "at this rate, the flash of %s wears out in a year or two" % name
+        yield what, "change values less often, or several at once"
+    if flash and flash["bad"]:
+        what = "%d of %d flash sectors of %s are bad" % (flash["bad"], flash["sectors"], name)
+        yield what, "replace the board while it still works"
+    if node["frames"] >= LOSS_FRAMES and node["loss"] > LOSS_HIGH:
+        what = "%d %% of the frames of %s do not reach the collector"
+        what %= (100 * node["loss"], name)
+        yield what, "'raftnow radio' shows whether they reach the other nodes"
+
+
+def lines(status):
+    """Format the result of `collect` as lines of text."""
+    leader = status["leader"]
+    text = "%s: %s, term %s, %d of %d voters reachable" % (
+        status["state"],
+        "no leader" if leader is None else "%s leads" % _label(status["nodes"], leader),
+        status["term"] or "-",
+        status["voters_reachable"],
+        status["voters"],
+    )
+    yield text if leader is None else "%s, %d more may fail" % (text, status["may_fail"])
+    gateway = status.get("gateway")
+    if gateway and not gateway["what"]:
+        yield gateway_status.line(gateway)
+    if status["nodes"]:
+        yield ""
+        yield from table(
+            [list(_COLUMNS), *(_row(node, status["nodes"]) for node in status["nodes"])]
+        )
+    if status["locks"] or status["ephemeral_keys"]:
+        yield ""
+    for name, holder in status["locks"].items():
+        yield "%s holds the lock %s" % (_label(status["nodes"], holder), printable(name))
+    for owner in sorted(set(status["ephemeral_keys"].values())):
+        keys = ", ".join(key for key, node in status["ephemeral_keys"].items() if node == owner)
+        yield "ephemeral keys of %s: %s" % (_label(status["nodes"], owner), printable(keys))
+    if status["problems"]:
+        yield ""
+    for problem in status["problems"]:
+        yield "! %s: %s" % (problem["what"], problem["do"])
+
+
+# {column heading: (field of a node's status, formatter)}
+_COLUMNS = {
+    "node": ("id", str),
+    "member": ("member", str),
+    "role": ("role", str),
+    "applied": ("applied_index", str),
+    "up": ("uptime_s", lambda seconds: timedelta(seconds=seconds)),
+    "free": ("heap", lambda heap: "%d KB" % (heap // 1024)),
+    "signal": ("leader_rssi", "{} dBm".format),
+    "lost": ("loss", "{:.0%}".format),
+    "last seen": ("last_seen_ms", lambda ms: "%.1f s ago" % (ms / 1000)),
+}
+
+
+def _row(node, nodes):
+    columns = dict(_COLUMNS)
+    if node["name"]:
+        columns["node"] = "id", lambda node_id: "%d %s" % (node_id, _label(nodes, node_id))
+    if node.get("via"):
+        columns["signal"] = "via", lambda via: "via " + _label(nodes, via)
+    cells = [(node.get(name), formatter) for name, formatter in columns.values()]
+    return ["-" if value is None else formatter(value) for value, formatter in cells]
