@@ -39,6 +39,7 @@ class _Subscriber:
         self.address = address
         self.number = 0  # sequence number of its last datagram
         self.until_ms = 0
+        self.nonce_seed = b""  # the collector's when it subscribed
 
 
 class Collector:
@@ -146,7 +147,9 @@ class Collector:
         It is derived rather than stored, so that unauthenticated senders cannot exhaust memory.
         """
         context = "%r %d" % (subscriber.address, at_ms // _NONCE_MS)
-        digest = sha256(self._nonce_seed + subscriber.name + context.encode()).digest()
+        known = self._find(subscriber.name)  # its nonce stays valid when another client leaves
+        seed = self._nonce_seed if known is None else known.nonce_seed
+        digest = sha256(seed + subscriber.name + context.encode()).digest()
         return digest[: protocol.NONCE_SIZE]
 
     def _admit(self, kind: int, datagram: memoryview, address: "tuple | bytes", now_ms: int):
@@ -195,6 +198,7 @@ class Collector:
             if len(self._subscribers) == protocol.SUBSCRIBERS_MAX:
                 self._send_to(protocol.rejected(protocol.FULL), subscriber.address)
                 return
+            subscriber.nonce_seed = self._nonce_seed
             self._subscribers.append(subscriber)
         subscriber.until_ms = now_ms + protocol.SUBSCRIPTION_MS
         fields = subscriber.name, subscriber.number, now_ms & 0x3FFFFFFF, self._radio.channel

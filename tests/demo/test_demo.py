@@ -35,6 +35,16 @@ def demo(tmp_path):
         yield running
 
 
+def test_action_is_not_lost_because_another_client_has_just_left(demo):
+    with Link.to(demo.cluster) as link:
+        link.wait_leader(WAIT_S)
+        with Link.to(demo.cluster) as other:
+            other.wait_leader(WAIT_S)
+        SimulationControl(link).run_at(0.5)
+        link.run(lambda: False, 0.2)
+        assert demo.world.speed == 0.5
+
+
 def test_cli_commands_reach_the_demo(demo):
     file = ["--cluster", str(demo.cluster.path)]
     assert "committed" in run_cli("set", "2", "34", *file)
