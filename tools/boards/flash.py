@@ -242,7 +242,14 @@ class Flasher:
 
     def _archive(self, name, contents):
         """Save files from a board, {path: bytes}, in a new folder, and return the folder."""
-        folder = self._path.absolute().parent / SAVED / name / time.strftime("%Y-%m-%d-%H%M%S")
+        parent, stamp = (
+            self._path.absolute().parent / SAVED / name,
+            time.strftime("%Y-%m-%d-%H%M%S"),
+        )
+        folder, count = parent / stamp, 1
+        while folder.exists():  # a script may run the command twice in a second
+            count += 1
+            folder = parent / ("%s-%d" % (stamp, count))
         try:
             for path, data in contents.items():
                 files.save(folder, path, data)
