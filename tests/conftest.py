@@ -13,6 +13,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # could not interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# With `make test ARGS=...`, the commands of make that the tests try would get those options too.
+os.environ.pop("MAKEFLAGS", None)
+
 # By default, Hypothesis fails a test by the wall clock.
 settings.register_profile(
     "no time limits", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow]
@@ -26,8 +29,6 @@ pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(items):
     """Keep each file in one process to share its fixtures."""
-    # The longest files start first, so that no worker is left running alone at the end.
-    items.sort(key=lambda item: item.path.parent.name != "web_ui")
     for item in items:
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
