@@ -1,0 +1,61 @@
+"""The published figures for memory and speed still describe the code.
+
+Each test repeats a part of a measurement. All of them are deterministic.
+"""
+
+import json
+
+import pytest
+
+from raftnow.tools.sim.timing import costs
+from rigs.bench import chip
+from rigs.costs.store_times import store_times
+from rigs.costs.workload import Everyday
+from rigs.docs.tables import BENCHMARKS
+from rigs.ram import measure
+
+pytestmark = pytest.mark.slow
+
+HEAP = json.loads(measure.RESULTS.read_text())
+HEAP_SLACK_BYTES = 256
+# Moving code changes which parts of it share a line of the emulated flash cache.
+TIME_SLACK = 0.05
+
+
+def test_published_memory_figures_met_their_limits():
+    assert HEAP["ok"], HEAP["missed"]
+
+
+@pytest.mark.needs("images")
+def test_heap_in_use_is_as_published():
+    simulation = measure.MeasuredCluster(measure.PROFILES["full"], idle_ms=1000, writes=5)
+    leader = measure.Replayed(simulation, next(iter(simulation.traces)))
+    found = {"app_heap_bytes": leader.heap, **measure.gateway_memory()}
+    published = {name: HEAP[name] for name in found}
+    assert found == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
+
+
+@pytest.mark.needs("images")
+def test_store_operations_take_as_long_as_published():
+    found = {name + "_ms": time_ms for name, time_ms in store_times().items()}
+    published = {name: HEAP[name] for name in found}
+    assert found == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
+
+
+@pytest.mark.needs("images")
+def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
+    table = costs().observed
+    found = Everyday(table["mhz"], lambda text: None).observed
+    published = {name: table[name] for name in found}
+    assert found == pytest.approx(published, rel=TIME_SLACK), "run 'make costs'"
+
+
+def test_write_latency_is_as_published():
+    section = BENCHMARKS.read_text("utf-8").split("### latency\n")[1].split("###")[0]
+    head, _, *rows = (
+        line.strip("| ").split(" | ") for line in section.split("\n") if line[:1] == "|"
+    )
+    published = next(dict(zip(head, map(float, row), strict=True)) for row in rows if row[0] == "5")
+    (found,) = chip.latency(nodes=(5,))["rows"]
+    for name in "leader_median", "follower_median", "leader_idle", "follower_idle":
+        assert found[name] == pytest.approx(published[name], rel=0.03), "run 'make bench'"
