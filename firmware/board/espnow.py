@@ -44,6 +44,9 @@ _RECOVERIES_MAX = const(3)  # after this many restarts of ESP-NOW, only a chip r
 _STUCK_MS = const(1000)  # far longer than it takes to send or discard a frame
 _NO_MEM = const(-12391)
 _COUNT = const(0x3FFFFFFF)  # mask that keeps a counter within a small integer
+# Positions in ESPNow.stats(): frames received, and dropped because the buffer was full.
+_RX_PACKETS = const(3)
+_RX_DROPPED = const(4)
 _LOCKED = const(2)
 _READ_ERRORS = (ValueError, OSError)
 
@@ -144,7 +147,7 @@ class EspNowRadio:
         self.espnow.active(False)
         self._complete = 0
         self._is_odd = False
-        self._lost = self.espnow.stats()[3] - self.received
+        self._lost = self.espnow.stats()[_RX_PACKETS] - self.received
         self.espnow.config(rxbuf=self._rxbuf_bytes)
         self.espnow.active(True)
         numbers = espnow.RATE_6M, espnow.RATE_1M, espnow.RATE_LORA_250K
@@ -198,7 +201,7 @@ class EspNowRadio:
         """Return the number of complete frames in the receive buffer."""
         if not self.espnow.any():  # does not allocate, unlike stats()
             return 0
-        self._complete = (self.espnow.stats()[3] - self.received - self._lost) & _COUNT
+        self._complete = (self.espnow.stats()[_RX_PACKETS] - self.received - self._lost) & _COUNT
         if self._complete:
             self._is_odd = False
         elif self._is_odd:
@@ -269,7 +272,7 @@ class EspNowRadio:
 
     def counts(self):
         """Return the counters since boot, in the order of firmware.node.counts.RADIO."""
-        full = self.espnow.stats()[4]  # frames dropped because the receive buffer was full
+        full = self.espnow.stats()[_RX_DROPPED]
         return (
             self.received,
             full,

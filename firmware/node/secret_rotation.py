@@ -24,7 +24,7 @@ class RotatingSecretRing(SecretRing):
 
     Args:
         config: A firmware.config.Config with a `next_secret`.
-        numbers: The firmware.board.nvs.NvsIntegers in which the switch is persisted.
+        numbers: The firmware.interfaces.Integers in which the switch is persisted.
     """
 
     def __init__(self, config: "Config", numbers: "Integers"):

@@ -42,8 +42,8 @@ class AppManager:
     Args:
         replica: A firmware.node.replica.Replica.
         status: A firmware.node.status.Status.
-        files: A firmware.board.files.Files.
-        numbers: A firmware.board.nvs.NvsIntegers.
+        files: A firmware.interfaces.Files.
+        numbers: A firmware.interfaces.Integers.
 
     Attributes:
         running_app: The number of the app that this node must run, or 0 if none was deployed.

@@ -44,7 +44,7 @@ class Deployment:
 
     Args:
         replica: The node's replica.
-        files: A firmware.board.files.Files.
+        files: A firmware.interfaces.Files.
         running: Returns the number of the app that this node runs.
         on_push: Called when a client starts to send a different app.
     """

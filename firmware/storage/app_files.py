@@ -11,7 +11,7 @@ Chunks are stored in their order of arrival, so that none is buffered in memory 
 
 `raftnow flash --app` writes a file of the same format, which is app number 0.
 
-`files` is always a firmware.board.files.Files, or a simulated one.
+`files` is always a firmware.interfaces.Files.
 """
 
 import errno

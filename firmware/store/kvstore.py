@@ -251,7 +251,8 @@ class KeyValueStore:
 
     def get(self, key: "Key") -> "Value | None":
         """Return the value of `key`, or None if it is missing. Raises as `set_command` does."""
-        return decode_value(self._look_up(encode_key(key))[2])
+        _, _, value = self._look_up(encode_key(key))
+        return decode_value(value)
 
     def items(self, prefix: str = "") -> "Iterator[tuple[str, Any]]":
         """Return an iterator over the (key, value) pairs whose key begins with `prefix`.
@@ -297,7 +298,10 @@ class KeyValueStore:
 
     def lease_records(self) -> bytearray:
         """Return the records of all leases: a cheap way to tell whether `leases` has changed."""
-        return self.buffer[self._find(RESERVED)[1] if self.has_leases() else len(self.buffer) :]
+        if not self.has_leases():
+            return self.buffer[:0]
+        _, at = self._find(RESERVED)
+        return self.buffer[at:]
 
     def leases(self) -> dict[bytes, bytes]:
         """Return {encoded key: lease} of all locks and ephemeral keys."""

@@ -96,7 +96,7 @@ class BrokerConnection:
     Args:
         replica: A firmware.node.replica.Replica.
         settings: A firmware.config.gateway.GatewaySettings.
-        stream: A firmware.board.stream.Stream.
+        stream: A firmware.interfaces.Stream.
         writer: A firmware.services.gateway.gateway.GatewayWriter.
     """
 
