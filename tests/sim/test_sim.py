@@ -21,6 +21,7 @@ from raftnow.raft.message import (
 )
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim import node as node_module
+from raftnow.tools.sim.faults import RandomFaults
 from raftnow.tools.sim.world import World
 from rigs import __main__ as rigs
 from rigs.bench.cluster import BenchCluster
@@ -165,6 +166,16 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
         world.restart(node_id)
     settings = world.nodes[1].config.settings
     assert world.run_until_true(world.leader, 2 * settings.election_max_ms)
+
+
+def test_faults_that_have_ended_do_not_heal_a_later_partition():
+    """The last phase of a fuzz run cuts off a node, and relies on that."""
+    for seed in range(1, 6):
+        world = World(seed, 3)
+        RandomFaults(world, 2, "partitions")
+        world.run(2000)
+        world.heal = lambda: pytest.fail("healed")
+        world.run(3000)
 
 
 def test_a_full_receive_buffer_drops_the_newest():

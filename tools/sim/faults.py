@@ -343,6 +343,8 @@ class RandomFaults:
         self._later(self.random.randrange(2 * self._heal_us), self._heal)
 
     def _heal(self):
+        if self.world.now_us > self._end_us:
+            return  # `settle` has done that, and a later partition is not ours to heal
         self.world.heal()
         self._deliver_late(self._any_node())
 
