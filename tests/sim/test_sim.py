@@ -168,13 +168,13 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
     assert world.run_until_true(world.leader, 2 * settings.election_max_ms)
 
 
-def test_faults_that_have_ended_do_not_heal_a_later_partition():
-    """The last phase of a fuzz run cuts off a node, and relies on that."""
+def test_faults_that_have_ended_leave_the_links_alone():
+    """The last phase of a fuzz run relies on whole links, or cuts off a node itself."""
     for seed in range(1, 6):
         world = World(seed, 3)
-        RandomFaults(world, 2, "partitions")
+        RandomFaults(world, 2, "partitions,cuts,successions")
         world.run(2000)
-        world.heal = lambda: pytest.fail("healed")
+        world.heal = world.partition = world.cut = world.mend = lambda *_: pytest.fail("changed")
         world.run(3000)
 
 

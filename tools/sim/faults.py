@@ -289,7 +289,7 @@ class RandomFaults:
             a, b = b, a
         if a != b:
             self.world.cut(a, b)
-            self._later(self.random.randrange(2 * self._heal_us), self.world.mend, a, b)
+            self._before_the_end(self.random.randrange(2 * self._heal_us), self.world.mend, a, b)
 
     def _cut_links(self, pairs):
         for a, b in pairs:
@@ -298,7 +298,7 @@ class RandomFaults:
     def _replace_leader(self):
         """Isolate the leader once its log is fully committed, so that it is replaced unawares."""
         self._quiet_until_us = self.world.now_us + _LEASE_US + _ELECTION_US
-        self._later(_LEASE_US, self._isolate)
+        self._before_the_end(_LEASE_US, self._isolate)
 
     def _isolate(self):
         leader = self.world.leader()
@@ -307,14 +307,16 @@ class RandomFaults:
                 [[leader], [node_id for node_id in self._ids if node_id != leader]]
             )
             self._await_rival(leader, self.world.now_us + _ELECTION_US)
-            self._later(_ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal)
+            self._before_the_end(
+                _ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal
+            )
 
     def _isolate_holder(self):
         for holder in self.world.holders:
             if holder.token:
                 rest = [node_id for node_id in self._ids if node_id != holder.node.id]
                 self.world.partition([group for group in ([holder.node.id], rest) if group])
-                self._later(self.random.randrange(_ISOLATION_US), self._heal)
+                self._before_the_end(self.random.randrange(_ISOLATION_US), self._heal)
 
     def _await_rival(self, leader, until_us):
         if self.world.leader() != leader:
@@ -340,16 +342,19 @@ class RandomFaults:
         self.world.partition([group for group in groups if group])
         if leader is not None:
             self._test_old_leader(leader, _TEST_US)
-        self._later(self.random.randrange(2 * self._heal_us), self._heal)
+        self._before_the_end(self.random.randrange(2 * self._heal_us), self._heal)
 
     def _heal(self):
-        if self.world.now_us > self._end_us:
-            return  # `settle` has done that, and a later partition is not ours to heal
         self.world.heal()
         self._deliver_late(self._any_node())
 
     def _later(self, delay_us, function, *arguments):
         self.world.at(self.world.now_us + delay_us, lambda given: function(*given), arguments)
+
+    def _before_the_end(self, delay_us, function, *arguments):
+        """Like `_later`, for a change of the links: after the faults, they belong to `settle`."""
+        if self.world.now_us + delay_us < self._end_us:
+            self._later(delay_us, function, *arguments)
 
     def _random_position(self):
         side_m = self._side_m
@@ -462,7 +467,7 @@ class RandomFaults:
                 self._later(self.random.randrange(_LEASE_US), self._transfer_leadership)
                 return
         if self.world.now_us < until_us:
-            self._later(_POLL_US // 2, self._await_candidate, until_us)
+            self._before_the_end(_POLL_US // 2, self._await_candidate, until_us)
 
     def _silence(self, node_id):
         """Cut the node's outgoing links for a while. It still receives, and continues to write."""
@@ -470,7 +475,7 @@ class RandomFaults:
             if other != node_id:
                 self.world.cut(node_id, other)
         self._later(self.random.randrange(_TEST_US), self._write, node_id)
-        self._later(self.random.randrange(2 * _ELECTION_US), self._heal)
+        self._before_the_end(self.random.randrange(2 * _ELECTION_US), self._heal)
 
     def _propose(self, node_id):
         self._value += 1
