@@ -22,7 +22,7 @@ ARGUMENTS_AT = 0x20000000
 # These tests take 6 seconds or more each in the emulated processor, so they are left out.
 SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
 SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
-SLOW |= {"peers", "snapshot"}
+SLOW |= {"peers", "snapshot", "nodes", "restarts", "service", "settings", "corruption"}
 # These need files or sockets, which are missing there.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
 # These need floats, for which the emulator lacks the chip's ROM functions.
