@@ -145,7 +145,7 @@ class Cluster(StoreApi):
 
         It becomes False within 2 s of losing the leader or the majority, and within 4 s if the
         others no longer hear this node. While it is True, stale reads and watches lack no write
-        that was committed over 4 s ago. If `rate` is `farthest`, multiply by four.
+        that a leader committed over 4 s ago. If `rate` is `farthest`, multiply by four.
         """
         return self._replica.is_current()
 

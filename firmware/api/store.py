@@ -37,7 +37,7 @@ class StoreApi:
             key: The key to read.
             default: What to return if the key does not exist.
             stale: Read the local copy instead. That needs no quorum, but may be out of date. On a
-                node, it is at most 4 s old while `has_quorum` is True.
+                node, it is at most 4 s behind the leader while `has_quorum` is True.
 
         Raises:
             Unavailable: There is no quorum. A stale read on a node never raises this.

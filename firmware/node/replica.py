@@ -229,7 +229,7 @@ class Replica:
         """Return True if this node is in contact with a majority, and its store is up to date.
 
         Whatever relies on the local store without a linearizable read must ask this. While it is
-        True, the store lacks no write that was committed over 4 s ago (freshness rule).
+        True, the store lacks no write that a leader committed over 4 s ago (freshness rule).
         """
         raft, now_ms = self._core, self.now_ms()
         settings = raft.settings
