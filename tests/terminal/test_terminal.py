@@ -26,7 +26,7 @@ from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.demo_cluster import DemoCluster
-from tests.waiting import REAL_WAIT_S, WAIT_S
+from tests.waiting import REAL_WAIT_S, WAIT_S, wait_until
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
@@ -102,6 +102,8 @@ def test_everything_fits_in_80_by_24_characters():
 def put(cluster, **values):
     """Replace the store's contents with `values`, so that all columns fit on a line."""
     with cluster.link() as link:
+        # The demo creates five keys after its first election, which must not undo the deletes.
+        wait_until(lambda: len(link.read(link.wait_leader(WAIT_S), WAIT_S).values) == 5)
         for key in range(5):
             assert link.ask("delete", 1, key, (), 10).state == "committed"
         for name, value in values.items():
