@@ -227,11 +227,14 @@ class Driver:
         """Return True during an election or a write, when frames need a fast response."""
         raft = self.raft
         settings = raft.settings
-        silence_ms = self._clock_ms() - raft.leader_contact_ms
+        now_ms = self._clock_ms()
+        silence_ms = now_ms - raft.leader_contact_ms
         if 2 * settings.heartbeat_ms < silence_ms < 2 * settings.election_max_ms:
             return True
         if raft.role != codes.FOLLOWER and raft.role != codes.LEADER:
             return True
         if raft.leader == codes.NOBODY:
             return False
+        if now_ms < self.transport.awake_until_ms:
+            return True
         return raft.commit_index != raft.log.last_index or self.replica.proposals.has_pending()

@@ -63,6 +63,7 @@ class Transport:
     Attributes:
         drops: The number of dropped frames for each of counts.TRANSPORT_DROP_REASONS.
         polled_ms: When the radio was last polled.
+        awake_until_ms: Until when the entry for an overheard Forward is expected.
         on_accepted: None, or a function that sees each authentic, fresh message, for a checker.
     """
 
@@ -92,7 +93,7 @@ class Transport:
         self.relay = relay
         self.airtime = airtime
         self.drops = {reason: 0 for reason in counts.TRANSPORT_DROP_REASONS}
-        self.polled_ms = 0
+        self.polled_ms = self.awake_until_ms = 0
         self._replica = replica
         self._raft = raft
         self._joining = joining
@@ -175,6 +176,8 @@ class Transport:
         if now_ms >= self.relay.alert_ms or length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY:
             if not self.relay.inspect(length, now_ms):
                 return False
+        if length > TYPE_AT and self.radio.frame[TYPE_AT] == codes.FORWARD:
+            self.awake_until_ms = now_ms + self._stall_ms  # a forged header costs only power
         if self.can_skip(length, now_ms):
             return False
         reason = self.codec.decode(self.radio.frame, length, message)

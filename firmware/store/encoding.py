@@ -60,7 +60,7 @@ def encode_key(key: "Key") -> bytes:
     """
     if type(key) is not str and type(key) is not int:
         raise TypeError("a key must be a string or an integer, not %s" % type(key).__name__)
-    data = _encode_text(str(key))
+    data = _encode_text(key if type(key) is str else str(key))
     if not 1 <= len(data) <= KEY_MAX_BYTES:
         raise ValueError("a key must have 1 to %d bytes, not %d" % (KEY_MAX_BYTES, len(data)))
     return data
@@ -277,11 +277,12 @@ def _encode_text(text: str) -> bytes:
 
 def _is_utf8(data: "Bytes") -> bool:
     """Return True for strict UTF-8. MicroPython's decoder accepts overlong forms and surrogates."""
+    if not data or max(data) < 0x80:
+        # To create a string, MicroPython searches all interned ones: a tenth of the throughput.
+        return True
     try:
         text = str(data, "utf-8")
-        return len(text) == len(data) or all(
-            [chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text]
-        )
+        return all([chr(ord(letter)) == letter and ord(letter) >> 11 != 0x1B for letter in text])
     except ValueError:
         return False
 

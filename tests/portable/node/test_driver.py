@@ -337,6 +337,18 @@ def test_nodes_stay_awake_while_the_leader_is_missing():
     assert follower.driver.expects_frames() and not follower.raft.role
 
 
+def test_follower_stays_awake_briefly_after_overhearing_a_forward():
+    testbed = running()
+    testbed.run(300)
+    writer = testbed.other_than()
+    bystander = testbed[testbed.other_than(writer)]
+    forward = testbed.made(FORWARD, writer, dst=testbed.leader().number)
+    testbed.deliver_to(bystander.number, forward, ms=1)
+    assert bystander.driver.sleep_ms() == 0 and bystander.driver.expects_frames()
+    testbed.run(30)
+    assert not bystander.driver.expects_frames()
+
+
 def slow_down_records(testbed, node, time_ms):
     """Make each record in the journal of `node` take `time_ms`."""
     append = node.storage.append
