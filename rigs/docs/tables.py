@@ -4,14 +4,13 @@ import json
 import os
 import tomllib
 
-from raftnow.firmware.api.runner import APP_KB, GATEWAY_APP_KB
 from raftnow.firmware.board import led
 from raftnow.firmware.store.kvstore import BYTES_MAX, BYTES_PER_KEY
 from raftnow.host_ui.client.cluster_config import NODES_MAX
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
-from raftnow.tools.cluster.source import SIZE_MAX
+from raftnow.tools.cluster import chips
 from raftnow.tools.sim import probes, timing
 from raftnow.tools.sim.scenario import Scenario, found
 from rigs.docs import commands, settings, wire_format
@@ -109,13 +108,14 @@ def teaching_tables():
 
 def app_environment_parts():
     """Return {name: Markdown} for the generated parts of docs/reference/app-environment.md."""
-    size = (
-        "An app may hold %d KB of heap, including its code, or %d KB in a cluster with an MQTT"
-        " gateway. That much is\navailable even with a full store under load"
-        " ([how it was measured](../design/internals.md#memory)).\nThe tools accept up to %d KB of"
-        " compiled code, but such an app fits only beside an almost empty store.\n"
-    )
-    return {"size": size % (APP_KB, GATEWAY_APP_KB, SIZE_MAX // 1024)}
+    models = {name: model for name, model in chips.MODELS.items() if model.app_kb()}
+    models["any chip" + chips.WITH_PSRAM] = chips.PSRAM
+    rows = [
+        (name, model.app_kb(), model.app_kb(True), "yes" if model.has_tls else "no")
+        for name, model in models.items()
+    ]
+    head = "chip", "heap for an app, KB", "on a node that may be the gateway", "memory for TLS"
+    return {"size": table(head, [[str(cell) for cell in row] for row in rows])}
 
 
 def fuzz_tables():

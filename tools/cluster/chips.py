@@ -1,0 +1,46 @@
+"""The heap that an app may hold on each chip model. Tools, messages and docs all use this table.
+
+`make ram` checks the figures of the plain ESP32. The other chips give an app what their heap has
+beyond that of an ESP32. Their heaps are estimates from the memory map of each official image.
+"""
+
+from typing import NamedTuple
+
+from raftnow.firmware.api.runner import APP_KB, GATEWAY_APP_KB
+
+ESP32 = "ESP32"
+WITH_PSRAM = " with PSRAM"  # follows the name of a chip that uses external RAM
+
+
+class Model(NamedTuple):
+    """The memory of a chip model.
+
+    Attributes:
+        heap_kb: MicroPython's heap on a node that does not use a router.
+        has_tls: Whether the memory outside the heap suffices for Wi-Fi and the 33 KB of TLS.
+    """
+
+    heap_kb: int
+    has_tls: bool = False
+
+    def app_kb(self, may_be_gateway: bool = False) -> int:
+        """Return the heap that an app may hold, or 0 if the firmware itself does not fit."""
+        on_esp32_kb = GATEWAY_APP_KB if may_be_gateway else APP_KB
+        return max(0, on_esp32_kb + self.heap_kb - MODELS[ESP32].heap_kb)
+
+
+MODELS = {
+    ESP32: Model(121),
+    "ESP32-S2": Model(72),
+    "ESP32-S3": Model(173, has_tls=True),
+    "ESP32-C3": Model(137),
+    "ESP32-C5": Model(152),
+    "ESP32-C6": Model(222, has_tls=True),
+}
+# It has megabytes, but a garbage collection of that much takes long enough to disturb elections.
+PSRAM = max(MODELS.values())
+
+
+def model(name: str) -> Model:
+    """Return the Model of a name like "ESP32-S3 with PSRAM". An unknown chip counts as an ESP32."""
+    return PSRAM if name.endswith(WITH_PSRAM) else MODELS.get(name, MODELS[ESP32])
