@@ -80,6 +80,7 @@ class ClusterConfig:
     # Incremented each time the cluster is re-created (raft.auth.network_name).
     generation: int = 1
     faults: bool = False  # True if hosts may inject faults on the nodes
+    fast_flash: bool = False  # part of the image (tools.boards.firmware.with_fast_flash)
     secret_number: int = 0  # number of secret rotations, modulo 16
     # Set only during a secret rotation (tools.boards.secret_rotation).
     next_secret: bytes = b""

@@ -38,6 +38,7 @@ TOP = Section(
         "channel": (int, "The initial radio channel. To change it: `raftnow cluster move 6`."),
         "rate": (str, "The radio's data rate. A slower one has a longer range."),
         "faults": (bool, "Whether a host may inject faults into the nodes."),
+        "fast_flash": (bool, "Whether a plain ESP32 runs its flash at 80 MHz instead of 40."),
         "link": (str, "How the collector connects to the host."),
         "ssid": (str, "The Wi-Fi network that the collector opens or joins."),
         "password": (str, "That network's password. If absent, it is derived from the secret."),

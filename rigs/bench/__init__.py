@@ -1,7 +1,7 @@
 """Benchmarks of the protocol in the simulator: `make bench`, docs/reference/benchmarks.md.
 
 chip.py, benchmarks.py, layouts.py   the measurements
-relay.py, locks.py                   those of relaying and of locks
+relay.py, locks.py, button.py        those of relaying, of locks, and of a whole app
 cluster.py, viewer.py                the simulated cluster that they use, and a host that watches it
 goals.py, report.py                  compare the results with our goals, and print them
 """

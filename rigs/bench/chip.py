@@ -5,21 +5,21 @@ from statistics import fmean
 
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import APPEND
-from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.timing import FAST_FLASH_MHZ, FLASH_MHZ, MHZ
 from rigs.bench.cluster import BenchCluster, spread
 
 _IDLE_MS = 500
 _WATCH_MS = 2000
 
 
-def latency(writes=60, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ):
+def latency(writes=60, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLASH_MHZ):
     """The time in ms from an app's call of `set` until it returns, at the leader and at a follower,
     with a random pause between writes. `idle` is the processor load in percent without writes.
     Up to seven nodes all vote. Larger clusters have five voters, as they do by default.
     """
     rows = []
     for count in nodes:
-        cluster = BenchCluster(count, mhz=mhz)
+        cluster = BenchCluster(count, mhz=mhz, flash_mhz=flash_mhz)
         cluster.warm_up()
         world = cluster.world
         idle = {"leader": [], "follower": []}
@@ -36,14 +36,14 @@ def latency(writes=60, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ):
     return {"rows": rows}
 
 
-def throughput(tasks=(1, 8, 32), seconds=10, nodes=5, mhz=MHZ):
+def throughput(tasks=(1, 8, 32), seconds=10, nodes=5, mhz=MHZ, flash_mhz=FLASH_MHZ):
     """Committed writes per second, when each node's app has `tasks` that write without a pause.
 
     `fairness` is the slowest node's writes divided by the fastest node's.
     """
     rows = []
     for count in tasks:
-        cluster = BenchCluster(nodes, mhz=mhz)
+        cluster = BenchCluster(nodes, mhz=mhz, flash_mhz=flash_mhz)
         cluster.warm_up()
         before_us, terms = cluster.busy_us(), len(cluster.world.checks.leaders)
         done = cluster.keep_writing(list(cluster.world.nodes), count, seconds)
@@ -57,6 +57,18 @@ def throughput(tasks=(1, 8, 32), seconds=10, nodes=5, mhz=MHZ):
             }
         )
     return {"most_committed": max(row["committed"] for row in rows), "rows": rows}
+
+
+def flash_speed(writes=60, seconds=10, nodes=5, mhz=MHZ):
+    """The figures of `latency`, and the `committed` writes per second of 8 tasks per node, without
+    and with `fast_flash`.
+    """
+    rows = []
+    for flash_mhz in FLASH_MHZ, FAST_FLASH_MHZ:
+        (times,) = latency(writes, (nodes,), mhz, flash_mhz)["rows"]
+        committed = throughput((8,), seconds, nodes, mhz, flash_mhz)["most_committed"]
+        rows.append({"flash_mhz": flash_mhz} | times | {"committed": committed})
+    return {"rows": rows}
 
 
 def full_store(minutes=60, nodes=5, mhz=MHZ):

@@ -12,7 +12,7 @@ from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.rates import MBITS, airtime_us
-from raftnow.tools.sim.timing import MHZ, Timing
+from raftnow.tools.sim.timing import FLASH_MHZ, MHZ, Timing
 from raftnow.tools.sim.world import World
 from rigs.bench.viewer import Viewer
 
@@ -32,8 +32,11 @@ class BenchCluster:
         slow: The nodes with an ESP32-C6, which always sends at 1 Mbit/s.
         voters: How many nodes vote. By default all, or as many as `raftnow flash` chooses if there
             are more nodes than can vote.
+        flash_mhz: The clock of the nodes' flash.
         settings: Settings for the nodes' config.
     """
+
+    world_class = World
 
     def __init__(
         self,
@@ -43,15 +46,16 @@ class BenchCluster:
         mhz: int | None = MHZ,
         slow=(),
         voters: int | None = None,
+        flash_mhz: int = FLASH_MHZ,
         **settings,
     ):
-        self.world = world = World(
+        self.world = world = self.world_class(
             seed,
             nodes,
             boot_spread_ms=0,
             drift_ppm=0,
             settings=settings,
-            timing=Timing(mhz) if mhz else None,
+            timing=Timing(mhz, flash_mhz=flash_mhz) if mhz else None,
             voters=voters or (nodes if nodes <= VOTERS_MAX else Settings().planned_voters),
         )
         world.air.use("radio")

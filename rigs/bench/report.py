@@ -7,7 +7,7 @@ import pathlib
 from rich.console import Console
 from rich.table import Table
 
-from rigs.bench import benchmarks, chip, layouts, locks, plots, relay
+from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay
 from rigs.bench.goals import check_goals
 from rigs.docs import markup, tables
 
@@ -18,6 +18,8 @@ BENCHMARKS = {
     for function in (
         chip.latency,
         chip.throughput,
+        chip.flash_speed,
+        button.button_to_lamp,
         chip.full_store,
         chip.power_up,
         benchmarks.airtime,

@@ -15,7 +15,7 @@ from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.world import World
-from rigs.bench import benchmarks, chip, layouts, locks, plots, relay, report
+from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay, report
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.goals import GOALS, check_goals
 from rigs.docs import tables
@@ -45,6 +45,11 @@ def test_a_write_is_not_faster_than_radio_and_flash():
     assert result["leader_median"] > least_ms
     assert result["follower_median"] > least_ms
     assert 0 < result["follower_idle"] < 100
+
+
+def test_lamp_follows_a_button_sooner_with_fast_flash():
+    slow, fast = button.button_to_lamp(4, 3)["rows"]
+    assert 20 < fast["lamp_median"] < slow["lamp_median"] < 150
 
 
 def test_concurrent_tasks_commit_more_writes():
@@ -287,7 +292,7 @@ def test_reads_stay_within_the_airtime_limit():
 
 
 def test_results_are_compared_with_the_goals(tmp_path):
-    (tmp_path / "throughput.json").write_text(json.dumps({"most_committed": 250}))
+    (tmp_path / "throughput.json").write_text(json.dumps({"most_committed": 150}))
     rows = [{"elections": 0}, {"elections": 1}]
     (tmp_path / "power_up.json").write_text(json.dumps({"rows": rows}))
     assert [line["result"] for line in check_goals(tmp_path)] == ["reached", "MISSED"]

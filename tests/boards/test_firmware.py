@@ -7,8 +7,9 @@ import struct
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools import build
-from raftnow.tools.boards import ImageError, firmware, images, partitions
+from raftnow.tools.boards import ImageError, firmware, flash, images, measure, partitions
 from raftnow.tools.boards.application import Application
 from raftnow.tools.boards.firmware import firmware_image
 from raftnow.tools.boards.freeze import Interpreter, freeze
@@ -44,6 +45,27 @@ def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
     assert new.read(found.pool + 8, "<2I") == (0, 0), "MicroPython would write strings into flash"
     taken = new.read(found.region, "<I")[0] - old.read(found.region, "<I")[0]
     assert taken >> 16 >= (new.end >> 16) - (old.end >> 16), "ESP-IDF would reuse the added pages"
+
+
+def test_only_the_plain_esp32_has_slow_flash():
+    speeds = {chip: measure.flash_mhz(official(chip).application[1]) for chip in images.KINDS}
+    assert speeds == dict.fromkeys(images.KINDS, 80) | {"ESP32": 40}
+
+
+def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, monkeypatch):
+    monkeypatch.setattr(flash.Flasher, "ours", lambda self, kind: official(kind.name))
+    path = tmp_path / "cluster.toml"
+
+    def written(chip):
+        return flash.Flasher(path, None)._image(images.KINDS[chip])
+
+    old = written("ESP32")
+    assert old.data == official("ESP32").data
+    ClusterConfig.create("garden", [1], fast_flash=True).save(path)
+    new = written("ESP32")
+    assert measure.flash_mhz(new.application[1]) == 80 and new.bootloader == old.bootloader
+    assert Application(new.application[1]).segments == Application(old.application[1]).segments
+    assert written("ESP32-C3").data == official("ESP32-C3").data
 
 
 @functools.cache

@@ -36,6 +36,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
     assert "failed" not in text
     first, second, radio = json.loads(text).values()
     for about in (first, second):
+        assert about["flash MHz"] == "unknown; the model assumes 40", "virtual boards have no image"
         assert float(about["erasing a flash sector"].split()[0]) >= ERASE_US / 1000
         for work in ("step", "in Ack leader", "out AppendEntries leader", "command", "collect"):
             figures = [value for what, value in about.items() if what.startswith(work)]

@@ -63,6 +63,10 @@ class Application:
         """Append `data` to the read-only data segment."""
         self._constants.data += data
 
+    def set_flash_to_80_mhz(self) -> None:
+        """Change the header, from which a plain ESP32's application sets the flash clock."""
+        self._image.flash_size_freq |= 0x0F
+
     def read(self, address: int, form: str) -> tuple:
         """Unpack the values at `address`, using the `struct` format `form`."""
         data, at = self._locate(address, struct.calcsize(form))

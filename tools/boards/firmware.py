@@ -11,6 +11,7 @@ from pathlib import Path
 
 from raftnow.tools import build
 from raftnow.tools.boards import images, partitions
+from raftnow.tools.boards.application import Application
 from raftnow.tools.boards.freeze import freeze
 from raftnow.tools.boards.images import KINDS, Image
 
@@ -47,6 +48,18 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
     at = partitions.TABLE_ADDRESS - kind.offset
     data = before[:at] + official.table[1] + before[at + partitions.TABLE_BYTES :] + frozen
     return Image(kind, data, "this image with our firmware in it")
+
+
+def with_fast_flash(image: Image) -> Image:
+    """Return `image` with the flash at 80 MHz. Only the plain ESP32's official image has 40 MHz.
+
+    esptool's `--flash-freq` changes only the bootloader's header, which the application overrules.
+    """
+    if image.kind != KINDS["ESP32"]:
+        return image
+    application = Application(image.application[1])
+    application.set_flash_to_80_mhz()
+    return Image(image.kind, image.data[: -len(image.application[1])] + application.pack())
 
 
 def file_name(start: str, kind: images.Kind) -> str:

@@ -29,7 +29,7 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, images, provision
 from raftnow.tools.boards.chip import Chip
-from raftnow.tools.boards.firmware import firmware_image
+from raftnow.tools.boards.firmware import firmware_image, with_fast_flash
 from raftnow.tools.boards.serial import NotRunning, SerialBoard
 
 NODE, COLLECTOR = "node", "collector"
@@ -166,11 +166,15 @@ class Flasher:
         return True
 
     def _image(self, kind):
-        """Return the cached result of `ours(kind)`."""
+        """Return the cached result of `ours(kind)`, with the cluster's flash speed."""
         with self._lock:
             if kind not in self._images:
-                self._images[kind] = self.ours(kind)
+                image = self.ours(kind)
+                self._images[kind] = with_fast_flash(image) if self._has_fast_flash() else image
             return self._images[kind]
+
+    def _has_fast_flash(self) -> bool:
+        return self._path.exists() and ClusterConfig.load(self._path).fast_flash
 
     def ours(self, kind):
         """Build the images.Image with the raftnow firmware for chip model `kind`."""
@@ -227,10 +231,12 @@ class Flasher:
                 )
             name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
             folder = self._archive("console", {name: output.encode()})
+            advice = "please attach that to a bug report"
+            if self._has_fast_flash():
+                advice = "remove fast_flash from %s, and run this again" % self._path
             raise BoardError(
                 "our firmware does not run on the board at %s, which has the official MicroPython"
-                " again. Its console output is in %s: please attach that to a bug report"
-                % (port.name, folder)
+                " again. Its console output is in %s: %s" % (port.name, folder, advice)
             ) from None
 
     def _save(self, board, identity):

@@ -21,7 +21,7 @@ CACHE = DATA / "official"
 URL = "https://micropython.org/resources/firmware/"
 RELEASE = "20251209-v1.27.0"
 OLDEST = (1, 27)
-_MAGIC = 0xE9
+MAGIC = 0xE9  # the first byte of a bootloader or an application
 
 
 class Kind(NamedTuple):
@@ -81,7 +81,7 @@ class Image:
     """
 
     def __init__(self, kind: Kind, data: bytes, source: object = "this file"):
-        if len(data) < 0x20000 or data[0] != _MAGIC:
+        if len(data) < 0x20000 or data[0] != MAGIC:
             raise ImageError("%s is not an image of MicroPython for the ESP32" % source)
         number = struct.unpack_from("<H", data, 12)[0]
         if number != kind.number:

@@ -9,8 +9,10 @@ import json
 import pathlib
 import time
 
+from esptool.targets import CHIP_DEFS
+
 from raftnow.host_ui.client import files
-from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards import BoardError, images, provision
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.sim import probes, timing
 
@@ -42,20 +44,32 @@ def measure_board(port):
         return about | {what: _ask(board, call) for what, call in FIGURES.items()}
 
 
+def flash_mhz(header: bytes) -> int | None:
+    """Return the flash clock in the `header` of an application, or None if it names none."""
+    for kind in images.KINDS.values():
+        if header[0] == images.MAGIC and header[12] == kind.number:
+            # The fastest comes first. An ESP32-C6 has one code for 80 and 40 MHz, and uses 80.
+            speeds = CHIP_DEFS[kind.name.replace("-", "").lower()].FLASH_FREQUENCY
+            return next((int(name[:-1]) for name in speeds if speeds[name] == header[3] & 15), None)
+    return None
+
+
 def _compare_work(board: SerialBoard) -> dict:
     board.run(pathlib.Path(probes.__file__).read_text("utf-8"))
-    answer = _ask(board, "mhz(), work_us(attach)")
+    answer = _ask(board, "mhz(), image_header(), work_us(attach)")
     if isinstance(answer, str):
         return {"processor time": answer}
-    mhz, measured = answer
-    found = {"MHz": mhz}
+    mhz, header, measured = answer
+    speed = flash_mhz(bytes(header))
+    found = {"MHz": mhz, "flash MHz": speed or "unknown; the model assumes %d" % timing.FLASH_MHZ}
     for (kind, frame_type, is_leader, size), time_us in sorted(measured.items()):
         if kind == "sync":
             continue  # these nodes have no storage
         instructions, misses, _ = timing.costs().counts(kind, frame_type, is_leader, size)
         name = timing.cost_name(kind, frame_type, is_leader)
         label = "%s (%s: %d)" % (name, probes.KINDS[kind][1], size) if size else name
-        found[label] = _side_by_side(time_us, timing.duration_us(instructions, misses, mhz))
+        model_us = timing.duration_us(instructions, misses, mhz, speed or timing.FLASH_MHZ)
+        found[label] = _side_by_side(time_us, model_us)
     return found
 
 

@@ -183,6 +183,13 @@ def mhz():
     return machine.freq() // 1_000_000
 
 
+def image_header():
+    """Return the first bytes of the running application, which include its flash clock."""
+    header = bytearray(16)
+    esp32.Partition(esp32.Partition.RUNNING).readblocks(0, header, 0)
+    return list(header)
+
+
 def _time_us(run, *arguments):
     began_us = time.ticks_us()
     run(*arguments)

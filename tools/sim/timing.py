@@ -24,7 +24,8 @@ COSTS = pathlib.Path(__file__).with_name("costs.json")
 
 MHZ = 240
 CYCLES_PER_INSTRUCTION = 1.7
-MISS_US = 4  # to fill a cache line of 32 bytes from flash, in DIO mode at 40 MHz
+FLASH_MHZ, FAST_FLASH_MHZ = 40, 80  # a plain ESP32's flash clock, without and with `fast_flash`
+MISS_US = 4  # to fill a cache line of 32 bytes from flash, in DIO mode at FLASH_MHZ
 ERASE_US = 45_000  # for a flash sector
 PROGRAM_US, PROGRAM_BYTE_US = 300, 2  # for a flash write, and for each of its bytes
 TICK_US = 10_000  # of FreeRTOS: a sleeping loop notices frames and timeouts only after a tick
@@ -39,10 +40,10 @@ _BY_ROLE = ("in", "out", "core", "tick", "loop", "wake")
 _WATCH_US = 1000  # a loop that stays awake polls the radio this often
 
 
-def duration_us(instructions: float, misses: float, mhz: int) -> float:
+def duration_us(instructions: float, misses: float, mhz: int, flash_mhz: int = FLASH_MHZ) -> float:
     """Return an ESP32's time for work that has these counts on the ESP32-C3's image."""
     cycles = INSTRUCTIONS_FACTOR * instructions * CYCLES_PER_INSTRUCTION
-    return cycles / mhz + MISSES_FACTOR * misses * MISS_US
+    return cycles / mhz + MISSES_FACTOR * misses * MISS_US * FLASH_MHZ / flash_mhz
 
 
 def program_us(size: int) -> int:
@@ -111,17 +112,21 @@ class Timing:
         mhz: The processor's frequency.
         has_partition: True: the journal is a real RingStorage, on flash that takes a chip's time.
             False: it is the storage of an untimed node, whose delays and power cuts are faults.
+        flash_mhz: The flash clock, which determines the time of a cache miss.
     """
 
     mhz: int = MHZ
     has_partition: bool = True
+    flash_mhz: int = FLASH_MHZ
 
 
 @functools.cache
-def _price(mhz: int, kind: str, frame_type: int, is_leader: bool, size: int) -> tuple[int, int]:
+def _price(
+    mhz: int, flash_mhz: int, kind: str, frame_type: int, is_leader: bool, size: int
+) -> tuple[int, int]:
     """Return the microseconds and the allocated bytes of some work."""
     instructions, misses, allocated = costs().counts(kind, frame_type, is_leader, size)
-    return round(duration_us(instructions, misses, mhz)), round(allocated)
+    return round(duration_us(instructions, misses, mhz, flash_mhz)), round(allocated)
 
 
 class Processor:
@@ -135,7 +140,8 @@ class Processor:
 
     def __init__(self, node, driver, timing: Timing) -> None:
         self.busy_us = 0
-        self._node, self._driver, self._mhz = node, driver, timing.mhz
+        self._node, self._driver = node, driver
+        self._mhz, self._flash_mhz = timing.mhz, timing.flash_mhz
         self._costs = costs()
         self._allocated = self._frames = 0
         self._garbage = IdleGc(self._collect, lambda: 0)
@@ -152,7 +158,7 @@ class Processor:
     def charge(self, kind: str, size: int = 0, frame_type: int = 0) -> None:
         """Spend the time of some work, and collect garbage if the heap has no room for more."""
         is_leader = self._driver.raft.role == LEADER
-        time_us, allocated = _price(self._mhz, kind, frame_type, is_leader, size)
+        time_us, allocated = _price(self._mhz, self._flash_mhz, kind, frame_type, is_leader, size)
         self._node.elapsed_us += time_us
         self.busy_us += time_us
         self._allocated += allocated
