@@ -74,7 +74,7 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
         text, count = re.subn(r"(?m)^%s = .*$" % name, line, file.read_text())
         file.write_text(text if count else text.replace("[settings]", "[settings]\n" + line))
         cluster = ClusterConfig.load(file)
-        assert cluster.node_config(1)[name] == tomllib.loads(line)[name]
+        assert (vars(cluster) | cluster.node_config(1))[name] == tomllib.loads(line)[name]
 
 
 def test_contributing_lists_all_layers_in_their_order():
