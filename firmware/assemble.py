@@ -108,11 +108,15 @@ def assemble(
     replica.add(AppManager(replica, status, hardware.files, identity.numbers))
     replica.add(Restarts(replica, identity.numbers, hardware.restart))
     replica.on_first_lease = add_leases
-    router = hardware.new_router()
+    router, nodes = hardware.new_router(), config.gateway_nodes
     if router is not None and config.gateway is not None:
         from raftnow.firmware.services.gateway.gateway import Gateway
 
-        replica.add(Gateway(replica, channels, neighbours, config.gateway, router))
+        replica.add(Gateway(replica, channels, neighbours, config.gateway, router, nodes))
+    elif nodes:
+        from raftnow.firmware.services.gateway.appointer import Appointer
+
+        replica.add(Appointer(replica, channels, nodes))
     return Driver(replica, raft, transport, persistence, joining, corruption)
 
 

@@ -58,6 +58,7 @@ class Config:
         ephemeral_s: How long this node's ephemeral keys outlive its contact with the leader.
         gateway: A firmware.config.gateway.GatewaySettings, or None if this node cannot be the
             MQTT gateway.
+        gateway_nodes: The ids of the nodes that may be the gateway. Empty means any node.
         settings: The core's raft.settings.Settings.
 
     Raises:
@@ -106,6 +107,7 @@ class Config:
             from raftnow.firmware.config import gateway
 
             self.gateway = gateway.GatewaySettings(gateway_values, self.cluster)
+        self.gateway_nodes = _gateway_nodes(values.pop("gateway_nodes", []))
         settings: dict = {}
         if self.rate == FARTHEST:  # a frame takes 4 ms of airtime
             settings = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
@@ -170,6 +172,15 @@ def _initial_configuration(voters: list, node_id: int):
             % node_id
         )
     return Configuration(members)
+
+
+def _gateway_nodes(nodes: object) -> list[int]:
+    """Validate the setting `gateway_nodes`."""
+    if not isinstance(nodes, list) or not all(
+        [type(node) is int and 1 <= node < FIRST_CLIENT_ID for node in nodes]
+    ):
+        raise ConfigError("gateway_nodes must be a list of node ids, like [2, 3]")
+    return nodes
 
 
 def parse_secret(name: str, text: str) -> bytes:

@@ -13,7 +13,7 @@ COUNTS = const(2)  # firmware.node.counts
 NEIGHBOURS = const(3)  # firmware.node.neighbours
 WEAR = const(4)  # firmware.node.counts
 APP_STATUS = const(5)  # firmware.services.apps
-GATEWAY_STATUS = const(6)  # firmware.services.gateway.gateway
+GATEWAY_STATUS = const(6)  # firmware.services.gateway.appointer
 CORRUPTION = const(7)  # u8: 1 if the store has diverged (firmware.node.corruption), otherwise 0
 
 # The operations that an ADMIN_REQUEST asks the leader to perform.

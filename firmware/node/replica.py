@@ -306,6 +306,10 @@ class Replica:
         fields = [changes.get(field, value) for field, value in enumerate(self.metadata())]
         self._for_update().propose_metadata(tuple(fields))
 
+    def transfer_leadership(self) -> None:
+        """As leader, begin to transfer the leadership to another voter, if one can be elected."""
+        self._for_update().transfer_to_successor()
+
     def wake(self) -> None:
         """Make the next step run the core's timers, after firmware.node has changed the core."""
         self.is_dirty = True

@@ -144,6 +144,8 @@ class ClusterConfig:
             check_names(cluster.names)
             for node in nodes or [1]:  # validate the settings even if there is no node yet
                 Config(cluster.node_config(node))
+            for node in cluster.gateway.get("nodes", ()):  # they may not have been flashed yet
+                Config(cluster.node_config(node))
             Config(cluster.collector_config())
             cluster.check_capacity()
         except ValueError as error:  # includes ConfigError
@@ -269,9 +271,19 @@ class ClusterConfig:
             "channel": self.channel,
             "rate": self.rate,
             "faults": self.faults,
-            **({"gateway": self.gateway} if self.gateway else {}),
+            **self._gateway_config(node),
             **self.own_settings(node),
         } | self.settings
+
+    def may_be_gateway(self, node: int) -> bool:
+        """Return True if `node` may be the MQTT gateway, and so has less memory for its app."""
+        return bool(self.gateway) and node in self.gateway.get("nodes", [node])
+
+    def _gateway_config(self, node: int) -> dict:
+        """Return the gateway's part of a config. Only a possible gateway gets the passwords."""
+        settings = dict(self.gateway)
+        config = {"gateway_nodes": settings.pop("nodes")} if "nodes" in settings else {}
+        return config | {"gateway": settings} if self.may_be_gateway(node) else config
 
     @property
     def discovery_key(self) -> bytes:

@@ -82,6 +82,7 @@ GATEWAY = Section(
         "port": (int, "The broker's TCP port. TLS is not supported."),
         "user": (str, "The user name for the broker, if it needs one."),
         "password": (str, "That user's password."),
+        "nodes": (list, "The ids of the nodes that may be the gateway. Default: any node."),
         "entities": (dict, 'The options of a key, or of a prefix: `[gateway.entities."temp/*"]`.'),
     },
 )
@@ -119,6 +120,7 @@ _NAMES_IN_FILE = {
     "udp_host": "host",
     "udp_port": "port",
     "voters": "nodes",
+    "gateway_nodes": "nodes under [gateway]",
     "id": "an id in nodes or [boards]",
 }
 
@@ -139,6 +141,8 @@ def check(values: dict[str, Any]) -> None:
     _check_table(values.get("created_with", {}), CREATED_WITH)
     gateway = values.get("gateway", {})
     _check_table(gateway, GATEWAY)
+    if gateway.get("nodes") == []:
+        raise ConfigError("nodes under [gateway] is empty: name some, or remove it to allow all")
     for key, options in gateway.get("entities", {}).items():
         _check_options(key, options)
     for chip, board in values.get("boards", {}).items():

@@ -2,12 +2,13 @@
 
 from datetime import timedelta
 
-from raftnow.firmware.services.gateway.gateway import (
+from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
     CONNECTING,
     FAILED,
     FAR_CHANNEL,
     NO_BROKER,
+    NO_NODE,
     NO_ROUTER,
     REJECTED,
     SCAN_ABORTED,
@@ -27,7 +28,7 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
 
     Args:
         cluster: The cluster config, for the names of the Wi-Fi and the broker.
-        status: The leader's report (firmware.services.gateway.gateway.read_status); None if no
+        status: The leader's report (firmware.services.gateway.appointer.read_status); None if no
             gateway is configured.
 
     Returns:
@@ -62,6 +63,10 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
             "the log of the broker says why",
         ),
         FAILED: ("node %d cannot be the gateway" % active, "'raftnow logs' says why: report it"),
+        NO_NODE: (
+            "no node that may be the gateway is reachable",
+            "switch one on, or add to `nodes` under [gateway] and run 'raftnow flash'",
+        ),
         CONNECTING: ("there is no active gateway yet", "wait a moment"),
     }
     what = known.get(kind, known[FAILED])

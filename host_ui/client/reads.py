@@ -20,7 +20,7 @@ from raftnow.firmware.node.admin import (
     WEAR,
 )
 from raftnow.firmware.node.airtime import airtime_us
-from raftnow.firmware.services.gateway.gateway import read_status
+from raftnow.firmware.services.gateway.appointer import read_status
 from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.admin_names import ALL_RESULT_TEXTS
 from raftnow.host_ui.client.apps import AppStatus

@@ -12,7 +12,7 @@ import io
 from collections.abc import Callable, Iterator
 from random import Random
 
-from raftnow.firmware.services.gateway import entities, gateway
+from raftnow.firmware.services.gateway import appointer, entities, gateway
 from raftnow.firmware.storage import nvs
 from raftnow.raft.message import ADMIN_REQUEST, FORWARD, LEADER
 from raftnow.raft.results import RESULT_TEXTS
@@ -161,15 +161,15 @@ class _Node(LiveNode):
             return
         if leader.last_report is None:
             note("gateway_unreported")
-        elif gateway.kind_of(leader.last_report) == gateway.ACTIVE:
+        elif appointer.kind_of(leader.last_report) == appointer.ACTIVE:
             note("gateway_mute" if leader.last_contact_ms == now_ms else "gateway_silent")
-        elif gateway.kind_of(leader.last_report) == gateway.NO_BROKER:
-            note("gateway_without_broker", now_ms - leader.reported_ms < gateway.SILENT_MS)
+        elif appointer.kind_of(leader.last_report) == appointer.NO_BROKER:
+            note("gateway_without_broker", now_ms - leader.reported_ms < appointer.SILENT_MS)
 
     def _on_report(self, _, kind: int, number: int = 0) -> None:
-        if kind == gateway.FAILED:
+        if kind == appointer.FAILED:
             self.world.failed_gateway = self.id
-        self.world.note("router_search", kind == gateway.NO_ROUTER and not self._has_connected)
+        self.world.note("router_search", kind == appointer.NO_ROUTER and not self._has_connected)
 
     def _on_attempt(self, _) -> None:
         self._has_connected = False
@@ -181,7 +181,7 @@ class _Node(LiveNode):
 
         def on_close(_) -> None:
             # In these outages the peer does not close the connection, so the gateway has timed out.
-            if self.alive and self._gateway.own_report == gateway.NO_BROKER:
+            if self.alive and self._gateway.own_report == appointer.NO_BROKER:
                 world.note("broker_connect", not stream.sent_ms)
                 world.note("broker_ping", stream.is_stalled)
                 world.note("broker_backlog", world.outage == "no_ping_answers")

@@ -34,7 +34,8 @@ VALID = {
     | {"planned_voters": 3},
     "created_with": {"bytes_max": 1000, "planned_voters": 3},
     "gateway": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
-    | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}},
+    | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}}
+    | {"nodes": [1]},
     "boards": {
         "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "secret_number": 0}
         | {"is_ready": True, "was_erased": False, "name": "shed", "vote": True}
@@ -117,6 +118,8 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
         (("settings", "id"), 1, "write 'id' under [boards."),
         (("broker",), "10.0.0.1", "write 'broker' under [gateway]"),
         (("gateway", "led"), 2, "write 'led' under [settings]"),
+        (("gateway", "nodes"), ["shed"], "nodes under [gateway] must be a list of node ids"),
+        (("gateway", "nodes"), [], "remove it to allow all"),
         (("port",), 0, ": port must be an integer from 1 to 65535"),
         (("settings", "zzz"), 1, "remove it, or use one of"),
         (("gateway", "entities", "door"), {"component": "lock"}, "one of binary_sensor, button"),
@@ -138,6 +141,15 @@ def test_later_planned_voters_does_not_change_the_initial_configuration():
     cluster.begin([1, 2, 3, 4, 5])
     cluster.settings["planned_voters"] = 1
     assert cluster.node_config(1)["voters"] == [1, 2, 3, 4, 5]
+
+
+def test_only_a_possible_gateway_gets_its_settings(load):
+    gateway = {"wifi": "attic", "broker": "10.0.0.1"}
+    cluster = ClusterConfig.create("garden", [1, 2], gateway=gateway | {"nodes": [2]})
+    other, named = cluster.node_config(1), cluster.node_config(2)
+    assert "gateway" not in other and named["gateway"] == gateway
+    assert other["gateway_nodes"] == named["gateway_nodes"] == [2]
+    assert "IP address" in load({("gateway", "nodes"): [9], ("gateway", "broker"): "nas"})
 
 
 def test_key_of_non_ascii_digits_is_a_string(load):

@@ -2,12 +2,13 @@
 
 import pytest
 
-from raftnow.firmware.services.gateway.gateway import (
+from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
     CONNECTING,
     FAILED,
     FAR_CHANNEL,
     NO_BROKER,
+    NO_NODE,
     NO_ROUTER,
     REJECTED,
     SCAN_ABORTED,
@@ -42,6 +43,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
         (REJECTED, 0x97, "code 151"),
         (FAILED, 0, "node 3 cannot"),
         (CONNECTING, 0, "yet"),
+        (NO_NODE, 0, "no node that may be the gateway"),
         (99, 0, "node 3 cannot"),
     ],
 )

@@ -113,7 +113,7 @@ class Installer:
 
 def _validate_and_save(cluster):
     try:
-        Config(cluster.node_config(1))
+        Config(cluster.node_config(cluster.gateway.get("nodes", [1])[0]))
     except ConfigError as error:
         raise ClusterError(str(error))
     cluster.save(FILE)

@@ -1,68 +1,46 @@
-"""The MQTT gateway: one node at a time connects to the broker, so Home Assistant needs no host.
+"""The MQTT gateway on a node that may be appointed (firmware.services.gateway.appointer).
 
-The leader appoints the active gateway in the cluster metadata (raft.sessions). It appoints another
-node if that one is silent or reports a failure:
-
-    leader                                 node 3
-    log entry: "3 is the gateway"      --> joins the router's network, connects to the broker
-                                       <-- ADMIN_GATEWAY_REPORT with its state, every second
-
-While a node joins a Wi-Fi network, it receives no frames for a few seconds. So the leader appoints
-itself only if it is alone, and a voter that is needed for the quorum aborts its scan before the
-leader would step down. If the router is on another channel, the cluster moves to that channel.
-
-Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
-effect only while that appointment is the latest one in the log.
+While a node joins a Wi-Fi network, it receives no frames for a few seconds. So a voter that is
+needed for the quorum aborts its scan before the leader would step down. If the router is on another
+channel, the cluster moves to that channel.
 """
-
-from struct import pack, unpack
 
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.metadata import GATEWAY
 from raftnow.firmware.node.replica import APPLIED
+from raftnow.firmware.services.gateway.appointer import (
+    ACTIVE,
+    CONNECTING,
+    FAILED,
+    FAR_CHANNEL,
+    NO_BROKER,
+    NO_ROUTER,
+    NUMBER,
+    REJECTED,
+    SCAN_ABORTED,
+    Appointer,
+)
 from raftnow.raft import message as codes
-from raftnow.raft.core import Busy
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     from raftnow.firmware.config.gateway import GatewaySettings
-    from raftnow.firmware.interfaces import RaftView, Router
+    from raftnow.firmware.interfaces import Router
     from raftnow.firmware.node.neighbours import Neighbours
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.channels import Channels
 
-# The kinds of report. Each carries one number, as described here.
-ACTIVE = const(0)  # seconds since it became active, capped at 48 days
-NO_ROUTER = const(1)  # MicroPython's WLAN status
-FAR_CHANNEL = const(2)  # the router's channel
-NO_BROKER = const(3)
-REJECTED = const(4)  # rejected by the broker: the MQTT reason code
-FAILED = const(5)  # an unexpected error
-CONNECTING = const(6)  # no gateway is active yet
-SCAN_ABORTED = const(7)  # the scan for the router was aborted, because the quorum needs this node
-
-_STATUS = "<BBI"
-# A report is its kind + number * _NUMBER, and an appointment is a node id + number * _NUMBER.
-_NUMBER = const(256)
-# Appointment numbers wrap here, so that an appointment fits in 30 bits.
-_APPOINTMENTS = const(1 << 22)
-_REVIEW_MS = const(100)
 _SOCKET_MS = const(10)  # nothing wakes the node when the broker has sent data
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
-SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
-_MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
-_JOIN_MS = const(10_000)  # time allowed for a new gateway's first report
-_BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
 _CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
 _ROUTER_MS = const(5000)
 _MOVE_MS = const(10_000)
 _CONNECT_MS = const(3000)
-_PAUSES = const(5)  # the backoff between failed appointments grows 5 times: 0, 1, 3, 7, 15, 31 s
 _RETRY_MS = const(60_000)  # delay before a failed node retries, so that the others can try first
 
 
@@ -95,18 +73,17 @@ class GatewayWriter:
         self.result = code
 
 
-class Gateway:
+class Gateway(Appointer):
     """One node's gateway logic, as leader and as appointee.
 
     Args:
         replica, channels, neighbours: The node's parts of these names.
         settings: The settings of the gateway.
         router: The network that the broker is in.
+        nodes: As for Appointer.
 
     Its public attributes are for observers: the fuzzer counts with them which timers have expired.
     """
-
-    due_ms = wakes_on = 0
 
     def __init__(
         self,
@@ -115,9 +92,9 @@ class Gateway:
         neighbours: "Neighbours",
         settings: "GatewaySettings",
         router: "Router",
+        nodes: "Sequence[int]" = (),
     ):
-        self.replica = replica
-        self._channels = channels
+        super().__init__(replica, channels, nodes)
         self._neighbours = neighbours
         self._settings = settings
         self._router = router
@@ -130,16 +107,6 @@ class Gateway:
         self.own_report = None  # its report to the leader
         self._report_due_ms = 0  # when to resend that report
         self._current_ms = 0  # when its store was last known to be current
-        # State while this node is the leader.
-        self.appointee = None  # id of the appointed node; None if we are not the leader
-        self._appointed_ms = 0
-        self.last_contact_ms = 0  # when that node was last reachable
-        self.reported_ms = 0  # when it last reported
-        self.last_report = None  # its last report
-        self._last = CONNECTING  # the last report from any node
-        self._tries = 0  # appointments since a gateway was last active
-        replica.on_poll(admin.GATEWAY_STATUS, self.status)
-        replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
 
     def tick(self, now_ms: int):
         """Advance the gateway without blocking, and return when to do that again (ms)."""
@@ -156,13 +123,9 @@ class Gateway:
     def _review(self, now_ms: int):
         """Appoint a gateway as leader, begin to act as the appointee, and report."""
         raft = self.replica.raft
-        self._review_ms = now_ms + _REVIEW_MS
         if self.replica.is_current():
             self._current_ms = now_ms
-        if raft.role != codes.LEADER:
-            self.appointee = None
-        elif raft.is_current():
-            self._appoint(raft, now_ms)
+        self._review_ms = super().tick(now_ms)
         if self._task is None:
             if self._appointed_id() != raft.id:  # not `is_appointed`: a scan cuts us off
                 self.own_report = None
@@ -172,74 +135,6 @@ class Gateway:
         if self.own_report is not None and now_ms >= self._report_due_ms:
             self._send_report(self.own_report, now_ms)
 
-    def _appointment(self) -> int:
-        """Return the latest appointment that this node has applied, or 0 if there is none."""
-        return self.replica.metadata()[GATEWAY]
-
-    def _appointed_id(self) -> int:
-        """Return the id of the node that it names."""
-        return self._appointment() % _NUMBER
-
-    # The leader's side.
-
-    def _appoint(self, raft: "RaftView", now_ms: int):
-        """As leader, appoint a new gateway unless the current one is healthy."""
-        appointee = self._appointed_id()
-        if self.appointee is None:  # newly elected: assume that the gateway is active
-            self.appointee, self.last_report = appointee, ACTIVE
-            self.last_contact_ms = self.reported_ms = now_ms
-            self._appointed_ms = now_ms - _JOIN_MS
-            self._tries = 0
-            self._last = CONNECTING
-        members = raft.configuration.voters + raft.configuration.learners
-        reachable = sorted([codes.id_of(peer) for peer in members if raft.is_recently_active(peer)])
-        if appointee in reachable or appointee == raft.id:
-            self.last_contact_ms = now_ms
-        if appointee and self.is_appointee_healthy(now_ms):
-            return
-        if not reachable and raft.configuration.majority == 1:
-            reachable = [raft.id]  # alone, so no follower can miss its heartbeats
-        pause_ms = ((1 << min(self._tries, _PAUSES)) - 1) * 1000
-        if not reachable or now_ms - self._appointed_ms < pause_ms:
-            return
-        chosen = ([peer for peer in reachable if peer > appointee] + reachable)[0]
-        if chosen != appointee:
-            number = (self._appointment() // _NUMBER + 1) % _APPOINTMENTS
-            try:
-                self.replica.set_metadata({GATEWAY: chosen + number * _NUMBER})
-            except Busy:
-                return
-        self.appointee, self._appointed_ms, self.last_report = chosen, now_ms, None
-        self._tries += 1
-        if kind_of(self._last) == ACTIVE:
-            self._last = CONNECTING
-
-    def is_appointee_healthy(self, now_ms: int):
-        """Return True if the appointee is active, or if another node would do no better."""
-        if self.last_report is None:
-            return now_ms - self._appointed_ms < _JOIN_MS
-        if now_ms - self.last_contact_ms >= SILENT_MS or now_ms - self.reported_ms >= _MUTE_MS:
-            return False
-        if kind_of(self.last_report) in (NO_BROKER, REJECTED):
-            return now_ms - self._appointed_ms < _BROKER_MS
-        return kind_of(self.last_report) == ACTIVE
-
-    def _on_report(self, sender: int, report: int):
-        """As leader, record a `report` from the node with the identity `sender`."""
-        if codes.id_of(sender) == self.appointee:
-            self.last_report = self._last = report
-            self.reported_ms = self.replica.now_ms()
-            if kind_of(report) == ACTIVE:
-                self._tries = 0
-
-    def status(self):
-        """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""
-        if self.appointee is None:
-            return b""
-        return pack(_STATUS, self.appointee, self._channels.home, self._last)
-
-    # The appointee's side.
-
     def is_appointed(self):
         """Return True if this node is the appointed gateway, and has not been left behind."""
         is_recent = self.replica.now_ms() - self._current_ms < _CUT_OFF_MS
@@ -248,12 +143,12 @@ class Gateway:
     def _send_report(self, report: int, now_ms: int):
         if report == ACTIVE:
             active_s = (self.replica.now_ms() - self._since_ms) // 1000
-            report = ACTIVE + min(active_s, _ACTIVE_MAX_S) * _NUMBER
+            report = ACTIVE + min(active_s, _ACTIVE_MAX_S) * NUMBER
         self._report_due_ms = now_ms + _REPORT_MS
         self.replica.tell(self.replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, report)
 
     def set_report(self, kind: int, number: int = 0):
-        report = kind + number * _NUMBER
+        report = kind + number * NUMBER
         if report != self.own_report:
             self.own_report = report
             self._report_due_ms = 0
@@ -402,27 +297,3 @@ class Gateway:
         if self.is_appointed():
             # Another node may have taken over the session: wait for news of its appointment.
             yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)
-
-
-def kind_of(report: int) -> int:
-    """Return the kind of `report`, such as ACTIVE."""
-    return report % _NUMBER
-
-
-def read_status(data: bytes):
-    """Decode the result of `Gateway.status`.
-
-    Returns:
-        (appointed node's id, cluster's channel, kind of report, report's number), or None if `data`
-        is empty.
-
-    Raises:
-        ValueError: `data` is malformed.
-    """
-    if not data:
-        return None
-    try:
-        appointee, channel, report = unpack(_STATUS, data)
-    except Exception:
-        raise ValueError("malformed gateway status: %d bytes" % len(data))
-    return appointee, channel, kind_of(report), report // _NUMBER

@@ -5,14 +5,16 @@ import json
 from raftnow.firmware.config.gateway import GatewaySettings
 from raftnow.firmware.config.values import ConfigError
 from raftnow.firmware.node import metadata
-from raftnow.firmware.services.gateway.entities import identifier, key_of, level
-from raftnow.firmware.services.gateway.gateway import (
+from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
+    NO_NODE,
     NO_ROUTER,
     REJECTED,
-    Gateway,
+    Appointer,
     read_status,
 )
+from raftnow.firmware.services.gateway.entities import identifier, key_of, level
+from raftnow.firmware.services.gateway.gateway import Gateway
 from raftnow.firmware.services.gateway.mqtt import MqttClient
 from raftnow.firmware.services.leases import leases_of
 from raftnow.firmware.store.kvstore import set_command
@@ -40,8 +42,10 @@ class GatewayTestbed(Testbed):
         self.until(lambda: self.is_online())
 
     def start(self, number):
+        if number not in self.settings.get("gateway_nodes", [number]):
+            self[number].configure(gateway=None)  # as the host does
         self.boot(number)
-        gateway = self[number].driver.replica.find(Gateway)
+        gateway = self[number].driver.replica.find(Appointer)
         tick = gateway.tick
         gateway.tick = lambda now_ms: now_ms + 1 if now_ms % self.turn_ms else tick(now_ms)
 
@@ -67,7 +71,7 @@ class GatewayTestbed(Testbed):
         return self.leader().raft.sessions.metadata[metadata.GATEWAY] & 0xFF
 
     def status(self):
-        return read_status(self.leader().driver.replica.find(Gateway).status())
+        return read_status(self.leader().driver.replica.find(Appointer).status())
 
     def is_online(self):
         """Return whether a gateway is connected to the broker and the leader sees it as active."""
@@ -119,6 +123,24 @@ def test_entity_of_a_node_has_its_name_and_shows_whether_it_is_online():
     testbed.start(number)
     testbed.until(lambda: json.loads(testbed.broker.kept[config])["name"] == "shed", 5000)
     testbed.until(lambda: json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
+
+
+def test_only_the_named_nodes_become_the_gateway():
+    testbed = GatewayTestbed(5, gateway_nodes=[3, 5])
+    first = testbed.gateway_id()
+    assert first in (3, 5) and testbed[1].driver.replica.find(Gateway) is None
+    testbed.kill(first)
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == 8 - first)
+    testbed.kill(8 - first)
+    testbed.until(lambda: testbed.status()[2] == NO_NODE)
+    testbed.start(first)
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == first)
+
+
+def test_leader_that_is_the_only_possible_gateway_transfers_its_leadership():
+    for number in (1, 2, 3):  # one of them is the first leader
+        testbed = GatewayTestbed(gateway_nodes=[number])
+        assert testbed.gateway_id() == number != testbed.leader().raft.id
 
 
 TEMP_CONFIG = "homeassistant/number/raftnow_demo/store_temp/config"

@@ -1,7 +1,7 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
+from raftnow.firmware.services.gateway.appointer import ACTIVE, REJECTED
 from raftnow.firmware.services.gateway.entities import BrokerConnection, identifier, key_of, level
-from raftnow.firmware.services.gateway.gateway import ACTIVE, REJECTED
 from raftnow.firmware.services.gateway.mqtt import RECEIVE_MAXIMUM
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
