@@ -8,6 +8,12 @@ Unlike in the thesis, the read index is the highest index that the leader has se
 index. With overheard commit, a follower may have reported an entry to a client before the leader
 knows that it is committed (docs/design/protocol.md, "Read index"). A leader that holds the lease
 may skip the confirmation, because no other leader can have been elected (leader lease rule).
+
+A follower has one request in flight per level, which serves all reads that began before it was
+sent. So the leader's work depends on the number of nodes, not on the number of their reads.
+
+A read of the level RENEWAL is a lease read on which a lock depends. It has a frame type of its own,
+and waits neither for a place in a queue nor for airtime (docs/design/protocol.md, "Priorities").
 """
 
 from raftnow.raft import acks
@@ -24,6 +30,7 @@ if TYPE_CHECKING:
 
 CAPACITY = const(8)
 RESEND_MS = const(100)
+_BY_LEASE = (codes.LEASE, codes.RENEWAL)
 
 
 class _Read:
@@ -54,7 +61,10 @@ class _Read:
 
 
 class ReadQueue:
-    """The pending reads of one node, at most CAPACITY."""
+    """The pending reads of one node.
+
+    It holds at most CAPACITY local reads, as many requests of followers, and one renewal per node.
+    """
 
     def __init__(self, raft: "Raft") -> None:
         self.raft = raft
@@ -72,30 +82,41 @@ class ReadQueue:
             done: Called once with a result code. COMMITTED: read the state machine now, inside the
                 callback. NO_LEADER: the read did not complete within `settings.proposal_ms`. BUSY:
                 too many reads are pending.
-            level: LINEARIZABLE or LEASE. LEASE is faster, but assumes that clock rates differ by at
-                most `settings.drift_percent`.
+            level: LINEARIZABLE, LEASE or RENEWAL. The last two are faster, but assume that clock
+                rates differ by at most `settings.drift_percent`. Begin one RENEWAL at a time.
             key: An optional deduplication token. If a pending read has the same one, this read is
                 dropped and `done` is never called.
         """
         if key is not None and any(read.key == key for read in self._reads):
             return
-        if len(self._reads) >= CAPACITY:
+        if level != codes.RENEWAL and self._is_full(True):
             done(codes.BUSY)
             return
         deadline_ms = self.raft.now_ms + self.raft.settings.proposal_ms
         self._reads.append(_Read(None, level, done, deadline_ms, key))
         self.tick()
 
+    def _is_full(self, is_local: bool) -> bool:
+        """Return True if there is no place for a local read, or else for a follower's request."""
+        count = 0
+        for read in self._reads:
+            count += (read.requester is None) == is_local and read.level != codes.RENEWAL
+        return count >= CAPACITY
+
     def on_read(self, message: "Message") -> None:
-        """Handle a follower's Read. If the queue is full, drop it: the follower retries."""
+        """Handle a follower's Read or Renew. If it has no place, drop it: the follower retries."""
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
             return
-        requester = (message.src, message.incarnation, message.epoch, message.request)
-        if len(self._reads) >= CAPACITY or any(read.requester == requester for read in self._reads):
+        level = codes.RENEWAL if message.type == codes.RENEW else message.level
+        if level != codes.RENEWAL and self._is_full(False):
             return
+        for read in self._reads:
+            if read.level == level and read.requester and read.requester[0] == message.src:
+                return
+        requester = (message.src, message.incarnation, message.epoch, message.request)
         deadline_ms = raft.now_ms + raft.settings.election_max_ms
-        self._reads.append(_Read(requester, message.level, None, deadline_ms))
+        self._reads.append(_Read(requester, level, None, deadline_ms))
         self.tick()
 
     def on_read_index(self, message: "Message") -> None:
@@ -158,35 +179,51 @@ class ReadQueue:
             # entries that it has not sent yet.
             read.noted_index = max(raft.sent_index, raft.commit_index)
             read.after_seq = raft.append_seq
-            if read.level == codes.LEASE and raft.has_lease():
+            if read.level in _BY_LEASE and raft.has_lease():
                 read.index = read.noted_index
                 return
-            if raft.now_ms >= raft.throttled_until_ms:
+            if raft.now_ms >= raft.throttled_until_ms or read.level == codes.RENEWAL:
                 acks.request_confirmation(raft)  # if throttled, rely on heartbeat acks
         if acks.is_confirmed(raft, read.after_seq):
             read.index = read.noted_index
 
     def _ask_leader(self, read: _Read) -> None:
+        """Request a read index if that is due, for `read` and those that can share the request."""
         raft = self.raft
-        if raft.now_ms < raft.throttled_until_ms:
-            return  # the airtime budget is exhausted
         # With its lease, the leader answers in one round trip instead of two.
-        wait_ms = RESEND_MS // 2 if read.level == codes.LEASE else RESEND_MS
-        if read.leader != raft.leader:
-            # Only a new leader gets a new request number. A retry keeps it, because the response
-            # may be in flight.
-            self._request += 1
-            read.request = self._request
-            read.leader = raft.leader
-            read.resend_at_ms = raft.now_ms + wait_ms
-        elif raft.now_ms >= read.resend_at_ms:
-            # Scale the interval, so that the total retry rate is independent of the queue length.
-            read.resend_at_ms = raft.now_ms + wait_ms * len(self._reads)
-        else:
+        wait_ms = RESEND_MS // 2 if read.level in _BY_LEASE else RESEND_MS
+        if raft.now_ms < raft.throttled_until_ms:  # the airtime budget is exhausted
+            if read.level != codes.RENEWAL:
+                return
+            wait_ms = 2 * RESEND_MS
+        if read.leader == raft.leader:
+            # A retry keeps its request number, because the response may be in flight.
+            if raft.now_ms < read.resend_at_ms:
+                return
+        elif not self._begin_request(read.level):
             return
-        message = raft.outbox.add(codes.READ, raft.leader, raft.term)
+        for other in self._reads:
+            if other.request == read.request:
+                other.resend_at_ms = raft.now_ms + wait_ms
+        kind = codes.RENEW if read.level == codes.RENEWAL else codes.READ
+        message = raft.outbox.add(kind, raft.leader, raft.term)
         message.request = read.request
         message.level = read.level
+
+    def _begin_request(self, level: int) -> bool:
+        """Give the waiting reads of `level` a new request number, unless a request is in flight.
+
+        A read must not join a request that was already sent: its index may predate the read.
+        """
+        leader = self.raft.leader
+        waiting = [read for read in self._reads if read.level == level and read.index is None]
+        if any(read.leader == leader for read in waiting):
+            return False
+        self._request += 1
+        for read in waiting:
+            read.request = self._request
+            read.leader = leader
+        return True
 
     def _answer(self, requester: "Requester", index: int) -> None:
         dst, incarnation, epoch, request = requester

@@ -318,8 +318,6 @@ def wake_tasks(cluster: Cluster) -> None:
     """
     for lock in cluster._locks:
         lock._check()
-    if cluster._leases is not None:
-        cluster._leases.retry_renewal()
     revision = cluster._watched_revision
     if revision and revision != cluster._store.revision:
         cluster._watched_revision = 0

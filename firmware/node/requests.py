@@ -53,7 +53,9 @@ class Requests:
         # Identifies the last accepted admin request and its client, to detect retransmissions.
         self._accepted = None
         replica.route(codes.FORWARD, FROM_NODES | FROM_CLIENTS, self._on_forward)
-        replica.route(codes.READ, FROM_NODES, self._on_read)
+        on_read = self._on_read  # each lookup would allocate 16 bytes
+        replica.route(codes.READ, FROM_NODES, on_read)
+        replica.route(codes.RENEW, FROM_NODES, on_read)
         replica.route(codes.READ_INDEX, FROM_NODES, replica.reads.on_read_index)
         replica.route(codes.POLL, FROM_NODES | FROM_CLIENTS, self._on_poll)
         replica.route(codes.ADMIN_REQUEST, FROM_NODES | FROM_CLIENTS, self._on_admin_request)
@@ -132,7 +134,8 @@ class Requests:
             else:
                 replica.proposals.send_result(requester, code)
 
-        replica.reads.begin(done, message.level, requester)
+        level = codes.LEASE if message.level == codes.LEASE else codes.LINEARIZABLE
+        replica.reads.begin(done, level, requester)
 
     def _send_status(self, dst: int, request: int, part: int, offset: int, query: bytes) -> None:
         store, now_ms = self._replica.state_machine, self._raft.now_ms

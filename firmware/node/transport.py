@@ -38,7 +38,7 @@ HANDLED = const(2)
 
 _FRAMES_PER_STEP = const(32)  # bounds how long incoming frames can delay a journal write
 _TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
-_REPEATED = (codes.FORWARD, codes.HELLO, codes.VOTE_REQUEST)  # until they have an effect
+_REPEATED = (codes.FORWARD, codes.READ, codes.HELLO, codes.VOTE_REQUEST)  # until they take effect
 _DISCOVERY = (codes.DISCOVER, codes.ANNOUNCE)
 _FOR_THE_CORE = (
     codes.APPEND,
@@ -155,8 +155,8 @@ class Transport:
             return False
         is_late = now_ms - self._caught_up_ms > raft.settings.heartbeat_ms
         if is_late and frame[TYPE_AT] in _REPEATED:
-            # Overload: frames arrive faster than this node reads them, so heartbeats and responses
-            # have priority. If it fell further behind, it would drop all frames as too old.
+            # Overload: frames arrive faster than this node reads them, so heartbeats, responses and
+            # renewals come first. If it fell further behind, it would drop all frames as too old.
             self.drops["late"] += 1
             return True
         if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():

@@ -226,11 +226,6 @@ class Leases:
                     return kvstore.with_header(kvstore.AS_OWNER, self._app_lease, command)
         return command
 
-    def retry_renewal(self) -> None:
-        """Repeat a renewal that found the read queue full, before the app fills it again."""
-        if self._read_code == codes.BUSY:
-            self._renew(self.replica.now_ms())
-
     def _wake(self) -> None:
         self._next_ms = 0
         self.replica.schedule(self)
@@ -272,7 +267,7 @@ class Leases:
         if not self._is_reading:
             # A lease counts from the beginning of the read: the response may be late.
             self._is_reading, self._read_code, self._read_ms = True, 0, now_ms
-            self.replica.read(self._on_renewed, codes.LEASE)
+            self.replica.read(self._on_renewed, codes.RENEWAL)
 
     def _on_renewed(self, code: int) -> None:
         self._is_reading, self._read_code = code == codes.COMMITTED, code

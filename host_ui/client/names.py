@@ -18,6 +18,7 @@ TYPE_NAMES = {
     message.SNAPSHOT: "InstallSnapshot",
     message.SNAPSHOT_ACK: "SnapshotAck",
     message.READ: "Read",
+    message.RENEW: "Renew",
     message.READ_INDEX: "ReadIndex",
     message.HELLO: "Hello",
     message.WELCOME: "Welcome",

@@ -17,6 +17,7 @@ from raftnow.raft.message import (
     LEARNER,
     READ,
     READ_INDEX,
+    RENEW,
     RESULT,
     VOTER,
     Message,
@@ -226,7 +227,7 @@ class Network:
         self[dst].step(message, self.now_ms)
         if message.type == FORWARD:
             self.members[dst].proposals.on_forward(message)
-        elif message.type == READ:
+        elif message.type in (READ, RENEW):
             self.members[dst].reads.on_read(message)
         elif message.type == READ_INDEX:
             self.members[dst].reads.on_read_index(message)

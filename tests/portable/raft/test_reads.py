@@ -12,6 +12,7 @@ from raftnow.raft.message import (
     NO_LEADER,
     READ,
     READ_INDEX,
+    RENEWAL,
 )
 from raftnow.raft.reads import CAPACITY, RESEND_MS
 from tests.portable.network import make_message, with_leader
@@ -95,12 +96,44 @@ def test_overdue_reads_share_one_retry_rate():
     network.members[1].reads.on_read = received.append
     for _ in range(CAPACITY):
         start_read(network, 3)
-    for ms in range(0, 1200, 10):
-        if ms == 200:
-            assert len(received) == 2 * CAPACITY, "each is repeated soon: it may have been lost"
+    for _ in range(0, 1000, 10):
         network.tick(10)
         network.settle()
-    assert len(received) <= 2 * CAPACITY + 1000 // RESEND_MS
+    assert len(received) == 1 + 1000 // RESEND_MS
+
+
+def test_read_does_not_share_a_request_that_was_sent_before_it_began():
+    network = written()
+    first = start_read(network, 3)
+    while not network.frames or network.frames[0][2][1] != READ_INDEX:
+        if network.frames:
+            network.deliver(*network.frames.pop(0)[1:])
+        else:
+            network.tick(network[1].settings.slot_ms, [1])
+    _, _, response = network.frames.pop(0)
+    network.isolate(3)
+    network.write(1, set_command(0, 6))
+    later = [start_read(network, 3) for _ in range(3)]
+    network.cut = set()
+    network.deliver(3, response)
+    assert first == [(COMMITTED, 5)] and later == [[]] * 3
+    assert [frame[1] for _, _, frame in network.frames] == [READ]
+    network.run_heartbeats(1)
+    assert later == [[(COMMITTED, 6)]] * 3
+
+
+def test_renewal_needs_neither_a_place_nor_airtime():
+    network = written()
+    network.run_heartbeats(1)
+    answers = []
+    for node_id in (1, 3):
+        network[node_id].throttle(network.now_ms + 1000)
+        for _ in range(CAPACITY):
+            start_read(network, node_id)
+        network.members[node_id].reads.begin(answers.append, RENEWAL)
+        network.flush(node_id)
+    network.settle()
+    assert answers == [COMMITTED] * 2
 
 
 def test_lease_read_is_repeated_sooner_than_a_linearizable_one():

@@ -47,7 +47,7 @@ class Held:
 
 
 def drop_reads(message, to):
-    return message.type == codes.READ
+    return message.type == codes.RENEW
 
 
 def test_holding_a_lock_writes_nothing():
@@ -70,7 +70,7 @@ def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late
     held = Held(4000)
     testbed, driver = held.testbed, held.node.driver
     testbed.frames = []
-    while not testbed.recorded(codes.READ):
+    while not testbed.recorded(codes.RENEW):
         testbed.run(1)
     read_ms, testbed.drop = testbed.now_ms, drop_reads
     step, driver.step = driver.step, lambda: 0
@@ -128,8 +128,8 @@ def test_a_read_from_an_earlier_term_is_dropped():
     driver, received = testbed.leader().driver, []
     driver.replica.reads.on_read = lambda message: received.append(message.term)
     for term in (driver.raft.term - 1, driver.raft.term):
-        driver.replica.node_routes[codes.READ](
-            make_message(codes.READ, testbed.other_than(), term=term)
+        driver.replica.node_routes[codes.RENEW](
+            make_message(codes.RENEW, testbed.other_than(), term=term)
         )
     assert received == [driver.raft.term]
 

@@ -1,0 +1,42 @@
+"""Under overload, lock renewals come before reads and writes, and those before bulk work."""
+
+import pytest
+
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.sim.holders import Holder
+from rigs.bench.cluster import BenchCluster
+
+
+def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
+    """Let tasks on a node read without a pause. Return the list that receives their results."""
+    world, codes = cluster.world, []
+    replica = world.nodes[node_id].running.replica
+
+    def done(code):
+        codes.append(code)
+        world.at(world.now_us, begin, None)
+
+    def begin(_):
+        world._call(world.nodes[node_id], lambda driver: replica.read(done))
+
+    for _ in range(tasks):
+        begin(None)
+    return codes
+
+
+@pytest.mark.parametrize(
+    ("nodes", "on_leader", "on_followers"), [(3, 8, 0), (3, 0, 8), (5, 4, 4), (15, 1, 1)]
+)
+def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
+    cluster = BenchCluster(nodes)
+    world, node_id = cluster.world, cluster.followers()[0]
+    holder = Holder(world, world.nodes[node_id], (2000,))
+    holder.hold_mean_s, holder.write_share = 1e6, 0
+    cluster.wait(lambda: holder.token)
+    results = [keep_reading(cluster, cluster.leader(), on_leader)]
+    results += [keep_reading(cluster, other, on_followers) for other in cluster.followers()]
+    for _ in range(4):
+        world.run(600)
+        assert cluster.try_write(cluster.followers()[1]).code == COMMITTED
+    assert holder.token and not world.checks.counts["locks lost"]
+    assert set().union(*results) == {COMMITTED}
