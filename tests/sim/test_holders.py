@@ -1,8 +1,9 @@
-"""The simulator's check of mutual exclusion: what it catches, and what it excuses."""
+"""The simulator's checks of locks: what they catch, and what they excuse."""
 
 import pytest
 
 from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.holders import require_lock_retention
 from raftnow.tools.sim.world import World
 
 
@@ -27,3 +28,31 @@ def test_a_token_that_does_not_rise_is_caught():
     world.crash(holder.node.id)
     with pytest.raises(Violation, match="after a holder with token"):
         world.run(4000)
+
+
+def with_a_retained_holder():
+    """Return a world, the holder, and a follower that is not the holder."""
+    world, holder = with_a_holder()
+    require_lock_retention(world)
+    world.run(3000)
+    return world, holder.node, max(set(world.nodes) - {holder.node.id, world.leader()})
+
+
+def test_a_lock_that_is_lost_although_only_a_minority_has_failed_is_caught():
+    world, node, bystander = with_a_retained_holder()
+    world.crash(bystander)
+    node.tune(6)
+    with pytest.raises(Violation, match="lock retention: node %d loses" % node.id):
+        world.run(2000)
+
+
+@pytest.mark.parametrize("fault", ["cut", "power"])
+def test_a_lock_that_is_lost_to_a_fault_is_excused(fault):
+    world, node, _ = with_a_retained_holder()
+    for other in sorted(set(world.nodes) - {node.id}):
+        if fault == "cut":
+            world.cut(node.id, other)
+        else:
+            world.crash(other)
+    world.run(4000)
+    assert world.checks.counts["locks lost"]

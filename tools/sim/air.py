@@ -107,7 +107,6 @@ class Air(Links):
         self.stations = {}
         # Optional filter: reach(frame, stations) returns the stations that the frame may reach.
         self.reach: Callable | None = None
-        self._now_us = 0
         self._media = {}  # channel -> _Medium
         self._waiting = []  # stations that are contending for their channel
         self._due_us = None  # earliest start time among _waiting
@@ -311,7 +310,7 @@ class Air(Links):
             if reason is None:
                 received.append((station, level))
             else:
-                self.lost[reason] += 1
+                self._lose(frame.sender.mac, station.mac, reason)
         frame.medium.active.remove(frame)
         self._output.append((self._now_us, frame, self._delivered(frame, received), True))
         sender = frame.sender

@@ -1,19 +1,74 @@
-"""Simulated apps that compete for one lock, and the check of their mutual exclusion.
+"""Simulated apps that compete for one lock, and the checks of locks.
 
 They drive firmware.services.leases as firmware.api.lock does, but without asyncio. A holder that
 loses the lock stays inside for the whole margin, so each loss tests the guaranteed worst case.
 """
 
+from itertools import combinations, permutations
 from random import Random
 
+from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, LockClaim
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command, while_held
+from raftnow.raft.message import LEADER, id_of
 
-MUTUAL_EXCLUSION = "mutual exclusion"  # the name of the property
+MUTUAL_EXCLUSION = "mutual exclusion"  # the names of the properties
+LOCK_RETENTION = "lock retention"
 KEY = LOCK + b"pump"
 TTLS_MS = (1000, 2000)
 _GRACE_US = 1000 * (CHECK_MS + MARGIN_MS)
+_RECOVERY_US = 1_000_000  # a node may need this long to serve again after a fault
+
+
+def require_lock_retention(world) -> None:
+    """From now on, let a Holder that loses its lock without a cause raise a Violation.
+
+    There is no cause if the holder and a majority of the voters have had power and lossless links
+    among each other since shortly before its last renewal. Each leader of that time must be one of
+    them, unless it has lost power and the TTL is at least the default, which outlasts an election.
+    Stalls, delays, jamming and clock jumps are not recognised as causes: do not inject them.
+    """
+    world.retention = _Retention(world)
+
+
+class _Retention:
+    """What `require_lock_retention` must remember of the nodes' past."""
+
+    def __init__(self, world) -> None:
+        self._world = world
+        self._boots = {node.id: node.boots for node in world.nodes.values()}
+        self._off_us: dict[int, int] = {}  # node id -> when it was last seen off, or to restart
+        self._led_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
+        self._watch()
+
+    def _watch(self, _=None) -> None:
+        self._look()
+        self._world.at(self._world.now_us + 1000 * CHECK_MS, self._watch, None)
+
+    def _look(self) -> None:
+        for node in self._world.nodes.values():
+            if not node.alive or node.boots != self._boots.get(node.id):
+                self._boots[node.id], self._off_us[node.id] = node.boots, self._world.now_us
+            elif node.raft.role == LEADER:
+                self._led_us[node.id] = self._world.now_us
+
+    def check_loss(self, node, claim: LockClaim) -> None:
+        """Raise a Violation unless a fault explains that `node` has just lost the lock."""
+        self._look()
+        world, configuration = self._world, node.raft.configuration
+        since_us = node.world_us(claim.renewed_ms) - _RECOVERY_US
+        off = {node_id for node_id, at_us in self._off_us.items() if at_us >= since_us}
+        leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
+        if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
+            leaders -= off
+        for majority in combinations(map(id_of, configuration.voters), configuration.majority):
+            group = sorted({node.id, *majority, *leaders})
+            links = permutations([world.nodes[node_id].mac for node_id in group], 2)
+            is_lossless = all(world.air.faulty_us.get(link, -1) < since_us for link in links)
+            if is_lossless and off.isdisjoint(group):
+                template = "node %d loses its lock, although nodes %s have power and lossless links"
+                world.checks.broken(LOCK_RETENTION, template, node.id, group)
 
 
 class Holder:
@@ -87,12 +142,18 @@ class Holder:
             leases.release(claim)
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):
-            self._world.checks.counts["locks lost"] += not self._is_lost
+            if not self._is_lost:
+                self._note_loss(claim)
             self._is_lost, self._leave_us = True, self.valid_us + _GRACE_US
         else:
             self.valid_us = now_us
             if self._random.random() < self.write_share:
                 self._write(leases, claim)
+
+    def _note_loss(self, claim: LockClaim) -> None:
+        self._world.checks.counts["locks lost"] += 1
+        if self._world.retention is not None:
+            self._world.retention.check_loss(self.node, claim)
 
     def _write(self, leases, claim: LockClaim) -> None:
         """Write to a key that other clients use too: under the lock, or as an ephemeral key."""

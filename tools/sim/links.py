@@ -20,6 +20,9 @@ class Links:
     def __init__(self, rng: Random):
         self.rng = rng
         self.lost = Counter()  # missed deliveries, by reason
+        # (src, dst) -> when a fault last cost that link a frame. A collision is not a fault.
+        self.faulty_us: dict[tuple[bytes, bytes], int] = {}
+        self._now_us = 0
         self._loss_of_all = 0.0
         self._loss = {}  # (src, dst) -> probability, overriding _loss_of_all
         self._cuts = set()  # (src, dst)
@@ -58,13 +61,18 @@ class Links:
     def _passes(self, src, dst):
         """Return True if a frame gets through on this link; otherwise count the loss."""
         if (src, dst) in self._cuts or not self._share_a_group(src, dst):
-            self.lost["cut"] += 1
+            self._lose(src, dst, "cut")
             return False
         loss = self._loss.get((src, dst), self._loss_of_all)
         if loss and self.rng.random() < loss:
-            self.lost["loss"] += 1
+            self._lose(src, dst, "loss")
             return False
         return True
+
+    def _lose(self, src: bytes, dst: bytes, reason: str) -> None:
+        self.lost[reason] += 1
+        if reason not in ("collision", "deaf"):
+            self.faulty_us[src, dst] = self._now_us
 
     def _share_a_group(self, src, dst):
         if not self._groups:

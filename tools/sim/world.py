@@ -91,6 +91,7 @@ class World(Actions):
         self.transcript: list[tuple[int, str]] | None = None
         self.clients = []
         self.holders = []  # the apps that compete for a lock
+        self.retention = None  # set by tools.sim.holders.require_lock_retention
         self.sent = deque(maxlen=_REMEMBERED)  # the frames of all stations, the newest last
         self.skipped_us = 0  # total time by which skip() has advanced all clocks
         self.held = {}  # node id -> (end of the interception, intercepted frames)
