@@ -2,14 +2,17 @@
 
 Every received frame is sent to all subscribed clients, batched into datagrams. Every frame from a
 subscribed client is broadcast, subject to a rate limit (collector/protocol.py).
+
+A serial line is slower than the radio. There, overheard frames are bulk work: each batch has room
+for only a few, and the others are dropped. So a response never waits behind a backlog.
 """
 
 from hashlib import sha256
 from struct import unpack_from
 
 from raftnow.collector import protocol
-from raftnow.raft.message import const
-from raftnow.raft.wire import TAG_SIZE
+from raftnow.raft.message import APP_CHUNK, EVERYONE, FIRST_CLIENT_ID, HELLO, STATUS, const
+from raftnow.raft.wire import COPY, DST_AT, HEADER_SIZE, SRC_AT, TAG_SIZE, TYPE_AT
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -26,6 +29,8 @@ _DATAGRAMS_PER_STEP = const(8)
 # Token bucket for the clients' frames: one per _FRAME_EVERY_MS, in bursts of up to _BURST.
 _BURST = const(20)
 _FRAME_EVERY_MS = const(10)
+_OVERHEARD_BYTES = const(256)  # per batch on a serial line: about 25 ms at 115200 baud
+_ALIVE_MS = const(500)  # one frame of each sender passes this often, so that none looks silent
 _NO_MAC = bytes(6)
 _NONCE_SEED_SIZE = const(16)
 _NONCE_MS = const(4000)  # nonce rotation interval; the previous nonce stays valid for one more
@@ -52,6 +57,10 @@ class Collector:
         clusters: The cluster hashes for which this collector answers a FIND.
         random_bytes: `random_bytes(n)` returns n random bytes.
         finder: A collector.finder.ChannelFinder, or None for a fixed channel.
+        is_serial: Whether `udp` is a serial line, which blocks while it sends.
+
+    Attributes:
+        dropped: The number of overheard frames for which the serial line had no room.
     """
 
     signed = (protocol.SUBSCRIBE, protocol.SEND)  # the kinds that need a signature
@@ -64,6 +73,7 @@ class Collector:
         clusters: "Sequence[int]",
         random_bytes: "Callable[[int], bytes]",
         finder: "ChannelFinder | None" = None,
+        is_serial: bool = False,
     ):
         self._radio = radio
         self._udp = udp
@@ -77,6 +87,9 @@ class Collector:
         self._subscribers = []
         self._budget = _BURST
         self._budget_at_ms = 0
+        self._is_serial = is_serial
+        self._passed_ms = {}  # {sender's id: when an overheard frame of it was last forwarded}
+        self.dropped = 0
 
     def step(self, now_ms: int):
         """Forward pending traffic in both directions. Return the longest time to wait (ms)."""
@@ -103,6 +116,9 @@ class Collector:
                 self._finder.on_frame(radio.frame, length, now_ms)
             if not self._subscribers:
                 continue
+            if self._is_serial and not self._has_room(radio.frame, length, now_ms):
+                self.dropped += 1
+                continue
             if not len(self._batch):
                 self._batch_since_ms = now_ms
             record = radio.ticks_ms, radio.rssi, radio.mac, radio.frame, length
@@ -110,6 +126,19 @@ class Collector:
                 self._flush()
                 self._batch.add(*record)
                 self._batch_since_ms = now_ms
+
+    def _has_room(self, frame: "Buffer", length: int, now_ms: int) -> bool:
+        """Return True if the serial line is to carry `frame`."""
+        has_room = len(self._batch) < _OVERHEARD_BYTES
+        if length < HEADER_SIZE:
+            return has_room
+        # A response to a handshake, and the report of a failed app, are addressed to everyone.
+        if FIRST_CLIENT_ID <= frame[DST_AT] < EVERYONE or frame[TYPE_AT] & ~COPY in (HELLO, STATUS):
+            return True
+        if has_room or now_ms - self._passed_ms.get(frame[SRC_AT], 0) >= _ALIVE_MS:
+            self._passed_ms[frame[SRC_AT]] = now_ms
+            return True
+        return False
 
     def _flush(self):
         datagram = self._batch.take()
@@ -203,7 +232,8 @@ class Collector:
         subscriber.until_ms = now_ms + protocol.SUBSCRIPTION_MS
         fields = subscriber.name, subscriber.number, now_ms & 0x3FFFFFFF, self._radio.channel
         nonce = self._nonce_for(subscriber, now_ms)
-        self._send_to(protocol.welcome(self._authenticator, *fields, nonce), subscriber.address)
+        welcome = protocol.welcome(self._authenticator, *fields, self.dropped & 0x3FFFFFFF, nonce)
+        self._send_to(welcome, subscriber.address)
 
     def _unsubscribe(self, subscriber: "_Subscriber"):
         """End a subscription, and change the seed so that its datagrams cannot be replayed."""
@@ -237,6 +267,9 @@ class Collector:
 
     def _forward(self, frame: "Buffer", sender: "_Subscriber"):
         """Forward a client's frame to the other clients: the radio does not receive its own."""
+        if self._is_serial and frame[TYPE_AT] == APP_CHUNK:
+            self.dropped += 1  # the chunks of a push alone would fill the line
+            return
         if len(self._batch):
             self._flush()
         self._batch.add(self._radio.ticks_ms, 0, _NO_MAC, frame, len(frame))

@@ -46,7 +46,9 @@ def run(config: "Config"):
     now_ms = supervisor.clock.now_ms()
     identity = settings.clusters, settings.discovery_key, settings.secret_number
     finder = ChannelFinder(*identity, radio, os.urandom, now_ms, *tuning)
-    collector = Collector(radio, udp, settings.discovery_key, settings.clusters, os.urandom, finder)
+    collector = Collector(
+        radio, udp, settings.discovery_key, settings.clusters, os.urandom, finder, wifi is None
+    )
     poller.register(radio.espnow, select.POLLIN)
     poller.register(getattr(udp, "stream", udp), select.POLLIN)
     print("raftnow: collector, %s, up" % transport)
@@ -59,4 +61,5 @@ def run(config: "Config"):
         failure = radio_check.failure(now_ms)
         if failure is not None:
             supervisor.restart(failure)
-        poller.poll(wait_ms)
+        if not getattr(udp, "received", None):  # the poller cannot see what was read during a write
+            poller.poll(wait_ms)

@@ -6,7 +6,8 @@ Every datagram starts with 4 bytes: `RN`, the version and the kind. All integers
     FIND       client -> broadcast  cluster u16, name, 6 zero bytes; answered with PROVE
     PROVE      collector -> client  name, the nonce that the next signed datagram must contain
     SUBSCRIBE  client -> collector  signed: u8 1, sent every second, valid for 5 s; 0 unsubscribes
-    WELCOME    collector -> client  name, number, ticks u32 ms, channel u8, the next nonce, tag
+    WELCOME    collector -> client  name, number, ticks u32 ms, channel u8, dropped u32,
+                                    the next nonce, tag
     FRAMES     collector -> client  datagram sequence u32, then records
     SEND       client -> collector  signed: one frame of 28..250 bytes to transmit
     REJECTED   collector -> client  reason u8 why a SEND or SUBSCRIBE was rejected
@@ -22,7 +23,8 @@ the others as a record, because one of them may be a node.
 
 A record is: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram
 sequence means loss between collector and host. The collector does not have the cluster secret, and
-cannot decrypt the frames.
+cannot decrypt the frames. `dropped` counts, since the collector started, the overheard frames for
+which its serial line had no room. Frames for a client are never dropped.
 """
 
 from struct import pack, pack_into, unpack_from
@@ -57,8 +59,8 @@ NONCE_SIZE = const(8)
 FIND_SIZE = const(16)  # padded to the size of its response
 NUMBER_AT = HEAD_SIZE + NAME_SIZE + NONCE_SIZE  # offset of the number in a signed datagram
 CONTENT_AT = NUMBER_AT + 4  # offset of the content
-_WELCOME = "<IIB"
-_WELCOME_SIZE = HEAD_SIZE + NAME_SIZE + 9 + NONCE_SIZE + TAG_SIZE
+_WELCOME = "<IIBI"
+_WELCOME_SIZE = HEAD_SIZE + NAME_SIZE + 13 + NONCE_SIZE + TAG_SIZE
 
 NOT_SUBSCRIBED = const(1)
 TOO_FAST = const(2)
@@ -138,10 +140,16 @@ def frame_length_ok(length: int):
 
 
 def welcome(
-    signer: "Authenticator", name: bytes, number: int, ticks_ms: int, channel: int, nonce: bytes
+    signer: "Authenticator",
+    name: bytes,
+    number: int,
+    ticks_ms: int,
+    channel: int,
+    dropped: int,
+    nonce: bytes,
 ):
     """Encode a WELCOME in response to datagram `number` of client `name`."""
-    begin = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel) + nonce
+    begin = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel, dropped) + nonce
     return _with_tag(signer, begin)
 
 
@@ -149,7 +157,8 @@ def read_welcome(signer: "Authenticator", name: bytes, datagram: bytes):
     """Verify and decode a WELCOME.
 
     Returns:
-        (number, ticks_ms, channel, nonce), or None if it is not an authentic WELCOME for `name`.
+        (number, ticks_ms, channel, dropped, nonce), or None if it is not an authentic WELCOME for
+        `name`.
     """
     if len(datagram) != _WELCOME_SIZE or datagram[HEAD_SIZE:][:NAME_SIZE] != name:
         return None

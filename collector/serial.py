@@ -21,6 +21,8 @@ _ESCAPE = b"\x7d"
 _ESCAPED = b"\x7e\x03\x04\x0a\x0d"
 _PENDING_MAX = const(4096)
 _CRC_SIZE = const(4)
+_WRITE_BYTES = const(64)  # between two reads: the console buffers only 259 bytes of input
+_RECEIVED_MAX = const(8)  # datagrams; as many as the collector handles in one step
 
 
 def wrap(address: bytes, datagram: bytes):
@@ -45,7 +47,12 @@ def unwrap(chunk: bytes):
 
 
 class SerialSocket:
-    """A UDP-like socket on the board's console. On the host, `raftnow bridge` forwards to UDP."""
+    """A UDP-like socket on the board's console. On the host, `raftnow bridge` forwards to UDP.
+
+    Attributes:
+        stream: What to poll for input.
+        received: The (datagram, address) pairs that have been read from `stream`, oldest first.
+    """
 
     def __init__(self):
         self.stream = sys.stdin
@@ -53,16 +60,26 @@ class SerialSocket:
         self._poll.register(sys.stdin, select.POLLIN)
         self._pending = bytearray()
         self._last = None
+        self.received = []
 
     def sendto(self, datagram: bytes, address: bytes):
         """Send a datagram, blocking on a slow line while frames queue in the radio's buffer."""
         is_last = datagram is self._last
         self._last = datagram
-        sys.stdout.buffer.write(wrap(address, b"" if is_last else datagram))
+        data = wrap(address, b"" if is_last else datagram)
+        for at in range(0, len(data), _WRITE_BYTES):
+            sys.stdout.buffer.write(data[at : at + _WRITE_BYTES])
+            self._read()
 
     def recvfrom(self, size: int):
         """Return the next (datagram, address). Raises OSError (EAGAIN) if none has arrived."""
-        while self._poll.poll(0):
+        self._read()
+        if not self.received:
+            raise OSError(errno.EAGAIN)
+        return self.received.pop(0)
+
+    def _read(self) -> None:
+        while len(self.received) < _RECEIVED_MAX and self._poll.poll(0):
             byte = sys.stdin.buffer.read(1)
             if not byte:
                 break
@@ -73,5 +90,4 @@ class SerialSocket:
             chunk, self._pending = bytes(self._pending), bytearray()
             received = unwrap(chunk)
             if received is not None:
-                return received
-        raise OSError(errno.EAGAIN)
+                self.received.append(received)

@@ -20,7 +20,7 @@ from raftnow.raft import member_timers
 from raftnow.raft import message as codes
 from raftnow.raft.acks import bit_count
 from raftnow.raft.message import const
-from raftnow.raft.wire import DST_AT, HEADER_SIZE, TYPE_AT, sender_of
+from raftnow.raft.wire import COPY, DST_AT, HEADER_SIZE, TYPE_AT, sender_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
-
-COPY = const(0x80)  # in the type byte of a frame's header
 
 # Durations, in heartbeat periods.
 _REVIEW_BEATS = const(2)

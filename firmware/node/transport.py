@@ -6,11 +6,10 @@ So a handler sees only authentic, fresh messages, from senders that may send the
 """
 
 from raftnow.firmware.node import counts
-from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.node.replica import FROM_NODES, IDLE_MS
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
-from raftnow.raft.wire import DST_AT, EPOCH_MS, FRAME_MAX, HEADER_SIZE, TYPE_AT, sender_of
+from raftnow.raft.wire import COPY, DST_AT, EPOCH_MS, FRAME_MAX, HEADER_SIZE, TYPE_AT, sender_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

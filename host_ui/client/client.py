@@ -21,7 +21,6 @@ from dataclasses import dataclass
 from raftnow.collector import protocol
 from raftnow.firmware.node.admin import ADMIN_RESTART, ADMIN_RUN, STORE
 from raftnow.firmware.node.peers import name_in
-from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.services import faults
 from raftnow.firmware.storage.app_files import APP_CHUNK_MAX
 from raftnow.firmware.store.pages import ALL_KEYS
@@ -52,7 +51,7 @@ from raftnow.raft.message import (
     STATUS,
     Message,
 )
-from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
+from raftnow.raft.wire import COPY, EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
 
 COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000

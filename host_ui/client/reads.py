@@ -282,6 +282,11 @@ class ClientReads:
                 reading.farthest, reading.advanced_ms = mirror.cursor, now_ms
             if is_complete:
                 return self._on_complete(reading, message, now_ms)
+            # More pages follow. On a slow link, neither a retransmission nor a background poll
+            # may take their place.
+            reading.due_ms = now_ms + RESEND_MS
+            if not reading.is_poll:
+                self._poll_at_ms = max(self._poll_at_ms, reading.due_ms)
         if reply.moment and message.offset + len(message.data) == message.total:
             self._ask(reading, now_ms)
         return None

@@ -21,6 +21,7 @@ class Subscription:
         self.last_seen_ms = None  # the collector's last response; None before the first
         self.channel = None
         self.lost = 0  # number of datagrams from the collector that were lost
+        self.dropped = 0  # number of overheard frames for which its serial line had no room
         self.rejected = 0  # number of our datagrams that it rejected
         self.rejection = None  # message for the last rejection
         self.state = None  # the latest SimulationState, if the nodes are simulated
@@ -30,6 +31,7 @@ class Subscription:
         self._answered = 0  # highest sequence number that the collector has acknowledged
         self._due_ms = 0
         self._ticks_ms = 0
+        self._dropped_total: int | None = None  # the collector's own count, in its last WELCOME
         self._sequence = None
         self.use_secret(secret)
 
@@ -60,7 +62,10 @@ class Subscription:
             read = protocol.read_welcome(self._authenticator, self.name, datagram)
             # A number that does not increase indicates a replay.
             if read is not None and read[0] > self._answered:
-                self._answered, ticks_ms, self.channel, self._nonce = read
+                self._answered, ticks_ms, self.channel, dropped, self._nonce = read
+                if self._dropped_total is not None:
+                    self.dropped += max(0, dropped - self._dropped_total)
+                self._dropped_total = dropped
                 if ticks_ms < self._ticks_ms:
                     self._sequence = None  # the collector restarted, and counts from 0 again
                 self._ticks_ms = ticks_ms

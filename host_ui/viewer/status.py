@@ -16,8 +16,8 @@ class StatusMonitor:
     def __init__(self, link: Link, simulated=None):
         self._link = link
         self._simulated = simulated
-        # One sample per second: (frames sent, frames missed, datagrams lost, frames rejected).
-        self._counts = deque([(0, 0, 0, 0)], maxlen=1 + LOSS_S)
+        # One sample per second: (frames sent, missed, rejected, dropped; datagrams lost).
+        self._counts = deque([(0, 0, 0, 0, 0)], maxlen=1 + LOSS_S)
         self._due_ms = 0
         self._app_error = ""  # an app error that a node has reported
 
@@ -29,7 +29,9 @@ class StatusMonitor:
             missed = sum(node.missed for node in nodes)
             sent = missed + sum(node.frames for node in nodes)
             subscription = client.subscription
-            self._counts.append((sent, missed, subscription.lost, subscription.rejected))
+            self._counts.append(
+                (sent, missed, subscription.rejected, subscription.dropped, subscription.lost)
+            )
             failed = min(app_error_texts({b.node_id: b.app_error for b in nodes}), default="")
             self._app_error = failed[:1].upper() + failed[1:]
 
@@ -44,11 +46,18 @@ class StatusMonitor:
                 f"{', '.join(versions)} of the protocol, this host {VERSION}: update the older one."
             )
         first, last = self._counts[0], self._counts[-1]
-        sent, missed, datagrams, rejected = (b - a for a, b in zip(first, last, strict=True))
+        sent, missed, rejected, dropped, datagrams = (
+            b - a for a, b in zip(first, last, strict=True)
+        )
         if rejected:
             return f"The collector rejected frames from this host: {client.subscription.rejection}"
         if len(self._counts) > LOSS_S and missed > LOSS_MAX * max(1, sent):
             what = f"{100 * missed / sent:.0f} % of the nodes' frames are lost. "
+            if dropped:
+                return what + (
+                    f"The collector dropped {dropped} in {LOSS_S} s, because its serial line is too"
+                    " slow for them. To see all, connect it by Wi-Fi."
+                )
             if self._simulated:
                 return what + "This host is too busy for so many nodes: close other programs."
             if datagrams:

@@ -2,6 +2,7 @@
 
 chip.py, benchmarks.py, layouts.py   the measurements
 relay.py, locks.py, button.py        those of relaying, of locks, and of a whole app
+serial.py                            that of a collector on a serial line
 cluster.py, viewer.py                the simulated cluster that they use, and a host that watches it
 goals.py, report.py                  compare the results with our goals, and print them
 """

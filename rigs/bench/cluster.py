@@ -2,6 +2,7 @@
 and collisions.
 """
 
+from collections.abc import Callable
 from math import cos, pi, sin
 from statistics import median, quantiles
 
@@ -159,8 +160,12 @@ class BenchCluster:
             keys += asked.code == COMMITTED
         return keys
 
-    def keep_writing(self, node_ids: list[int], tasks: int, seconds: float) -> list[int]:
+    def keep_writing(
+        self, node_ids: list[int], tasks: int, seconds: float, until: Callable[[], bool] = bool
+    ) -> list[int]:
         """Run `tasks` on each of these nodes that write again as soon as a write has returned.
+
+        This ends after `seconds`, or as soon as `until()` is true.
 
         Returns:
             The number of committed writes for each node.
@@ -175,6 +180,7 @@ class BenchCluster:
                 if asked.took_ms is not None:
                     done[asked.node] += asked.code == COMMITTED
                     pending[position] = self._propose(asked.node)
+            return until()
 
         world.run_until_true(replace_returned, end_ms - world.now_ms)
         return list(done.values())

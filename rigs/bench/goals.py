@@ -42,6 +42,7 @@ GOALS = (
     Goal("full store: longest heartbeat gap, ms", "full_store", {}, "longest_gap", 130, "over 250"),
     Goal("full store: elections", "full_store", {}, "elections", 0),
     Goal("full store: keys of ten letters", "full_store", {}, "keys", 250, "about 100", True),
+    Goal("backup through a serial collector, s", "serial_backup", {}, "seconds", 5, "over 18"),
     Goal("powering up together: further elections", "power_up", {}, "elections", 0),
     Goal("failover at 5 % loss, median, ms", "failover", _LOSSY, "leader_median", 260, "260-327"),
     Goal("failover at 5 % loss, p99, ms", "failover", _LOSSY, "leader_p99", 330),

@@ -7,7 +7,7 @@ import pathlib
 from rich.console import Console
 from rich.table import Table
 
-from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay
+from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay, serial
 from rigs.bench.goals import check_goals
 from rigs.docs import markup, tables
 
@@ -21,6 +21,7 @@ BENCHMARKS = {
         chip.flash_speed,
         button.button_to_lamp,
         chip.full_store,
+        serial.serial_backup,
         chip.power_up,
         benchmarks.airtime,
         benchmarks.failover,

@@ -9,7 +9,7 @@ from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 
-_POLL_US = 10_000
+POLL_US = 10_000
 _ADDRESS = ("127.0.0.1", 1)
 
 
@@ -18,29 +18,54 @@ class Viewer:
 
     Attributes:
         client: The host_ui.client.client.Client, which knows what the viewer would show.
+        collector: The collector.bridge.Collector.
     """
 
+    is_serial = False
     channel, rssi, ticks_ms, mac = 1, -50, 0, bytes(6)
 
     def __init__(self, world: World) -> None:
-        secret, random_bytes = bytes.fromhex(SECRET_HEX), Random(world.seed).randbytes
+        secret, random_bytes = (
+            bytes.fromhex(SECRET_HEX),
+            Random(world.seed + world.now_us).randbytes,
+        )
         self.client = Client(CLUSTER, secret, random_bytes)
         self.frame = bytearray(FRAME_MAX)
         self._world = world
         self._frames: deque[bytes] = deque()
         self._datagrams: deque[bytes] = deque()
         key = SecretRing(secret).discovery_key(0)
-        self._collector = Collector(self, self, key, [cluster_hash(CLUSTER)], random_bytes)
-        world.add_listener(self._frames.append)
+        clusters = [cluster_hash(CLUSTER)]
+        self.collector = Collector(self, self, key, clusters, random_bytes, None, self.is_serial)
+        self._is_open = True
+        world.add_listener(lambda frame: self._is_open and self._overhear(frame))
         self._poll(None)
+
+    def close(self) -> None:
+        """Switch off the host and the collector."""
+        self._is_open = False
 
     def _poll(self, _) -> None:
         self.ticks_ms = now_ms = int(self._world.now_ms)
         self.client.tick(now_ms)
         self.client.received()  # otherwise they pile up
-        self._datagrams.extend(self.client.outgoing())
-        self._collector.step(now_ms)
-        self._world.at(self._world.now_us + _POLL_US, self._poll, None)
+        for datagram in self.client.outgoing():
+            self._to_collector(datagram)
+        self._step_collector()
+        if self._is_open:
+            self._world.at(self._world.now_us + POLL_US, self._poll, None)
+
+    def _overhear(self, frame: bytes) -> None:
+        self._frames.append(frame)
+
+    def _to_collector(self, datagram: bytes) -> None:
+        self._datagrams.append(datagram)
+
+    def _step_collector(self) -> None:
+        self.collector.step(self.ticks_ms)
+
+    def _to_client(self, datagram: bytes) -> None:
+        self.client.datagram(datagram, self.ticks_ms)
 
     def receive(self) -> int:
         frame = self._frames.popleft() if self._frames else b""
@@ -57,4 +82,4 @@ class Viewer:
         return self._datagrams.popleft(), _ADDRESS
 
     def sendto(self, datagram, address) -> None:
-        self.client.datagram(bytes(datagram), self.ticks_ms)
+        self._to_client(bytes(datagram))

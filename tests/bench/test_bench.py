@@ -10,12 +10,13 @@ from rich.console import Console
 
 from raftnow.firmware.config.values import FAR, FARTHEST
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.model.model import SILENT_MS
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.world import World
-from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay, report
+from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay, report, serial
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.goals import GOALS, check_goals
 from rigs.docs import tables
@@ -82,6 +83,29 @@ def test_stall_of_the_leader_shows_as_a_heartbeat_gap(monkeypatch):
     monkeypatch.setattr(BenchCluster, "keep_writing", stall_and_write)
     (row,) = chip.full_store(0.05, 3)["rows"]
     assert row["longest_gap"] > 150 and row["elections"] > 0 and row["keys"] >= 250
+
+
+@pytest.mark.slow
+def test_backup_through_a_serial_collector_goes_before_overheard_frames():
+    (row,) = serial.serial_backup(1, (5,))["rows"]
+    assert row["seconds"] <= 5 and row["dropped"] > 0 and row["writes_per_s"] > 15
+
+
+def test_serial_collector_drops_only_under_load_and_still_shows_every_node():
+    cluster = BenchCluster(12)
+    world, client = cluster.world, serial.SerialViewer(cluster.world).client
+    client.polls_in_background = False
+    world.run(3000)
+    idle_drops, silences_ms = client.subscription.dropped, []
+    world.run(1000)
+    assert client.subscription.dropped == idle_drops
+
+    def note_silence():
+        silences_ms.append(world.now_ms - min(n.last_seen_ms for n in client.nodes.values()))
+
+    cluster.keep_writing(list(world.nodes)[:5], 1, 3, until=note_silence)
+    assert client.subscription.dropped > idle_drops
+    assert len(client.nodes) == 12 and max(silences_ms) < SILENT_MS
 
 
 def test_largest_cluster_powers_up_with_one_election():

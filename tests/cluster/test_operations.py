@@ -179,6 +179,12 @@ def test_an_error_of_an_app_is_reported_once_for_all_nodes():
         assert [problem["what"] for problem in problems] == what
 
 
+def test_frames_that_a_serial_collector_drops_are_shown_and_are_no_problem_of_a_node():
+    found = status_of(counts=COUNTS | {"dropped_frames": 60}, node2={"missed": 60})
+    assert found["state"] == status.HEALTHY
+    assert "the collector dropped 60 overheard frames" in "\n".join(status.lines(found))
+
+
 def test_a_flash_that_wears_out_is_reported():
     good = {"years": 0, "bad": 0, "sectors": 64}
     wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}

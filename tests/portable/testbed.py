@@ -4,7 +4,6 @@ from raftnow.firmware.assemble import assemble
 from raftnow.firmware.config import Config
 from raftnow.firmware.config.values import FAST
 from raftnow.firmware.node.peers import echo
-from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import leases_of
@@ -25,7 +24,7 @@ from raftnow.raft.message import (
     Message,
 )
 from raftnow.raft.sessions import client_name
-from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.raft.wire import COPY, FRAME_MAX, Codec
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import original_of
 from raftnow.raft.message import COMMITTED, RELAY_REQUEST, VOTE, VOTE_REQUEST
+from raftnow.raft.wire import COPY
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
 

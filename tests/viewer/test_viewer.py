@@ -248,7 +248,7 @@ def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window,
 
 def simulated_status():
     """Return a StatusMonitor for simulated nodes, and its fake subscription."""
-    subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0)
+    subscription = SimpleNamespace(rejected=0, rejection="slow down", lost=0, dropped=0)
     client = SimpleNamespace(other_versions={}, subscription=subscription)
     return StatusMonitor(
         SimpleNamespace(diagnosis=str, client=client), simulated=True
@@ -275,6 +275,15 @@ def test_frame_loss_in_the_demo_is_blamed_on_a_busy_host():
         status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
         node.frames, node.missed, subscription.lost = node.frames + 1, node.missed + 1, second
     assert "50 % of the nodes' frames are lost. This host is too busy" in status.diagnosis()
+
+
+def test_frames_that_the_collector_drops_are_blamed_on_its_serial_line():
+    status, subscription = simulated_status()
+    node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
+    for second in range(10):
+        status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
+        node.frames, node.missed, subscription.dropped = node.frames + 1, node.missed + 1, second
+    assert "The collector dropped 5 in 5 s, because its serial line" in status.diagnosis()
 
 
 def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monkeypatch):

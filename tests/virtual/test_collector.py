@@ -3,10 +3,11 @@
 import os
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 
-from raftnow.collector import protocol
+from raftnow.collector import protocol, serial
 from raftnow.collector.bridge import Collector
 from raftnow.collector.serial import unwrap, wrap
 from raftnow.firmware.node.admin import ADMIN_MOVE
@@ -258,6 +259,37 @@ def test_a_stolen_signature_gives_no_second_subscription(air):
         network.deliver((client.subscribe(), address))
     assert len(network.collector._subscribers) == 1
     assert network.subscribe(("10.0.0.1", 5))[1][3] == protocol.WELCOME
+
+
+class Console:
+    """A board's console. For each byte that it writes, one of `coming` arrives, if there's room."""
+
+    def __init__(self, coming):
+        self.buffer, self._coming, self._unread = self, coming, b""
+
+    def write(self, data):
+        self._unread = (self._unread + self._coming[: len(data)])[:259]
+        self._coming = self._coming[len(data) :]
+
+    def read(self, size):
+        data, self._unread = self._unread[:size], self._unread[size:]
+        return data
+
+    def register(self, *_):
+        pass
+
+    def poll(self, timeout_ms):
+        return self._unread
+
+
+def test_serial_collector_receives_requests_while_it_writes(monkeypatch):
+    requests = [(bytes([number]) * 250, b"client") for number in range(3)]
+    console = Console(b"".join(wrap(address, datagram) for datagram, address in requests))
+    monkeypatch.setattr(serial, "sys", SimpleNamespace(stdin=console, stdout=console))
+    monkeypatch.setattr(serial, "select", SimpleNamespace(poll=lambda: console, POLLIN=1))
+    line = serial.SerialSocket()
+    line.sendto(bytes(protocol.DATAGRAM_MAX), b"client")
+    assert [line.recvfrom(protocol.DATAGRAM_MAX) for _ in requests] == requests
 
 
 def test_datagram_framing_survives_interleaved_console_output():

@@ -100,6 +100,7 @@ def collect(cluster, seconds=LISTEN_S):
             missing = [node_id for node_id in sorted(missing) if members[node_id] != REMOVED]
             if missing and (distant := _reaching(link, leader, missing)):
                 counts["distant"] = distant
+        counts["dropped_frames"] = _dropped_frames(link, model)
         now_ms = link.now_ms()
     model.tick(now_ms)
     if leader is not None and model.nodes[leader].silent:
@@ -111,6 +112,15 @@ def _leader(link: Link, model: Model) -> int | None:
     """Return the last known leader, unless it is silent or has been seen in another role since."""
     leader = link.leader()
     return leader if leader and model.nodes[leader].role in (LEADER, None) else None
+
+
+def _dropped_frames(link: Link, model: Model) -> int:
+    """Return how many frames the collector has dropped. It reports that only once per second."""
+    subscription = link.client.subscription
+    if not subscription.dropped and any(node.missed for node in model.nodes.values()):
+        seen_ms = subscription.last_seen_ms
+        link.run(lambda: subscription.last_seen_ms != seen_ms, COLLECTOR_S)
+    return subscription.dropped
 
 
 def _members(link, leader):
@@ -140,6 +150,8 @@ def build_summary(model, leader, members, counts, now_ms, names=None):  # noqa: 
     nodes = [_node(model, members, node_id, now_ms) for node_id in node_ids]
     for node in nodes:
         seen = model.nodes.get(node["id"])
+        if counts.get("dropped_frames") and seen:
+            node["loss"] = None  # which frames the radio has lost is unknown
         node["name"] = (seen.name if seen else (names or {}).get(node["id"])) or None
     agreed = _agreed_settings(nodes, leader)
     odd = [node for node in nodes if (node.get("settings") or agreed) != agreed]
@@ -333,7 +345,7 @@ def _node_problems(node, leader):
     if flash and flash["bad"]:
         what = "%d of %d flash sectors of %s are bad" % (flash["bad"], flash["sectors"], name)
         yield what, "replace the board while it still works"
-    if node["frames"] >= LOSS_FRAMES and node["loss"] > LOSS_HIGH:
+    if node["frames"] >= LOSS_FRAMES and (node["loss"] or 0) > LOSS_HIGH:
         what = "%d %% of the frames of %s do not reach the collector"
         what %= (100 * node["loss"], name)
         yield what, "'raftnow radio' shows whether they reach the other nodes"
@@ -353,6 +365,9 @@ def lines(status):
     gateway = status.get("gateway")
     if gateway and not gateway["what"]:
         yield gateway_status.line(gateway)
+    if status.get("dropped_frames"):
+        text = "the collector dropped %d overheard frames, for which its serial line is too slow"
+        yield text % status["dropped_frames"]
     if status["nodes"]:
         yield ""
         yield from table(
