@@ -34,6 +34,7 @@ from raftnow.raft.wire import FRAME_MAX
 RESEND_MS = 250
 PROMPT_COPIES = 4  # later copies of a poll wait twice as long, so that a slow node can catch up
 CHUNK_MS = 150  # a node responds to a request for the next chunk within this time
+PAGES_MS = 500  # a read that has not advanced for longer no longer holds up background polls
 EVERY_MS = 2000  # poll interval per node: acks do not carry role, vote and uptime
 AGAIN_MS = 300  # minimum poll interval for a node whose store has changed
 AIRTIME_SHARE = 0.02
@@ -194,6 +195,9 @@ class ClientReads:
         """Poll the node with the highest priority, if the airtime budget allows it."""
         if now_ms < self._poll_at_ms:
             return
+        for reading in self._pending.values():
+            if reading.farthest and not reading.is_poll and now_ms - reading.advanced_ms < PAGES_MS:
+                return  # a caller's read of many pages goes first
         known = {seen.known for seen in self.nodes.values()}
         waiting = []
         for node, seen in self.nodes.items():
@@ -282,11 +286,7 @@ class ClientReads:
                 reading.farthest, reading.advanced_ms = mirror.cursor, now_ms
             if is_complete:
                 return self._on_complete(reading, message, now_ms)
-            # More pages follow. On a slow link, neither a retransmission nor a background poll
-            # may take their place.
-            reading.due_ms = now_ms + RESEND_MS
-            if not reading.is_poll:
-                self._poll_at_ms = max(self._poll_at_ms, reading.due_ms)
+            reading.due_ms = now_ms + RESEND_MS  # on a slow link, a second reply would delay this
         if reply.moment and message.offset + len(message.data) == message.total:
             self._ask(reading, now_ms)
         return None
