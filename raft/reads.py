@@ -30,6 +30,9 @@ if TYPE_CHECKING:
 
 CAPACITY = const(8)
 RESEND_MS = const(100)
+# Between the retries of all nodes together. If they came faster than a leader can read them, it
+# would never answer one in time again.
+_RENEWAL_GAP_MS = const(25)
 _BY_LEASE = (codes.LEASE, codes.RENEWAL)
 
 
@@ -64,7 +67,12 @@ class ReadQueue:
     """The pending reads of one node.
 
     It holds at most CAPACITY local reads, as many requests of followers, and one renewal per node.
+
+    Attributes:
+        renewing_nodes: How many nodes of the cluster renew leases. Its user keeps this up to date.
     """
+
+    renewing_nodes = 0
 
     def __init__(self, raft: "Raft") -> None:
         self.raft = raft
@@ -196,6 +204,8 @@ class ReadQueue:
             if read.level != codes.RENEWAL:
                 return
             wait_ms = 2 * RESEND_MS
+        if read.level == codes.RENEWAL:
+            wait_ms = max(wait_ms, _RENEWAL_GAP_MS * self.renewing_nodes)
         if read.leader == raft.leader:
             # A retry keeps its request number, because the response may be in flight.
             if raft.now_ms < read.resend_at_ms:

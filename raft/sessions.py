@@ -3,7 +3,7 @@
     open       client name: src u8, incarnation u16, epoch u32, nonce u32
     commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
     fence      field u8, value u32; present if bit 0x80 of `waiting` is set
-    metadata   four fields of u32 below 2**30, initially 0
+    metadata   five fields of u32 below 2**30, initially 0
     snapshot   metadata, then per session, oldest first: id u32, client name, oldest u32, used u32,
                count u8, then that many results from number `oldest` on
     result     code u8 (0: not applied yet), index u32, output i32
@@ -53,7 +53,7 @@ _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
 _RESULT = const(9)
 _NOT_APPLIED = bytes(_RESULT)
-_METADATA_SIZE = const(16)
+_METADATA_SIZE = const(20)
 _RECORD_FORMAT = "<I11sIIB"  # a session in a snapshot, excluding its results
 _RECORD = const(24)
 _PART_BYTES = const(256)
@@ -69,13 +69,13 @@ def client_name(src: int, incarnation: int, epoch: int, nonce: int = 0) -> bytes
 
 
 def metadata_entry(metadata: tuple[int, ...]) -> bytes:
-    """Encode the data of a METADATA entry, which replaces all four fields."""
-    return pack("<4I", *metadata)
+    """Encode the data of a METADATA entry, which replaces all five fields."""
+    return pack("<5I", *metadata)
 
 
 def _is_metadata(data: "Buffer") -> bool:
-    """Return True if `data` begins with four fields that are small enough for a frame."""
-    return len(data) >= _METADATA_SIZE and max(unpack_from("<4I", data)) < COUNTER_LIMIT
+    """Return True if `data` begins with five fields that are small enough for a frame."""
+    return len(data) >= _METADATA_SIZE and max(unpack_from("<5I", data)) < COUNTER_LIMIT
 
 
 def metadata_fence(field: int, value: int) -> bytes:
@@ -153,13 +153,13 @@ class Sessions:
 
     Attributes:
         state_machine: The state machine that commands are applied to.
-        metadata: The four fields of the cluster metadata, as of the last applied entry.
+        metadata: The five fields of the cluster metadata, as of the last applied entry.
     """
 
     def __init__(self, state_machine: "StateMachine") -> None:
         self.state_machine = state_machine
         self._open: list[_Session] = []  # in the order of opening; at most SESSIONS_MAX
-        self.metadata: tuple[int, ...] = (0, 0, 0, 0)
+        self.metadata: tuple[int, ...] = (0, 0, 0, 0, 0)
 
     def apply(self, index: int, kind: int, data: bytes) -> int | None:
         """Apply the committed entry at `index`.
@@ -174,7 +174,7 @@ class Sessions:
         if kind == OPEN_SESSION:
             return self._begin(index, data)
         if kind == METADATA and len(data) == _METADATA_SIZE and _is_metadata(data):
-            self.metadata = unpack("<4I", data)
+            self.metadata = unpack("<5I", data)
         if kind != SESSION_COMMAND:
             return None
         size = len(data)
@@ -284,7 +284,7 @@ class Sessions:
             starts.append(at)
             at = end
         self.state_machine.restore(*state)
-        self.metadata = unpack_from("<4I", data)
+        self.metadata = unpack_from("<5I", data)
         # Reuse the objects: new ones would lie behind the snapshot's chunks, and split the heap.
         self._open += [_Session(0, b"") for _ in starts[len(self._open) :]]
         del self._open[len(starts) :]

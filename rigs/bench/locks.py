@@ -7,19 +7,12 @@ from itertools import product
 from statistics import median
 
 from raftnow.firmware.api.lock import default_ttl_ms
-from raftnow.tools.sim.holders import Holder
+from raftnow.tools.sim.holders import Keeper
 from rigs.bench.cluster import BenchCluster
 
 _LOSSES = (0.0, 0.05, 0.2)
 _SHORT_TTL_MS = 1000
 _ROLES = ("follower", "leader")
-
-
-class _Keeper(Holder):
-    """An app that stays inside the lock until it loses it, and writes nothing."""
-
-    hold_mean_s = 1e9
-    write_share = 0.0
 
 
 class Contest(BenchCluster):
@@ -30,7 +23,7 @@ class Contest(BenchCluster):
         world = self.world
         self.ttl_ms = ttl_ms or default_ttl_ms(world.nodes[1].raft.settings)
         for node in world.nodes.values():
-            world.holders.append(_Keeper(world, node, (self.ttl_ms,)))
+            world.holders.append(Keeper(world, node, (self.ttl_ms,)))
 
     def holder(self) -> int | None:
         """Return the id of the node that is inside the lock, or None."""

@@ -5,11 +5,12 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 from random import Random
+from typing import Any
 
 from raftnow.tools.sim.faults import RandomFaults
 from raftnow.tools.sim.timing import MHZ
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, app_runs, endurance, output_runs
+from rigs.fuzz import api_runs, app_runs, endurance, output_runs, router_runs
 
 
 @dataclass(frozen=True)
@@ -32,7 +33,7 @@ class Profile:
     share: int
     summary: str
     new_world: Callable[..., World] = World
-    new_faults: Callable[..., RandomFaults] = RandomFaults
+    new_faults: Callable[..., Any] = RandomFaults
     sizes: tuple[int, ...] = (3, 5, 7)
     has_small_limits: bool = True
     mhz: int = 0
@@ -42,7 +43,7 @@ class Profile:
 
 PROFILES = {
     "basic": Profile(28, "Only the faults. The nodes' work takes no time"),
-    "timed": Profile(48, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
+    "timed": Profile(46, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
     "endurance": Profile(
         27,
         "A short endurance phase follows",
@@ -78,6 +79,16 @@ PROFILES = {
         sizes=(3, 5, 3),
         has_small_limits=False,  # the store must have space for the lock
         last_phase=output_runs.last_phase,
+    ),
+    "router": Profile(
+        2,
+        "Like `timed`, but the router fails, and that may cost no lock. Up to 20 nodes",
+        new_world=router_runs.FaultyRouterWorld,
+        new_faults=router_runs.RouterFaults,
+        sizes=router_runs.SIZES,
+        has_small_limits=False,
+        mhz=MHZ,
+        last_phase=router_runs.last_phase,
     ),
 }
 

@@ -79,6 +79,7 @@ class Holder:
         keeps_running: Set it to False to end the app.
     """
 
+    key = KEY
     hold_mean_s = 4.0
     write_share = 0.03  # of its polls while it is inside
 
@@ -131,7 +132,7 @@ class Holder:
         if not self.keeps_running:
             leases.release_all()
         elif claim is None or claim not in leases.claims:  # after a restart, or the end of an app
-            self._claim = leases.claim(KEY, self._random.choice(self._ttls_ms), self._wake)
+            self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
             self._boot, self._is_lost = self.node.boots, False
         elif not claim.token and not claim.is_full:
             if leases.enter(claim):
@@ -160,7 +161,7 @@ class Holder:
         command = set_command("lamp", "holder %d" % self._world.now_us)
         command = self._random.choice(
             (
-                while_held(KEY, claim.lease, command),
+                while_held(self.key, claim.lease, command),
                 leases.as_ephemeral(command),
                 leases.as_owner(delete_command("lamp")),
             )
@@ -178,6 +179,14 @@ class Holder:
             template = "node %d enters with token %d, after a holder with token %d"
             checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, highest)
         for other in world.holders:
-            if other is not self and other.token and self._real_us() < other.valid_us + _GRACE_US:
+            is_rival = other is not self and other.key == self.key
+            if is_rival and other.token and self._real_us() < other.valid_us + _GRACE_US:
                 template = "node %d enters while node %d holds the lock"
                 checks.broken(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)
+
+
+class Keeper(Holder):
+    """An app that stays inside the lock until it loses it, and writes nothing."""
+
+    hold_mean_s = 1e9
+    write_share = 0.0

@@ -4,11 +4,14 @@ The leader appoints the active gateway in the cluster metadata (raft.sessions). 
 node if that one is silent or reports a failure:
 
     leader                                 node 3
-    log entry: "3 is the gateway"      --> joins the router's network, connects to the broker
+    log entry: "3 is the gateway"      -->
+                                       <-- ADMIN_GATEWAY_REPORT with SCAN_REQUEST
+    log entry: "TTLs are extended"     --> joins the router's network, connects to the broker
                                        <-- ADMIN_GATEWAY_REPORT with its state, every second
 
 While a node joins a Wi-Fi network, it receives no frames for a few seconds. So the leader appoints
-itself only if it is alone. If no other node may be the gateway, it transfers its leadership.
+itself only if it is alone. If no other node may be the gateway, it transfers its leadership. And it
+first extends all key leases (firmware.services.leases), so that the scan costs no node its lock.
 
 Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
 effect only while that appointment is the latest one in the log.
@@ -17,7 +20,7 @@ effect only while that appointment is the latest one in the log.
 from struct import pack, unpack
 
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.node.metadata import EXTENSION, GATEWAY
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
@@ -40,6 +43,7 @@ FAILED = const(5)  # an unexpected error
 CONNECTING = const(6)  # no gateway is active yet
 SCAN_ABORTED = const(7)  # the scan for the router was aborted, because the quorum needs this node
 NO_NODE = const(8)  # no node that may be the gateway is reachable
+SCAN_REQUEST = const(9)  # not a state: the appointee waits for the leader to extend the TTLs
 
 _STATUS = "<BBI"
 # A report is its kind + number * NUMBER, and an appointment is a node id + number * NUMBER.
@@ -157,11 +161,25 @@ class Appointer:
 
     def _on_report(self, sender: int, report: int):
         """As leader, record a `report` from the node with the identity `sender`."""
-        if codes.id_of(sender) == self.appointee:
-            self.last_report = self._last = report
-            self.reported_ms = self.replica.now_ms()
-            if kind_of(report) == ACTIVE:
-                self._tries = 0
+        if codes.id_of(sender) != self.appointee:
+            return
+        if report == SCAN_REQUEST:
+            self._extend_ttls()
+            return
+        self.last_report = self._last = report
+        self.reported_ms = self.replica.now_ms()
+        if kind_of(report) == ACTIVE:
+            self._tries = 0
+
+    def _extend_ttls(self) -> None:
+        """As leader, begin an extension, unless a lock must fail over first. May raise Busy."""
+        replica = self.replica
+        if replica.state_machine.has_leases():
+            from raftnow.firmware.services.leases import leases_of  # only such clusters load it
+
+            if leases_of(replica).is_failover_due():
+                return
+        replica.set_metadata({EXTENSION: (replica.metadata()[EXTENSION] + 1) | 1})
 
     def status(self):
         """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""

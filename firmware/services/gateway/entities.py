@@ -77,6 +77,7 @@ _LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte i
 _STALE_MAX = const(64)  # retained topics queued for correction; a resync finds any others
 _RESHAPED_MAX = const(32)  # keys whose entity is yet to be changed; more cause a resync
 _TURNS = const(16)  # changed values leave at least two of this many turns to other work
+_BUSY_TURNS = const(4)  # while a write is in progress, a resync gets one of this many turns
 _RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker causes
 RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
@@ -268,6 +269,8 @@ class BrokerConnection:
             self._publish_key(self._dirty.pop(0), False)
         elif self._reshaped and (turn % 2 or is_idle):
             self._publish_key(next(iter(self._reshaped)), True)
+        elif turn % _BUSY_TURNS and self._replica.is_replicating():
+            return  # the rest is bulk work, which comes after writes
         elif self._stale:
             self._correct(*self._stale.pop())
         elif self._cursor is not None:

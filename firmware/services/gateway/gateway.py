@@ -6,7 +6,7 @@ channel, the cluster moves to that channel.
 """
 
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.node.metadata import EXTENSION, GATEWAY
 from raftnow.firmware.node.replica import APPLIED
 from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
@@ -18,6 +18,7 @@ from raftnow.firmware.services.gateway.appointer import (
     NUMBER,
     REJECTED,
     SCAN_ABORTED,
+    SCAN_REQUEST,
     Appointer,
 )
 from raftnow.raft import message as codes
@@ -38,7 +39,8 @@ _SOCKET_MS = const(10)  # nothing wakes the node when the broker has sent data
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
 _CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
-_ROUTER_MS = const(5000)
+_REQUEST_MS = const(200)  # between two SCAN_REQUESTs
+_ROUTER_MS = const(5000)  # firmware.services.leases extends the TTLs for longer than this
 _MOVE_MS = const(10_000)
 _CONNECT_MS = const(3000)
 _RETRY_MS = const(60_000)  # delay before a failed node retries, so that the others can try first
@@ -118,7 +120,7 @@ class Gateway(Appointer):
             self.wakes_on = 0
             return self._review_ms
         self.wakes_on = APPLIED
-        return now_ms + _SOCKET_MS
+        return self.replica.now_ms() + _SOCKET_MS  # a resync must not take all the time
 
     def _review(self, now_ms: int):
         """Appoint a gateway as leader, begin to act as the appointee, and report."""
@@ -225,10 +227,12 @@ class Gateway(Appointer):
         """Scan for the router and join its network. No frames are received during the scan."""
         replica, router = self.replica, self._router
         raft = replica.raft
+        yield from self._extend_leases()
         is_needed = yield from self._majority_needs_us()
         # If the quorum needs us, this read needs our ack, which resets the leader's quorum timer.
         yield from self._catch_up()
-        if not self.is_appointed() or raft.role == codes.LEADER and raft.configuration.majority > 1:
+        is_leading = raft.role == codes.LEADER and raft.configuration.majority > 1
+        if is_leading or not self.is_appointed() or not replica.metadata()[EXTENSION] % 2:
             raise GatewayError(CONNECTING)
         began_ms = replica.now_ms()
         # Leave time for one heartbeat to reach us, and for our ack to reach the leader.
@@ -241,6 +245,20 @@ class Gateway(Appointer):
             if now_ms - began_ms >= _ROUTER_MS:
                 raise GatewayError(NO_ROUTER, router.failure_reason())
             yield
+
+    def _extend_leases(self):
+        """Ask the leader to extend all TTLs, and give all holders time to renew."""
+        replica = self.replica
+        before = replica.metadata()[EXTENSION]
+
+        def is_extended():
+            return replica.metadata()[EXTENSION] >= (before + 1) | 1
+
+        while self.is_appointed() and not is_extended():
+            replica.tell(replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, SCAN_REQUEST)
+            yield from self._wait(is_extended, _REQUEST_MS)
+        if replica.state_machine.has_leases():
+            yield from self._wait(lambda: False, replica.raft.settings.election_max_ms)
 
     def _majority_needs_us(self):
         """Return True unless we overhear a quorum of other voters within an election timeout."""

@@ -187,6 +187,6 @@ def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
         node = ChannelNode()
         raft = node.raft
         raft.leader, raft.is_current = 2, lambda: True
-        raft.sessions.metadata = (channel, 0, 0, 0)
+        raft.sessions.metadata = (channel, 0, 0, 0, 0)
         node.run(1000)
         assert node.kept == kept

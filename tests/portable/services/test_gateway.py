@@ -573,3 +573,18 @@ def test_rarely_polled_gateway_stays_active():
     testbed = GatewayTestbed(turn_ms=100)
     testbed.run(3000)
     assert testbed.status()[2] == ACTIVE and testbed.status()[3] > 0
+
+
+def test_resync_gives_way_to_writes_but_ends():
+    def resync_ms(is_replicating):
+        testbed = GatewayTestbed()
+        for node in testbed.on():
+            holding({"key%d" % n: n for n in range(30)}, node.driver.state_machine)
+        testbed.run(2000)
+        testbed[testbed.gateway_id()].driver.replica.is_replicating = lambda: is_replicating
+        testbed.broker.kept.clear()
+        testbed.broker.publish_to_client("homeassistant/status", "online")
+        testbed.until(lambda: testbed.retained("store/key0"), 40_000)
+        return testbed.until(lambda: testbed.retained("store/key9"))
+
+    assert 2 * resync_ms(False) < resync_ms(True) < 3000

@@ -1,0 +1,150 @@
+"""The fuzz runs in which the router fails and returns, while nodes write and hold locks.
+
+Apart from the router, at most one node at a time has a fault, and in half of the runs none. So the
+firmware's own housekeeping is all that can keep the cluster from serving:
+
+    lock retention   See tools.sim.holders.require_lock_retention.
+    housekeeping     While no node has a fault, the leader stays, and so does each ephemeral key.
+    liveness         In the end, the router is found, even if every node holds a lock.
+"""
+
+import contextlib
+import io
+from collections.abc import Iterator
+from random import Random
+
+from raftnow.firmware.config.values import CHANNELS
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.sim.faults import demand, settle
+from raftnow.tools.sim.holders import TTLS_MS, Holder, require_lock_retention
+from rigs.router_world import RouterWorld
+
+HOUSEKEEPING = "housekeeping"
+SIZES = (3, 5, 3, 4, 3, 7, 3, 12, 3, 5, 3, 4, 3, 5, 3, 20, 3)  # the cost is quadratic in the size
+
+_KINDS = ("own_locks", "writes", "crashes", "isolation")
+_ROUTER_S = (2, 15)  # the range of the time between two changes of the router
+_FAULT_S = (1, 8)  # and of a node's fault, and of the pause after it
+_WRITE_MS = (50, 1000)  # and of the mean time between two writes
+_CONTENDERS = 3
+_TTL_PER_NODE_MS = 300  # if all hold locks: a leader cannot serve 50 renewals per second
+_SEARCH_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s
+
+
+class RouterFaults:
+    """The faults of one run, and its last phase. The arguments are those of RandomFaults.
+
+    They begin once all nodes have joined, and end `seconds` after the start of the run.
+
+    Raises:
+        ValueError: `only` names an unknown kind.
+    """
+
+    expired = ()  # the profile "apps" covers the gateway's timers
+
+    def __init__(self, world: "FaultyRouterWorld", seconds: float, only: str = "") -> None:
+        self._world = world
+        self._random = random = Random("%d/router" % world.seed)
+        self._end_us = int(1e6 * seconds)
+        self._writes = 0
+        self._term = 0  # in which the faults began; 0 until then
+        self._sensors: set[str] = set()  # the ephemeral keys that have been seen
+        self.kinds = [kind for kind in _KINDS[:2] if random.random() < 0.5]
+        self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))
+        if only:
+            self.kinds = only.split(",")
+        if not set(self.kinds) <= set(_KINDS):
+            raise ValueError("unknown kind of fault; choose from: " + ",".join(_KINDS))
+        self._node_faults = [kind for kind in self.kinds if kind in _KINDS[2:]]
+        world.faults = self
+        self._later(0, self._begin)
+
+    def _later(self, ms: float, function, *arguments) -> None:
+        at_us = self._world.now_us + int(1000 * ms)
+        if at_us < self._end_us:
+            self._world.at(at_us, lambda _: function(*arguments), None)
+
+    def _begin(self) -> None:
+        world, random = self._world, self._random
+        if not (world.leader() and world.checks.all_equal()):
+            self._later(100, self._begin)
+            return
+        self._term = max(world.checks.leaders)
+        require_lock_retention(world)
+        for node in random.sample(world.alive(), _CONTENDERS):
+            world.holders.append(Holder(world, node))
+            command = set_command("sensor %d" % node.id, 1)
+            world.recorded(node).propose(node.leases.as_ephemeral(command), lambda *result: None)
+        if "own_locks" in self.kinds:
+            self._lock_all()
+        if "writes" in self.kinds:
+            self._write(random.uniform(*_WRITE_MS))
+        if self._node_faults:
+            self._later(1000 * random.uniform(*_FAULT_S), self._begin_node_fault)
+        else:
+            self._check_housekeeping()
+        self._later(1000, self._change_router)
+
+    def _lock_all(self) -> list[Holder]:
+        world = self._world
+        ttls_ms = [max(ttl_ms, _TTL_PER_NODE_MS * len(world.nodes)) for ttl_ms in TTLS_MS]
+        return [world.keep_own_lock(each, self._random.choice(ttls_ms)) for each in world.nodes]
+
+    def _change_router(self) -> None:
+        broker, random = self._world.broker, self._random
+        channels = (0, 0, broker.channel, random.randint(1, CHANNELS))
+        self._world.set_router(random.choice(channels))
+        self._later(1000 * random.uniform(*_ROUTER_S), self._change_router)
+
+    def _write(self, mean_ms: float) -> None:
+        self._writes += 1
+        node = self._random.choice(self._world.alive())
+        self._world.propose(node.id, set_command("count", self._writes))
+        self._later(self._random.expovariate(1 / mean_ms), self._write, mean_ms)
+
+    def _begin_node_fault(self) -> None:
+        world, random = self._world, self._random
+        holders = [holder.node.id for holder in world.holders[:_CONTENDERS] if holder.token]
+        victim = random.choice(random.choice((holders, [])) or list(world.nodes))
+        if random.choice(self._node_faults) == "crashes":
+            world.crash(victim)
+        else:
+            world.partition([[victim], [other for other in world.nodes if other != victim]])
+        self._later(1000 * random.uniform(*_FAULT_S), self._end_node_fault, victim)
+
+    def _end_node_fault(self, victim: int) -> None:
+        self._world.heal()
+        self._world.restart(victim)
+        self._later(1000 * self._random.uniform(*_FAULT_S), self._begin_node_fault)
+
+    def _check_housekeeping(self) -> None:
+        checks = self._world.checks
+        if max(checks.leaders) != self._term:
+            checks.broken(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
+        sensors = {key for key, _ in checks.store.items() if key.startswith("sensor")}
+        if self._sensors - sensors:
+            checks.broken(HOUSEKEEPING, "%s has expired", min(self._sensors - sensors))
+        self._sensors = sensors
+        self._later(100, self._check_housekeeping)
+
+    def play(self) -> None:
+        """Move the router while every node holds a lock, and require a gateway."""
+        world = self._world
+        holders = self._lock_all()
+        demand(world, lambda: all(holder.token for holder in holders), "a lock on every node")
+        world.set_router(self._random.randint(1, CHANNELS))
+        demand(world, world.has_gateway, "a gateway", _SEARCH_MS)
+        settle(world)
+
+
+class FaultyRouterWorld(RouterWorld):
+    """The world of a run, which knows its `faults`."""
+
+    faults: RouterFaults
+
+
+@contextlib.contextmanager
+def last_phase(world: FaultyRouterWorld, faults_s: float) -> Iterator[RouterFaults]:
+    """Enclose a run."""
+    with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
+        yield world.faults

@@ -1,0 +1,76 @@
+"""Scanning for the router costs no node its lock, its ephemeral keys or its leadership."""
+
+import pytest
+
+from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.sim.holders import Keeper, require_lock_retention
+from rigs.fuzz import campaign
+from rigs.router_world import RouterWorld
+
+
+def with_a_gateway(nodes: int = 3, **settings) -> RouterWorld:
+    world = RouterWorld(1, nodes, settings=settings)
+    require_lock_retention(world)
+    assert world.run_until_true(world.has_gateway, 5000)
+    return world
+
+
+def scans(world: RouterWorld) -> int:
+    return sum(node.router.tries for node in world.nodes.values())
+
+
+def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_lock():
+    world = with_a_gateway(ephemeral_s=1)
+    holders = [world.keep_own_lock(node_id, 1000) for node_id in world.nodes]
+    for node in world.nodes.values():
+        command = node.leases.as_ephemeral(set_command(node.id, 1))
+        world.propose(node.id, command)
+    world.run(1000)
+    tokens, leader = [holder.token for holder in holders], world.leader()
+    world.set_router(0)
+    world.run(15_000)
+    world.set_router(13)
+    assert world.run_until_true(world.has_gateway, 30_000) and scans(world) > 3
+    assert all(tokens) and [holder.token for holder in holders] == tokens
+    assert len(world.stores()[leader]) == 3 and len(world.checks.leaders) == 1
+
+
+def test_scan_of_a_voter_that_the_quorum_needs_does_not_cost_the_leader_its_lock():
+    world = with_a_gateway(2)
+    holder = world.keep_own_lock(world.leader(), 1000)
+    world.run(1000)
+    token = holder.token
+    world.set_router(0)
+    assert world.run_until_true(lambda: scans(world) > 1, 70_000)
+    world.run(5000)
+    assert holder.token == token > 0 and len(world.checks.leaders) == 1
+
+
+def test_lock_fails_over_before_the_gateway_that_has_died_with_it():
+    world = with_a_gateway()
+    gateway = world.nodes[1].running.replica.metadata()[GATEWAY] & 0xFF
+    world.holders.append(Keeper(world, world.nodes[gateway], (2000,)))
+    world.run(15_000)  # until the TTLs are normal again
+    world.holders.append(Keeper(world, world.nodes[world.leader()], (2000,)))
+    world.crash(gateway)
+    world.set_router(1)
+    assert world.run_until_true(lambda: world.holders[1].token, 2200)
+    assert world.run_until_true(world.has_gateway, 2000)
+
+
+def test_fuzz_run_is_deterministic():
+    result = campaign.run(2, 3, 10, profile="router")
+    assert result["ok"] and result["locks"], result
+    assert campaign.run(2, 3, 10, profile="router")["hash"] == result["hash"]
+
+
+def test_unknown_kind_of_fault_is_rejected():
+    with pytest.raises(ValueError, match="choose from"):
+        campaign.run(1, only="loss", profile="router")
+
+
+@pytest.mark.slow
+def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
+    result = campaign.run(41, 12, profile="router")
+    assert result["ok"], result
