@@ -7,7 +7,7 @@ protocols are structural, and complete: a node uses nothing that they do not dec
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
-from raftnow.raft.interfaces import Buffer, Radio
+from raftnow.raft.interfaces import Buffer, Radio, Spool
 from raftnow.raft.membership import Configuration
 from raftnow.raft.settings import Settings
 
@@ -69,6 +69,11 @@ class JournalStorage(Protocol):
     It persists records in order, and knows which states a power cut can leave. The journal defines
     what the records mean. If a method raises OSError, the node must restart.
     """
+
+    @property
+    def spool(self) -> Spool:
+        """Temporary storage on the same medium. The journal takes precedence over it."""
+        ...
 
     # Reading, once after boot.
 

@@ -7,11 +7,12 @@ virtual boards, in the simulator and in the tests. `raft.core` describes what a 
 >>> from random import Random
 >>> from raftnow.firmware.store import kvstore
 >>> from raftnow.raft import auth, core, membership, message, settings, wire
+>>> from raftnow.tools.sim.memory_storage import MemorySpool
 >>> voters = membership.Configuration([(node_id, 1, message.VOTER, 0) for node_id in (1, 2, 3)])
 >>> nodes = {}
 >>> for node_id in (1, 2, 3):
-...     store, rng = kvstore.KeyValueStore(), Random(node_id)
-...     node = core.Raft(node_id, 1, voters, store, settings.Settings(), rng.randrange)
+...     store, spool, rng = kvstore.KeyValueStore(), MemorySpool(), Random(node_id)
+...     node = core.Raft(node_id, 1, voters, store, spool, settings.Settings(), rng.randrange)
 ...     node.start(now_ms=0)
 ...     nodes[node] = wire.Codec(1, auth.SecretRing(b"the cluster's secret"), node_id, 1)
 >>> def broadcast(sender, outgoing):
@@ -31,6 +32,7 @@ virtual boards, in the simulator and in the tests. `raft.core` describes what a 
 ...             node.saved()  # a real driver first writes to its Storage
 ...         node.send(lambda outgoing: broadcast(node, outgoing))
 ...         node.apply(lambda index, entry, result: None)
+...         node.send_chunks(lambda outgoing: broadcast(node, outgoing))
 >>> [node.state_machine.get("lamp") for node in nodes]
 [1, 1, 1]
 """

@@ -282,8 +282,11 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
         index: The backtracking hint: the highest index at which the logs may match.
         term: The term of our entry at `index`.
     """
-    if raft.identity in raft.configuration.learners and not _is_requested(raft, message):
-        if not _is_learners_turn(raft, message.count + raft.id):
+    if not _is_requested(raft, message):
+        if raft.now_ms < raft.incoming.quiet_until_ms:
+            return
+        is_learner = raft.identity in raft.configuration.learners
+        if is_learner and not _is_learners_turn(raft, message.count + raft.id):
             return
     ack_state = raft.ack_state
     if ack_state.gap_index is None or index < ack_state.gap_index:

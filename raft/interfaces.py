@@ -3,11 +3,12 @@
 This module exists for readers and type checkers, and is not part of the firmware. The protocols are
 structural: implementations do not inherit from them.
 
-The core calls the `StateMachine` directly, but never `Storage` or `Radio`. The driver calls those,
-in the order that `raft.core` prescribes. Raft's guarantees depend on the contracts below.
+The core calls the `StateMachine` and the `Spool` directly, but never `Storage` or `Radio`. The
+driver calls those, in the order that `raft.core` prescribes. Raft's guarantees depend on the
+contracts below.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from raftnow.raft.log import Log
@@ -73,12 +74,13 @@ class StateMachine(Protocol):
         """
         ...
 
-    def restore(self, *parts: Buffer) -> None:
+    def restore(self, parts: Iterable[Buffer], /) -> None:
         """Replace the whole state.
 
         Args:
-            *parts: A result of `snapshot_view`, perhaps from another node, and split anywhere. Keep
-                no reference to them.
+            parts: A result of `snapshot_view`, perhaps from another node, and split anywhere. They
+                can be iterated several times, so they need not all be in memory at once. Keep no
+                reference to them.
 
         Raises:
             ValueError: The data is not such a result. The state must then be unchanged.
@@ -93,6 +95,32 @@ class StateMachine(Protocol):
         Returns:
             An integer of 30 bits, the same for the same state.
         """
+        ...
+
+
+class Readable(Protocol):
+    """Snapshot data of `size` bytes: a `Snapshot`, or a `Spool`."""
+
+    size: int
+
+    def read(self, offset: int, size: int, /) -> Buffer:
+        """Return a copy of `size` bytes from `offset` on, or of fewer at the end of the data."""
+        ...
+
+
+class Spool(Readable, Protocol):
+    """Temporary storage for one snapshot in transit, such as `firmware.storage.ring_storage.Spool`.
+
+    It need not survive a restart, and safety does not depend on it, because a snapshot has a
+    checksum. If its space is needed between two calls, it may discard its data: `size` is then 0.
+    """
+
+    def reset(self, size: int, /) -> None:
+        """Discard the data, and reserve `size` bytes (up to 65,535), or none if it lacks them."""
+        ...
+
+    def write(self, offset: int, data: Buffer, /) -> None:
+        """Store `data` at `offset`, as far as space is reserved. Each byte is written only once."""
         ...
 
 

@@ -41,7 +41,7 @@ from raftnow.raft.message import (
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable
 
     from raftnow.raft.interfaces import Buffer, StateMachine
 
@@ -263,7 +263,7 @@ class Sessions:
             parts[-1].extend(each.results)
         return parts
 
-    def restore(self, data: "Buffer", state: "Sequence[Buffer]") -> None:
+    def restore(self, data: "Buffer", state: "Iterable[Buffer]") -> None:
         """Replace the session table, the cluster metadata and the state machine's state.
 
         Args:
@@ -283,9 +283,9 @@ class Sessions:
                 raise ValueError("invalid session table at byte %d" % at)
             starts.append(at)
             at = end
-        self.state_machine.restore(*state)
+        self.state_machine.restore(state)
         self.metadata = unpack_from("<5I", data)
-        # Reuse the objects: new ones would lie behind the snapshot's chunks, and split the heap.
+        # Reuse the objects: new ones would lie behind the snapshot's parts, and split the heap.
         self._open += [_Session(0, b"") for _ in starts[len(self._open) :]]
         del self._open[len(starts) :]
         for position, at in enumerate(starts):

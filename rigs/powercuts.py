@@ -1,17 +1,17 @@
 """The power-cut sweep: cut the power before and during every flash operation of the journal.
 
-A run records everything that a node writes to its journal. For each flash operation, `check_run`
-reconstructs the flash contents that a power cut would have left. A node must restart from them
-without losing anything that was synced, and then continues until the next power cut. At the end of
-the run, the flash is corrupted in ways that no power cut can cause, and the journal must detect
-that.
+A run records everything that a node writes to its journal, and to its spool while it sends or
+receives a snapshot. For each flash operation, `check_run` reconstructs the flash contents that a
+power cut would have left. A node must restart from them without losing anything that was synced,
+and then continues until the next power cut. At the end of the run, the flash is corrupted in ways
+that no power cut can cause, and the journal must detect that.
 """
 
 import time
 from binascii import crc32
 from functools import partial
 
-from raftnow.firmware.storage.base import SNAPSHOT, JournalDamaged
+from raftnow.firmware.storage.base import FULL, SNAPSHOT, JournalDamaged
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.reader import SIZES, Recovered
 from raftnow.raft.log import Log
@@ -30,6 +30,7 @@ _SYNCED = 4  # the newest state is synced: from now on, the node must recover it
 _CHECKPOINT = 5  # power cuts start after this event; the events before it fill the flash
 NO_SNAPSHOT = Snapshot(0, 0)
 FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]  # the most snapshot data in one record
+_CHUNK = 1000  # larger than in a frame, so that a transfer ends within a run
 _DAMAGES = 6  # corruptions that are tried at the end of a run, one at a time
 _AGAIN = "make powercuts SEED=%d SEEDS=1"
 
@@ -89,7 +90,7 @@ def summarize(found):
         found.vote,
         snapshot.index,
         snapshot.term,
-        snapshot_digest(*snapshot.parts),
+        snapshot_digest(snapshot.parts),
         len(found.entries),
         crc,
         max(found.applied_index, snapshot.index),
@@ -107,6 +108,9 @@ class JournalUser:
         self._rng = rng
         self._tell = report
         self._journal = Journal(medium.open())
+        self._spool = self._journal.storage.spool
+        self._in_transit = b""  # the snapshot that the spool is for
+        self._missing = []  # the offsets of its chunks that are not in the spool yet
         try:
             self.known = self._journal.recover()
         except JournalDamaged as error:
@@ -134,9 +138,17 @@ class JournalUser:
 
     def act(self):
         """Perform one random operation. Raises OSError if the flash is full or faulty."""
+        try:
+            self._act()
+        except OSError as error:
+            if error.errno == FULL and self._spool.size:
+                raise DataLost("the spool has taken the journal's space")
+            raise
+
+    def _act(self):  # noqa: C901
         rng = self._rng
         entries = self.known.entries
-        how = rng.below(11)
+        how = rng.below(14)
         if how < 3:
             self._apply()  # the first record of entries carries the index
             for _ in range(1 + rng.below(4)):
@@ -157,6 +169,8 @@ class JournalUser:
             self._apply()
             self._will_be_known()
             self._journal.applied(self.known.applied_index)
+        elif how > 10:
+            self._transfer()
         else:
             self._journal.storage.background_erase()
             return
@@ -210,6 +224,29 @@ class JournalUser:
                 return
         known.term += rng.below(2)
         self._rewrite()
+
+    def _transfer(self):
+        """Begin, continue or complete a snapshot in transit. Other operations come in between."""
+        rng, spool = self._rng, self._spool
+        if not spool.size or rng.one_in(8):
+            self._in_transit = (rng.bytes(7) * 700)[: rng.pick((100, 1500, 4900))]
+            spool.reset(len(self._in_transit))
+            self._missing = list(range(0, spool.size, _CHUNK))
+        for _ in range(min(1 + rng.below(4), len(self._missing))):
+            offset = self._missing.pop(rng.below(len(self._missing)))
+            spool.write(offset, self._in_transit[offset : offset + _CHUNK])
+        if self._missing or not spool.size:
+            return
+        if spool.read(0, spool.size) != self._in_transit:
+            raise DataLost("the spool has changed its data")
+        if rng.below(2):
+            return  # a leader keeps it for further followers
+        spool.reset(0)
+        known = self.known
+        known.snapshot = Snapshot(self._last_index() + 5, known.term, [self._in_transit[:1500]])
+        known.entries = []
+        self._will_be_known()
+        self._journal.snapshot(known.snapshot)
 
     def _rewrite(self):
         known = self.known

@@ -65,7 +65,7 @@ from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.membership import Configuration
 from raftnow.raft.settings import Settings
 
-raft = Raft(1, 1, Configuration(), KeyValueStore(), Settings(), lambda n: 0)
+raft = Raft(1, 1, Configuration(), KeyValueStore(), None, Settings(), lambda n: 0)
 raft.commit(raft.append((1, 0, b"")))
 raft.truncate(1)
 """

@@ -319,11 +319,11 @@ def test_the_store_survives_every_command_and_snapshot(data):
         before = one.snapshot()
         code = one.apply(command)
         assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
-    KeyValueStore().restore(one.snapshot())  # any reachable state must be restorable
+    KeyValueStore().restore([one.snapshot()])  # any reachable state must be restorable
     snapshot_data = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()
     try:
-        other.restore(snapshot_data)
+        other.restore([snapshot_data])
     except ValueError:
         snapshot_data = before
     assert other.snapshot() == snapshot_data

@@ -1,6 +1,6 @@
 """The driver: the order of a node's step, and when the next one is due.
 
-    receive -> run the timers -> persist -> send -> apply
+    receive -> run the timers -> persist -> send -> apply -> send a snapshot's chunks
 
 Boards and the simulator run the same code; firmware.assemble builds it. A step sleeps only briefly,
 until the time slot of an ack or a relayed frame. If it raises, the node must restart, so that it
@@ -143,6 +143,8 @@ class Driver:
         self.replica.reads.tick()
         if raft.outbox.waiting:
             raft.send(self._send)
+        if raft.outgoing.waiting:
+            raft.send_chunks(self._send)
         if raft.snapshot is not snapshot or has_saved and persistence.journal.needs_compaction():
             persistence.compact(self._keep_alive)
 

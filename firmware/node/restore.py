@@ -27,7 +27,7 @@ def restore(
     Raises:
         JournalDamaged: The journal belongs to a different state machine.
     """
-    identity = hardware.identity
+    identity, settings, spool = hardware.identity, config.settings, journal.storage.spool
     stored = None
     try:
         stored = journal.recover()
@@ -41,7 +41,7 @@ def restore(
         # A node without an identity takes no part in Raft, so its epoch need not be durable.
         epoch = _draw_epoch(hardware)
         nobody = Configuration()
-        raft = Raft(config.id, 0, nobody, store, config.settings, hardware.random_below, epoch)
+        raft = Raft(config.id, 0, nobody, store, spool, settings, hardware.random_below, epoch)
         return raft, codes.LOST, lost
 
     initial = config.initial_configuration
@@ -54,7 +54,7 @@ def restore(
     journal.epoch(epoch)
     journal.sync()
     raft = Raft(
-        config.id, incarnation, initial, store, config.settings, hardware.random_below, epoch
+        config.id, incarnation, initial, store, spool, settings, hardware.random_below, epoch
     )
     try:
         raft.restore(stored.term, stored.vote, stored.entries, stored.snapshot)

@@ -9,7 +9,16 @@ from raftnow.firmware.node import counts
 from raftnow.firmware.node.replica import FROM_NODES, IDLE_MS
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
-from raftnow.raft.wire import COPY, DST_AT, EPOCH_MS, FRAME_MAX, HEADER_SIZE, TYPE_AT, sender_of
+from raftnow.raft.wire import (
+    COPY,
+    DST_AT,
+    EPOCH_MS,
+    FRAME_MAX,
+    HEADER_SIZE,
+    TYPE_AT,
+    cluster_of,
+    sender_of,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -37,7 +46,9 @@ HANDLED = const(2)
 
 _FRAMES_PER_STEP = const(32)  # bounds how long incoming frames can delay a journal write
 _TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
-_REPEATED = (codes.FORWARD, codes.READ, codes.HELLO, codes.VOTE_REQUEST)  # until they take effect
+# An overloaded node drops these frames unread, because their senders repeat them: the less urgent,
+# the sooner (docs/design/protocol.md, "Priorities"). The lags are in half heartbeat periods.
+_LAG_MAX = {codes.HELLO: 1, codes.VOTE_REQUEST: 2, codes.FORWARD: 4, codes.READ: 4}
 _DISCOVERY = (codes.DISCOVER, codes.ANNOUNCE)
 _FOR_THE_CORE = (
     codes.APPEND,
@@ -105,6 +116,7 @@ class Transport:
         self._out = memoryview(bytearray(FRAME_MAX))
         self._frame = self._out  # reused while consecutive frames have the same length
         self._leader_rssi = 0
+        self._is_behind = False  # whether the last AppendEntries has committed entries that we lack
         self._caught_up_ms = 0  # when the receive queue was last empty
         self._stall_ms = raft.settings.heartbeat_ms // 2  # a longer gap between polls is a stall
         to_core = self._to_core  # each lookup would allocate 16 bytes
@@ -152,17 +164,19 @@ class Transport:
         frame, raft = self.radio.frame, self._raft
         if length < HEADER_SIZE:
             return False
-        is_late = now_ms - self._caught_up_ms > raft.settings.heartbeat_ms
-        if is_late and frame[TYPE_AT] in _REPEATED:
-            # Overload: frames arrive faster than this node reads them, so heartbeats, responses and
-            # renewals come first. If it fell further behind, it would drop all frames as too old.
+        kind = frame[TYPE_AT]
+        if kind in _LAG_MAX and now_ms - self._caught_up_ms > _LAG_MAX[kind] * self._stall_ms:
+            # Overload: frames arrive faster than this node reads them. If it fell further behind,
+            # it would drop all frames as too old.
             self.drops["late"] += 1
             return True
         if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():
             return False  # these need every authentic frame
+        if kind == codes.SNAPSHOT and frame[DST_AT] != raft.id:
+            return not self._is_behind and cluster_of(frame) == self.codec.cluster
         if self.codec.is_relevant(frame):
-            return frame[TYPE_AT] == codes.VOTE and raft.role == codes.LEADER  # already elected
-        if frame[TYPE_AT] != codes.ACK or frame[DST_AT] != raft.leader:
+            return kind == codes.VOTE and raft.role == codes.LEADER  # already elected
+        if kind != codes.ACK or frame[DST_AT] != raft.leader:
             return True
         # A voter's ack shows what is committed, and whether our own ack is still needed.
         if raft.commit_index == raft.log.last_index and raft.ack_state.due_ms is None:
@@ -237,7 +251,7 @@ class Transport:
         if self._neighbours.is_listening:
             self._neighbours.note(message, self.radio.rssi, self.relay.is_copy)
         if message.dst != self.codec.src and message.dst != codes.EVERYONE:
-            if kind != codes.ACK:
+            if kind != codes.ACK and kind != codes.SNAPSHOT:
                 return False
         if self._joining.is_participating or kind == codes.HELLO or kind == codes.WELCOME:
             self._raft.set_time(now_ms)
@@ -272,7 +286,8 @@ class Transport:
         if message.type == codes.APPEND:
             raft = self._raft
             self._replica.cluster_clock.on_heartbeat(message.time_ms, raft.now_ms)
-            if raft.commit_index >= message.commit_index:
+            self._is_behind = raft.commit_index < message.commit_index
+            if not self._is_behind:
                 self._replica.in_sync_until_ms = raft.now_ms + raft.settings.absent_ms
             if self.relay.is_copy:
                 # All far nodes miss what their relay node misses, so together they would elect a

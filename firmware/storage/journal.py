@@ -172,8 +172,8 @@ class Journal:
 
         Later entries are retained only if the log has a matching entry at that index (§7).
         """
-        for number, chunk in enumerate(snapshot.chunks(CHUNK)):
-            self._chunk(snapshot, number * CHUNK, chunk)
+        for offset in range(0, snapshot.size or 1, CHUNK):
+            self._chunk(snapshot, offset, snapshot.read(offset, CHUNK))
 
     def needs_compaction(self):
         """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""

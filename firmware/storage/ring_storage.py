@@ -15,6 +15,9 @@ bits. A new chain becomes valid when its first sector is marked `complete`, and 
 chain erased. A sector is marked `closed` when the next one is opened. So if the newest sector found
 at boot is closed, sectors are missing, and the node must not vote. Together, these rules ensure
 that an older chain is never mistaken for the newest. docs/design/internals.md has a diagram.
+
+The spool borrows erased sectors for a snapshot in transit. They lose their "erased" header before
+they receive data, and never get an "opened" one. So after a restart, they are merely dirty.
 """
 
 from array import array
@@ -43,6 +46,7 @@ _DIRTY = const(0)  # unused, and must be erased
 _READY = const(1)  # unused and erased
 _TAKEN = const(2)  # part of the current chain, or of the new one that is being written
 _BAD = const(3)  # cannot be erased or read
+_SPOOLED = const(4)  # lent to the spool
 
 _AHEAD_AT_BOOT = const(2)
 _RESERVE = const(3)  # sectors: enough for one compaction
@@ -74,8 +78,9 @@ class RingStorage(WearCounters):
                 % (count, _SECTORS_MIN, SECTOR)
             )
         self.sectors = count
+        self.spool = Spool(self, partition)
         self._flash = partition
-        self._uses = bytearray(count)  # each sector's state: _DIRTY, _READY, _TAKEN or _BAD
+        self._uses = bytearray(count)  # each sector's state
         self._erases = array("I", [0] * count)  # each sector's lifetime erase count
         self._chain = []  # sectors of the current chain, oldest first
         self._previous_sequences = []  # during recovery: `before` of each sector in the chain
@@ -388,10 +393,34 @@ class RingStorage(WearCounters):
         """Return an erased sector. If none is ready, erase one now, which delays the write."""
         while not self.ready:
             if not self.dirty:
+                self.spool.reset(0)  # the journal comes first
+            if not self.dirty:
                 raise OSError(_ENOSPC)
             self.forced += 1
             self.erase_sector(self._next(_DIRTY))
         return self._next(_READY)
+
+    def lend_sector(self) -> int | None:
+        """Return an erased sector that is no longer marked as such, or None if none is left."""
+        while self.ready or self.dirty:
+            if not self.ready:
+                self.forced += 1
+                self.background_erase()
+                continue
+            sector = self._next(_READY)
+            try:
+                self._program(sector, 0, _INVALID_HEADER[:_OPENED])
+            except OSError:
+                self._use(sector, _BAD)
+                continue
+            self._use(sector, _SPOOLED)
+            self._opened += 1
+            return sector
+        return None
+
+    def take_back(self, sector: int) -> None:
+        """Take back a sector from `lend_sector`."""
+        self._use(sector, _DIRTY)
 
     # Background erase.
 
@@ -486,6 +515,50 @@ class RingStorage(WearCounters):
                 return False
             at += len(_BLANK)
         return True
+
+
+class Spool:
+    """A `raft.interfaces.Spool` in sectors of `ring`, which is on `partition`.
+
+    It verifies nothing, because a snapshot has its own checksum.
+    """
+
+    def __init__(self, ring: RingStorage, partition: "Any") -> None:
+        self.size = 0
+        self._ring = ring
+        self._flash = partition
+        self._sectors: list[int] = []
+
+    def reset(self, size: int) -> None:
+        """Discard the data, and reserve `size` bytes, or none if the ring lacks them."""
+        while self._sectors:
+            self._ring.take_back(self._sectors.pop())
+        self.size = size
+        while len(self._sectors) * (SECTOR - _RECORDS) < size:
+            sector = self._ring.lend_sector()
+            if sector is None:
+                self.reset(0)
+                return
+            self._sectors.append(sector)
+
+    def write(self, offset: int, data: "Buffer") -> None:
+        """Store `data` at `offset`, as far as space is reserved."""
+        self._transfer(self._flash.writeblocks, offset, data)
+
+    def read(self, offset: int, size: int) -> bytearray:
+        """Return `size` bytes from `offset` on, or fewer at the end of the data."""
+        data = bytearray(max(0, min(size, self.size - offset)))
+        self._transfer(self._flash.readblocks, offset, data)
+        return data
+
+    def _transfer(self, operation: "Any", offset: int, data: "Buffer") -> None:
+        """Call `operation(sector, part of data, offset in the sector)` for each sector."""
+        rest = memoryview(data)[: max(0, self.size - offset)]
+        while len(rest):
+            number, at = divmod(offset, SECTOR - _RECORDS)
+            size = min(len(rest), SECTOR - _RECORDS - at)
+            operation(self._sectors[number], rest[:size], _RECORDS + at)
+            rest, offset = rest[size:], offset + size
 
 
 def _is_good(head: "Buffer", begin: int, end: int):

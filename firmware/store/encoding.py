@@ -25,7 +25,7 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator
 
     from raftnow.raft.interfaces import Key, Value
 
@@ -193,7 +193,7 @@ def key_at(data: "Bytes", at: int) -> bytes:
     return bytes(data[at + 1 : at + 1 + data[at]])
 
 
-def record_sizes(parts: "Sequence[Bytes]") -> bytearray:
+def record_sizes(parts: "Iterable[Bytes]") -> bytearray:
     """Return the size of each record in the concatenation of `parts`.
 
     Except in leases, it reads only the lengths: `key_end` and `value_end` are slow on a chip.

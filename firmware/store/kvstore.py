@@ -59,7 +59,7 @@ from raftnow.raft.wire import COMMAND_MAX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
     from typing import Any
 
     from raftnow.raft.interfaces import Buffer, Key, Value
@@ -464,8 +464,8 @@ class KeyValueStore:
         """Return the result of `snapshot` without a copy. It changes with the store."""
         return self.buffer
 
-    def restore(self, *parts: "Buffer") -> None:
-        """Replace the contents with a snapshot, which may be split anywhere.
+    def restore(self, parts: "Iterable[Buffer]") -> None:
+        """Replace the contents with a snapshot, which may be split anywhere, and is read thrice.
 
         Only the framing and the leases are checked. A store accepts nothing but valid keys and
         values, and its snapshot arrives with a checksum. To check them again would take a chip

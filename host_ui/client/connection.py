@@ -232,7 +232,7 @@ class Connection(StoreApi):
             # After a failover, the next node may be behind. A watcher must never go back.
             if reading.state == DONE and reading.applied_index > self._copy_index:
                 self._copy_index = reading.applied_index
-                self._copy.restore(reading.mirror.snapshot())
+                self._copy.restore([reading.mirror.snapshot()])
             await self._wait(lambda: False, AGAIN_MS)
             await self._wait(lambda: self._is_copy_behind() or self._is_confirmation_due())
 

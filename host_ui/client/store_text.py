@@ -51,7 +51,7 @@ _NOTHING = "nothing"
 def store_of(data: bytes) -> KeyValueStore:
     """Restore a store of any size from snapshot data. Raises ValueError if that is corrupt."""
     store = KeyValueStore(0xFFFF)
-    store.restore(data)
+    store.restore([data])
     return store
 
 

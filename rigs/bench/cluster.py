@@ -3,6 +3,7 @@ and collisions.
 """
 
 from collections.abc import Callable
+from itertools import takewhile
 from math import cos, pi, sin
 from statistics import median, quantiles
 
@@ -150,14 +151,15 @@ class BenchCluster:
         for number in range(strings):
             self.write(self.world.leader(), set_command("text %d" % number, "x" * VALUE_MAX_BYTES))
 
-    def fill_up(self) -> int:
+    def fill_up(self, at_once: int = 1) -> int:
         """Fill the store with keys of ten letters and integer values. Return how many fit."""
-        keys = 0
+        keys, writer = 0, next(n for n in self.followers() if self.world.nodes[n].alive)
         while keys < _KEYS_MAX:
-            asked = self.try_write(self.followers()[0], set_command(_KEY % keys, 1 << 20))
-            if asked.code == FULL:
+            commands = [set_command(_KEY % (keys + n), 1 << 20) for n in range(at_once)]
+            codes = [asked.code for asked in self.try_writes(writer, commands)]
+            keys += len(list(takewhile(COMMITTED.__eq__, codes)))
+            if FULL in codes:
                 break
-            keys += asked.code == COMMITTED
         return keys
 
     def keep_writing(
@@ -173,19 +175,20 @@ class BenchCluster:
         world = self.world
         done = dict.fromkeys(node_ids, 0)
         end_ms = world.now_ms + 1000 * seconds
-        pending = [self._propose(node_id) for node_id in node_ids for _ in range(tasks)]
+        pending = [self.propose(node_id) for node_id in node_ids for _ in range(tasks)]
 
         def replace_returned():
             for position, asked in enumerate(pending):
                 if asked.took_ms is not None:
                     done[asked.node] += asked.code == COMMITTED
-                    pending[position] = self._propose(asked.node)
+                    pending[position] = self.propose(asked.node)
             return until()
 
         world.run_until_true(replace_returned, end_ms - world.now_ms)
         return list(done.values())
 
-    def _propose(self, node_id: int, command: bytes | None = None):
+    def propose(self, node_id: int, command: bytes | None = None):
+        """Propose `command` (by default any write) at a node, and return the Proposal at once."""
         self._written += 1
         usual = set_command(_KEY % (self._written % 5), (1 << 20) + self._written)
         return self.world.propose(node_id, command or usual)
@@ -200,8 +203,12 @@ class BenchCluster:
 
     def try_write(self, node_id: int, command: bytes | None = None):
         """Propose `command` at a node once, and return the Proposal when the call has returned."""
-        asked = self._propose(node_id, command)
-        self.wait(lambda: asked.took_ms is not None)
+        return self.try_writes(node_id, [command])[0]
+
+    def try_writes(self, node_id: int, commands: list):
+        """As `try_write`, for several commands at once."""
+        asked = [self.propose(node_id, command) for command in commands]
+        self.wait(lambda: all(each.took_ms is not None for each in asked))
         return asked
 
     def flood(self, rate, seconds):
@@ -211,7 +218,7 @@ class BenchCluster:
         asked = []
         nodes = list(self.world.nodes)
         for number in range(int(rate * seconds)):
-            asked.append(self._propose(nodes[number % len(nodes)]))
+            asked.append(self.propose(nodes[number % len(nodes)]))
             self.world.run(1000 / rate)
         return asked
 

@@ -7,7 +7,7 @@ import pathlib
 from rich.console import Console
 from rich.table import Table
 
-from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay, serial
+from rigs.bench import benchmarks, button, catching_up, chip, layouts, locks, plots, relay, serial
 from rigs.bench.goals import check_goals
 from rigs.docs import markup, tables
 
@@ -28,6 +28,8 @@ BENCHMARKS = {
         benchmarks.hand_over,
         benchmarks.jam,
         benchmarks.catch_up,
+        catching_up.mass_return,
+        catching_up.loaded_catch_up,
         layouts.layouts,
         relay.relaying,
         relay.relay_elections,

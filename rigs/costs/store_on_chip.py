@@ -18,6 +18,11 @@ from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+NO_SPOOL: "Any" = None  # no snapshot is sent
 _LARGE = 1 << 20  # takes four bytes more than 0
 
 
@@ -36,7 +41,7 @@ def write(name, store, command):
 def full_node(key_of):
     """Return a core whose store and session table are full."""
     members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, 6)])
-    raft = Raft(1, 1, members, KeyValueStore(), Settings(), lambda n: 0)
+    raft = Raft(1, 1, members, KeyValueStore(), NO_SPOOL, Settings(), lambda n: 0)
     for number in range(1, SESSIONS_MAX + 1):
         raft.sessions.apply(number, OPEN_SESSION, client_name(0xE0, number, 1))
         command = delete_command("none")
@@ -62,8 +67,8 @@ def measure(key_of):
     write("set", store, set_command(first, _LARGE))
     write("update", store, update_command({key_of(number): 0 for number in range(5)}))
     packed = timed("pack", raft.pack_snapshot)
-    chunks = timed("copy", list, packed.chunks(SNAPSHOT_DATA_MAX))
-    timed("restore", snapshot.unpack, raft, snapshot.Snapshot(1, 1, chunks))
+    data = [packed.read(0, packed.size)]
+    timed("restore", snapshot.unpack, raft, 1, 1, snapshot.Snapshot(1, 1, data))
 
 
 measure(lambda number: "sensor %03d" % number)

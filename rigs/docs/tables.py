@@ -148,7 +148,6 @@ def internals_tables():
             ("delete", "`delete`"),
             ("update", "`update` of five keys"),
             ("pack", "packing a snapshot"),
-            ("copy", "copying it for a follower"),
             ("restore", "restoring it"),
         )
     ]

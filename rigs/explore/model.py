@@ -36,6 +36,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.replication import Progress
 from raftnow.raft.settings import Settings
+from raftnow.tools.sim.memory_storage import MemorySpool
 from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 NODES = (1, 2, 3)
@@ -78,7 +79,7 @@ class StateSpace:
         first = Configuration([(node_id, 1, VOTER, 0) for node_id in NODES])
         settings = Settings(snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20)
         self.cores = {
-            node_id: Raft(node_id, 1, first, KeyValueStore(), settings, lambda n: 0)
+            node_id: Raft(node_id, 1, first, KeyValueStore(), MemorySpool(), settings, lambda n: 0)
             for node_id in NODES
         }
         for core in self.cores.values():

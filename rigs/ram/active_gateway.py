@@ -17,6 +17,10 @@ from raftnow.raft.membership import Configuration
 from raftnow.raft.message import VOTER
 from raftnow.raft.settings import Settings
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
 put_modules(b"", None, None, None)
 _NODES = 5
 _KEYS = 20
@@ -31,7 +35,8 @@ def used():
 now_ms = 0
 store = KeyValueStore()
 members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, _NODES + 1)])
-raft = Raft(1, 1, members, store, Settings(), lambda n: 0)
+NO_SPOOL: "Any" = None  # no snapshot is sent
+raft = Raft(1, 1, members, store, NO_SPOOL, Settings(), lambda n: 0)
 replica = Replica(raft, store, lambda: now_ms)
 neighbours = Neighbours()
 for n in range(_KEYS):

@@ -12,7 +12,8 @@ from raftnow.firmware.config.values import FAR, FARTHEST
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.model.model import SILENT_MS
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
-from raftnow.raft.message import APPEND, SNAPSHOT, SNAPSHOT_ACK
+from raftnow.raft.message import APPEND, SNAPSHOT
+from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.world import World
@@ -176,8 +177,8 @@ def test_node_behind_the_compacted_log_receives_a_snapshot():
     assert 0 < near["seconds"] and near["airtime_ms"] < far["airtime_ms"]
 
 
-def test_a_node_gets_each_chunk_of_a_snapshot_once():
-    """A snapshot of 4 KB is sent with as many frames as it has chunks, if none times out."""
+def test_two_nodes_share_the_chunks_of_a_snapshot():
+    """One of them may miss the first burst, because it is still in its handshake."""
     cluster = BenchCluster(5)
     cluster.fill(30)
     off = [node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()][:2]
@@ -186,15 +187,14 @@ def test_a_node_gets_each_chunk_of_a_snapshot_once():
     for _ in range(100):
         cluster.write(cluster.world.leader())
     leader = cluster.world.nodes[cluster.world.leader()].raft
-    chunks = len(off) * -(-leader.pack_snapshot().size // SNAPSHOT_DATA_MAX)
+    chunks = -(-leader.pack_snapshot().size // SNAPSHOT_DATA_MAX)
     kinds = []
     cluster.world.add_listener(lambda frame: kinds.append((frame[1], len(frame) > 100)))
     for node_id in off:
         cluster.world.restart(node_id)
     cluster.settled()
     cluster.world.run(500)  # for the last acks, which follow the flash writes
-    for kind in (SNAPSHOT, SNAPSHOT_ACK):  # each transfer may have to retransmit one
-        assert chunks <= sum(said == kind for said, _ in kinds) <= chunks + len(off)
+    assert chunks <= sum(kind == SNAPSHOT for kind, _ in kinds) <= chunks + BURST + len(off)
     assert sum(kind == APPEND and is_long for kind, is_long in kinds) <= 3 * len(off)
 
 

@@ -50,7 +50,7 @@ class StoreNode(FakeNode):
     def restart(self):
         self.codec.epoch += 1
         self.store = KeyValueStore()
-        self.store.restore(self.states[-1])
+        self.store.restore([self.states[-1]])
 
     def answer(self, poll):
         """Return the datagrams of the reply to `poll`."""
@@ -173,7 +173,7 @@ def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(
                 client.datagram(datagram, now_ms)
         if reading.state == DONE:
             then = KeyValueStore()
-            then.restore(node.states[reading.applied_index])
+            then.restore([node.states[reading.applied_index]])
             assert reading.applied_index >= began and reading.values == dict(then.items(prefix))
             done += 1
         if reading.finished:

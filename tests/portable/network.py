@@ -19,6 +19,7 @@ from raftnow.raft.message import (
     READ_INDEX,
     RENEW,
     RESULT,
+    SNAPSHOT,
     VOTER,
     Message,
     identity,
@@ -28,6 +29,7 @@ from raftnow.raft.reads import ReadQueue
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot
 from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.tools.sim.memory_storage import MemorySpool
 
 SECRET = b"0123456789abcdef"
 LONG_MS = 1000  # longer than any timeout or lease grant
@@ -93,7 +95,7 @@ class Dice:
 
 
 def data_of(snapshot):
-    return b"".join(snapshot.chunks(1000))
+    return snapshot.read(0, snapshot.size)
 
 
 class Member:
@@ -106,6 +108,7 @@ class Member:
             1,
             voters_of(voters),
             KeyValueStore(),
+            MemorySpool(),
             settings or Settings(),
             lambda n: (37 * node_id) % n,
             1,
@@ -198,6 +201,7 @@ class Network:
         member.raft.apply(applied)
         member.reads.tick()
         member.raft.send(lambda m: self._put(node_id, m))
+        member.raft.send_chunks(lambda m: self._put(node_id, m))
 
     def _put(self, src, message):
         buf = bytearray(FRAME_MAX)
@@ -212,7 +216,7 @@ class Network:
         for dst in self.voters:
             if dst == src or (src, dst) in self.cut:
                 continue
-            if message.dst in (dst, EVERYONE) or message.type == ACK:
+            if message.dst in (dst, EVERYONE) or message.type in (ACK, SNAPSHOT):
                 self.frames.append((src, dst, frame))
 
     def read(self, frame):

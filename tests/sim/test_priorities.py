@@ -4,6 +4,7 @@ import pytest
 
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.holders import Holder
+from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
 
 
@@ -40,3 +41,13 @@ def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
         assert cluster.try_write(cluster.followers()[1]).code == COMMITTED
     assert holder.token and not world.checks.counts["locks lost"]
     assert set().union(*results) == {COMMITTED}
+
+
+def test_ten_returning_nodes_cost_a_healthy_voter_no_write():
+    (row,) = catching_up.mass_return(repeats=1)["rows"]
+    assert row["failed"] == 0 and row["write_p99"] < 300 and row["seconds"] < 4
+
+
+def test_follower_catches_up_under_the_highest_load():
+    (row,) = catching_up.loaded_catch_up(repeats=1, tasks=16)["rows"]
+    assert row["failed"] == 0 and row["seconds"] < 5

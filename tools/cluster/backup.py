@@ -125,7 +125,7 @@ def plan(link: Link, cluster: ClusterConfig, wanted: dict) -> list[str]:
         raise UserError(text % key_text(key) + " Nothing was changed: remove it from the backup")
     copy = Config(cluster.node_config(1)).new_state_machine()
     try:
-        copy.restore(present.snapshot())
+        copy.restore([present.snapshot()])
     except ValueError:
         text = "the store is larger than bytes_max in %s allows: use the cluster's own value"
         raise UserError(text % cluster.path) from None

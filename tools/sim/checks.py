@@ -168,7 +168,7 @@ class Checks(SafetyChecks):
         self._sessions = Sessions(self._state_machine)
         self._digests = [self._state_machine.digest()]  # of the store, by applied index
         self._tables = [
-            snapshot_digest(*self._sessions.snapshot_parts())
+            snapshot_digest(self._sessions.snapshot_parts())
         ]  # of the sessions, by applied index
         self._configurations = [config.initial_configuration]
         self._committed_us = []  # when a leader first committed each entry
@@ -476,7 +476,7 @@ class Checks(SafetyChecks):
             facts = (node.id, taken.index, taken.configuration.members, expected.members)
             self.broken("membership", template, *facts)
         if (
-            snapshot_digest(*node.raft.sessions.snapshot_parts())
+            snapshot_digest(node.raft.sessions.snapshot_parts())
             != self._tables[node.raft.applied_index]
         ):
             template = "the sessions of node %d after entry %d do not match the committed entries"
@@ -521,7 +521,7 @@ class Checks(SafetyChecks):
         self._index = index
         self._sessions.apply(index, entry[1], entry[2])
         self._digests.append(self._state_machine.digest())
-        self._tables.append(snapshot_digest(*self._sessions.snapshot_parts()))
+        self._tables.append(snapshot_digest(self._sessions.snapshot_parts()))
         self.counts["apps"] += entry[1] == METADATA
         self._apps.add(self._sessions.metadata[metadata.APP])
         before = self._configurations[-1]

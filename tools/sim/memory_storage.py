@@ -6,11 +6,30 @@ import io
 from raftnow.firmware.storage.base import FULL, WearCounters
 
 
+class MemorySpool:
+    """A `raft.interfaces.Spool` in memory. As on flash, a write can only clear bits."""
+
+    def __init__(self):
+        self.reset(0)
+
+    def reset(self, size):
+        self.size = size
+        self._data = bytearray(b"\xff" * size)
+
+    def write(self, offset, data):
+        for at in range(offset, min(offset + len(data), self.size)):
+            self._data[at] &= data[at - offset]
+
+    def read(self, offset, size):
+        return self._data[offset : offset + size]
+
+
 class MemoryStorage(WearCounters):
     """Journal storage in memory. `image` is what survives a power cut."""
 
     def __init__(self, image=b""):
         super().__init__()
+        self.spool = MemorySpool()
         self.image = bytearray(image)
         self._pending = bytearray()
         self._at = self._whole = 0

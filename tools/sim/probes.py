@@ -32,6 +32,8 @@ KINDS = {
     "pack": ("packing a snapshot", "bytes"),
     "save": ("saving a snapshot, without the flash chip's time", "bytes"),
     "restore": ("restoring a snapshot", "bytes"),
+    "spool_read": ("reading a snapshot in transit", "bytes"),
+    "spool_write": ("writing a snapshot in transit, without the flash chip's time", "bytes"),
     "propose": ("proposing a command", ""),
     # These lie outside the driver, so `attach` does not mark them.
     "loop": ("the main loop, from a step until it waits", ""),
@@ -49,6 +51,7 @@ def attach(driver, mark) -> None:
     """
     _attach_frames(driver, mark)
     _attach_state_machine(driver, mark)
+    _attach_spool(driver.raft.spool, mark)
     _attach_proposals(driver.replica, mark)
     raft, persistence, journal = driver.raft, driver.persistence, driver.persistence.journal
     step, run_core, tick, persist = driver.step, driver.run_core, driver.tick, persistence.save
@@ -126,6 +129,23 @@ def _attach_proposals(replica, mark) -> None:
     proposals.complete_applied = marked_collect
 
 
+def _attach_spool(spool, mark) -> None:
+    read, write = spool.read, spool.write
+
+    def marked_read(offset, size):
+        mark(ENTER, "spool_read", 0, size)
+        data = read(offset, size)
+        mark(LEAVE, None, 0, 0)
+        return data
+
+    def marked_write(offset, data):
+        mark(ENTER, "spool_write", 0, len(data))
+        write(offset, data)
+        mark(LEAVE, None, 0, 0)
+
+    spool.read, spool.write = marked_read, marked_write
+
+
 def _attach_frames(driver, mark) -> None:
     radio, codec = driver.transport.radio, driver.transport.codec
     # Taken from the class, because a simulated radio outlives its driver and is attached again.
@@ -182,10 +202,13 @@ def _attach_state_machine(driver, mark) -> None:
         mark(LEAVE, None, 0, 0)
         return snapshot
 
-    def marked_restore(*parts):
-        mark(ENTER, "restore", 0, sum(map(len, parts)))
-        restore(*parts)
-        mark(LEAVE, None, 0, 0)
+    def marked_restore(parts):
+        mark(ENTER, None, 0, 0)
+        try:
+            restore(parts)
+        finally:
+            mark(LABEL, "restore", 0, len(state_machine.snapshot_view()))
+            mark(LEAVE, None, 0, 0)
 
     raft.apply, state_machine.apply = marked_apply_entries, marked_apply
     raft.pack_snapshot, state_machine.restore = marked_pack, marked_restore

@@ -35,7 +35,7 @@ SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
 # hardware. docs/reference/benchmarks.md derives them under "Calibration".
 INSTRUCTIONS_FACTOR, MISSES_FACTOR = 0.8, 1.15
 
-SNAPSHOT_KINDS = ("pack", "save", "restore")
+SNAPSHOT_KINDS = ("pack", "save", "restore", "spool_read", "spool_write")
 _BY_ROLE = ("in", "out", "core", "tick", "loop", "wake")
 _WATCH_US = 1000  # a loop that stays awake polls the radio this often
 

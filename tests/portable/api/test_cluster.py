@@ -278,9 +278,9 @@ def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellation
                 change(store, (1, 3, 90)[random.below(3)])
             else:
                 other = KeyValueStore()
-                other.restore(store.snapshot())
+                other.restore([store.snapshot()])
                 change(other, 10)
-                store.restore(other.snapshot())
+                store.restore([other.snapshot()])
             for _ in range(random.below(30) if number % 10 else 400):
                 wake_tasks(nodes[1])
                 await asyncio.sleep(0)

@@ -236,7 +236,7 @@ def test_overloaded_leader_drops_proposals():
     session = testbed.open_session(leader.number)
     write = commands_entry(session, 1, 1, set_command(0, 5))
     poll = testbed.client_sends(POLL, leader.number)
-    for _ in range(80):
+    for _ in range(110):
         testbed.now_ms += 1
         leader.radio.inbox = [poll] * 40
         leader.driver.step()

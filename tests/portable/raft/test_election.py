@@ -14,6 +14,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
+from raftnow.tools.sim.memory_storage import MemorySpool
 from tests.portable.network import (
     LONG_MS,
     Network,
@@ -352,7 +353,14 @@ def test_election_timeouts_are_randomized():
     waits = set()
     for drawn in (0, 50, 99):
         raft = Raft(
-            1, 1, voters_of((1, 2)), KeyValueStore(), Settings(), lambda n, at=drawn: at % n, 1
+            1,
+            1,
+            voters_of((1, 2)),
+            KeyValueStore(),
+            MemorySpool(),
+            Settings(),
+            lambda n, at=drawn: at % n,
+            1,
         )
         raft.start(0)
         waits.add(raft.election_at_ms)

@@ -181,7 +181,7 @@ def test_no_snapshot_that_a_store_accepts_makes_its_commands_or_leases_raise():
         for _ in range(2):
             data[rng.below(len(data))] = rng.pick((0, 1, 2, 0xC3, 0xE6, 0xF8, 0xFD, 0xFF))
         try:
-            store.restore(bytes(data))
+            store.restore([bytes(data)])
         except ValueError:
             continue
         store.on_reshape = lambda key: None

@@ -41,7 +41,7 @@ class FakeStateMachine:
         self.applied.append(bytes(command))
         return self.code
 
-    def restore(self, *parts):
+    def restore(self, parts):
         pass
 
 

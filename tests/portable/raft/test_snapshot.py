@@ -5,23 +5,24 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import (
     APPEND,
     COMMAND,
+    EVERYONE,
     OPEN_SESSION,
     SESSION_COMMAND,
     SNAPSHOT,
     SNAPSHOT_ACK,
     SUCCESS,
+    id_of,
 )
 from raftnow.raft.replication import on_append
 from raftnow.raft.sessions import SESSIONS_MAX, WINDOW, client_name, commands_entry
 from raftnow.raft.settings import Settings
-from raftnow.raft.snapshot import Snapshot, snapshot_digest
-from raftnow.raft.wire import HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE
+from raftnow.raft.snapshot import BURST, Snapshot, snapshot_digest
+from raftnow.raft.wire import DST_AT, HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE
 from tests.portable.network import (
     Network,
     data_of,
     holding,
     make_message,
-    name,
     raises,
     with_leader,
 )
@@ -100,15 +101,16 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     assert leader.raft.commit_index - late.raft.commit_index < 8
 
 
-def test_outgoing_snapshot_is_freed_when_the_follower_goes_silent():
+def test_outgoing_snapshot_is_freed_once_the_log_no_longer_continues_it():
     network = lagging(300)
-    (follower,) = begin_transfers(network, 3)
+    begin_transfer(network)
     network.isolate(3)
     network.frames.clear()
     network.run_heartbeats(1, 2 * network.settings.quorum_ms // 50)
-    for i in range(9):
+    assert network[1].spool.size
+    for i in range(17):
         network.write(1, set_command(0, i))
-    assert follower.outgoing is None
+    assert not network[1].spool.size
 
 
 def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
@@ -128,11 +130,66 @@ def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
     assert_equal(network)
 
 
-def test_three_followers_receive_snapshots_concurrently():
+def count_chunks(network, rounds):
+    """Run heartbeats, and return how many chunks the leader has sent."""
+    sent, put = [], network._put
+    network._put = lambda src, message: (sent.append(message.type), put(src, message))
+    network.run_heartbeats(1, rounds, 30)
+    return sent.count(SNAPSHOT)
+
+
+def test_one_transfer_serves_all_followers_that_need_it():
     network = lagging(300, 7, (5, 6, 7), scheduled_acks=True)
-    network.run_heartbeats(1, 40, 30)
+    chunks = -(-network[1].pack_snapshot().size // SNAPSHOT_DATA_MAX)
+    assert chunks > BURST and count_chunks(network, 40) == chunks
     assert_equal(network)
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
+    assert not any(network[node_id].spool.size for node_id in range(2, 8))
+
+
+def test_next_follower_is_served_if_the_receiver_goes_silent():
+    network = lagging(300, 5, (4, 5))
+    begin_transfer(network)
+    receiver = id_of(network[1].outgoing.receiver)
+    network.isolate(receiver)
+    network.frames.clear()
+    network.run_heartbeats(1, 10)
+    assert network[9 - receiver].applied_index == network[1].applied_index
+
+
+def test_transfer_ends_although_only_addressed_chunks_arrive():
+    network = lagging(300)
+    deliver = network.deliver
+    network.deliver = lambda dst, frame: (
+        frame[1] == SNAPSHOT and frame[DST_AT] == EVERYONE or deliver(dst, frame)
+    )
+    network.run_heartbeats(1)
+    assert_equal(network)
+
+
+def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
+    def damage(network, node_id):
+        network[node_id].spool.write(0, bytes(500))
+
+    def evict(network, node_id):
+        network[node_id].spool.reset(0)
+
+    def restart(network, node_id):
+        network.crash(node_id)
+        if node_id == 1:
+            network.settle()
+            network.elect(1)
+
+    for fault in (damage, evict, restart):
+        for node_id in (1, 3):
+            for frames in (0, 3, 17):
+                network = lagging(300)
+                begin_transfer(network)
+                for _ in range(frames):
+                    network.deliver(*network.frames.pop(0)[1:])
+                fault(network, node_id)
+                network.run_heartbeats(1, 10)
+                assert_equal(network)
 
 
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
@@ -178,7 +235,7 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
 def chunk(snapshot, offset, data, term=1, src=1, dst=2):
     message = make_message(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
     message.last_index, message.last_term = snapshot.index, snapshot.term
-    message.total, message.digest = snapshot.size, snapshot_digest(data_of(snapshot))
+    message.total, message.digest = snapshot.size, snapshot_digest([data_of(snapshot)])
     return message
 
 
@@ -195,22 +252,14 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     holding([1000] * 60, network[1].state_machine)
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
     assert 2 * size < snapshot.size < 3 * size
-    for offset in (size, 2 * size, 0, 0, 2 * size, size):
+    for offset in (2 * size, 1, 0, 0, 2 * size, 3 * size):
         data = data_of(snapshot)[offset : offset + size]
         raft.step(chunk(snapshot, offset, data), network.now_ms)
-    assert wanted(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 2)]
-    raft.step(chunk(snapshot, 2 * size, data_of(snapshot)[2 * size :]), network.now_ms)
+    assert wanted(raft) == [(SNAPSHOT_ACK, 50, at * size) for at in (0, 0, 1, 1, 1, 1)]
+    raft.step(chunk(snapshot, size, data_of(snapshot)[size : 2 * size]), network.now_ms)
     assert data_of(raft.ready().snapshot) == data_of(snapshot)
     assert raft.commit_index == raft.applied_index == 50
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, snapshot.size)]
-
-
-def test_empty_chunks_take_no_memory():
-    network = with_leader()
-    snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
-    for _ in range(10):
-        network[2].step(chunk(snapshot, 0, b""), network.now_ms)
-    assert network[2].incoming.chunks == []
 
 
 def test_damaged_snapshot_is_requested_again():
@@ -235,42 +284,70 @@ def test_malformed_snapshot_with_a_good_digest_changes_nothing():
         assert data_of(raft.pack_snapshot()) == before
 
 
-def begin_transfers(network, *node_ids):
-    """Run until the leader has begun to send a snapshot to these nodes, and return their states."""
-    followers = [network[1].followers[name(node_id)] for node_id in node_ids]
+def begin_transfer(network):
+    """Run until the leader has begun to send a snapshot."""
     network.tick(50, [1])
-    while not all(follower.outgoing for follower in followers):
+    while not network[1].outgoing.receiver:
         _, dst, frame = network.frames.pop(0)
         network.deliver(dst, frame)
-    return followers
 
 
 def test_transfer_continues_unchanged_while_the_store_changes():
     network = lagging(300)
-    (follower,) = begin_transfers(network, 3)
+    begin_transfer(network)
+    index, delayed = network[1].outgoing.index, network.frames[:]
+    network.frames.clear()
     network.isolate(3)
-    data = data_of(network[1].pack_snapshot())
     for i in range(9):
         network.write(1, set_command(0, 1000 + i))
-    assert network[1].snapshot.index > follower.outgoing.snapshot.index
-    assert data_of(follower.outgoing.snapshot) == data
-
-
-def test_outgoing_snapshot_is_freed_although_its_last_ack_is_lost():
-    """In an idle cluster, the follower then lacks nothing, so no retransmission follows."""
-    network = lagging(300)
-    (follower,) = begin_transfers(network, 3)
-    while network[3].applied_index < network[1].applied_index:
-        _, dst, frame = network.frames.pop(0)
-        network.deliver(dst, frame)
-    network.frames.clear()
+    assert network[1].snapshot.index > index
+    network.cut, network.frames = set(), delayed
+    network.settle()
+    assert network[3].snapshot.index >= index == network[1].outgoing.index
     network.run_heartbeats(1)
-    assert follower.match_index == network[1].log.last_index and follower.outgoing is None
+    assert_equal(network)
 
 
-def test_followers_share_one_copy_of_the_snapshot():
-    one, other = begin_transfers(lagging(300, 5, (4, 5)), 4, 5)
-    assert one.outgoing.snapshot is other.outgoing.snapshot
+def paused():
+    """Return a network whose leader pauses, because node 3 answers it, but receives no chunks."""
+    network = lagging(300)
+    deliver = network.deliver
+    network.deliver = lambda dst, frame: frame[1] == SNAPSHOT or deliver(dst, frame)
+    raises(Busy, lambda: [network.write(1, set_command(0, i)) for i in range(30)])
+    return network, deliver
+
+
+def test_leader_pauses_until_a_follower_has_caught_up():
+    network, deliver = paused()
+    network.deliver = deliver
+    index = network[1].outgoing.index
+    network.run_heartbeats(1, 3)
+    assert_equal(network)
+    assert network[1].outgoing.index in (0, index)
+    network.write(1, set_command(0, 0))
+
+
+def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_fifth_of_the_time():
+    network, _ = paused()
+    is_busy = []
+    for _ in range(200):
+        network.run_heartbeats(1, 1)
+        try:
+            network.write(1, set_command(0, 0))
+            is_busy.append(False)
+        except Busy:
+            is_busy.append(True)
+        assert network[1].log.last_index - network[1].log.base_index < 30
+    assert is_busy.index(False) == 19 and sum(is_busy) <= 40
+
+
+def test_leader_does_not_pause_under_light_load():
+    network = lagging(300)
+    deliver = network.deliver
+    network.deliver = lambda dst, frame: frame[1] == SNAPSHOT or deliver(dst, frame)
+    for i in range(30):
+        network.run_heartbeats(1, 1, 400)
+        network.write(1, set_command(0, i))
 
 
 def test_snapshot_needs_no_large_block_and_is_not_kept():
@@ -286,7 +363,7 @@ def test_snapshot_needs_no_large_block_and_is_not_kept():
     assert max(map(len, packed.parts[:-1])) < 512 and packed.size > 4096
     network.run_heartbeats(1, 10)
     assert data_of(network[3].pack_snapshot()) == data_of(packed)
-    assert not (leader.snapshot.parts or network[3].snapshot.parts or network[3].incoming.chunks)
+    assert not (leader.snapshot.parts or network[3].snapshot.parts or network[3].spool.size)
 
 
 def test_chunks_are_the_same_however_the_data_is_split():
@@ -296,7 +373,8 @@ def test_chunks_are_the_same_however_the_data_is_split():
         for first in range(len(data) + 1):
             for second in range(first, len(data) + 1):
                 parts = [data[:first], bytearray(data[first:second]), data[second:]]
-                assert list(Snapshot(1, 1, parts).chunks(size)) == chunks
+                snapshot = Snapshot(1, 1, parts)
+                assert [snapshot.read(at, size) for at in range(0, len(data), size)] == chunks
 
 
 def test_rejection_of_a_stale_frame_is_not_a_gap_report():

@@ -10,6 +10,7 @@ from raftnow.raft.message import ADMIN_REQUEST, ANNOUNCE, DISCOVER, LEARNER, NOB
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import Codec
+from raftnow.tools.sim.memory_storage import MemorySpool
 from tests.portable.network import make_message
 
 
@@ -23,7 +24,7 @@ class ChannelNode:
         self.kept = []
         self.seq = 0
         first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])
-        self.raft = Raft(1, 1, first, KeyValueStore(), Settings(), lambda n: 0)
+        self.raft = Raft(1, 1, first, KeyValueStore(), MemorySpool(), Settings(), lambda n: 0)
         self.replica = Replica(self.raft, self.raft.state_machine, lambda: self.now)
         self.proposals = self.replica.proposals
         self.codec = Codec(1, None, 1, 1, 1)

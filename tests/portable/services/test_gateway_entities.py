@@ -18,6 +18,7 @@ from raftnow.raft.core import Raft
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.raft.settings import Settings
+from raftnow.tools.sim.memory_storage import MemorySpool
 from rigs.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import Dice
 
@@ -42,7 +43,7 @@ class Home:
         self.store = KeyValueStore()
         self.broker = MemoryBroker(lambda: self.now_ms)
         members = Configuration([(1, 1, VOTER, 1)])
-        raft = Raft(1, 1, members, self.store, Settings(), lambda n: 0)
+        raft = Raft(1, 1, members, self.store, MemorySpool(), Settings(), lambda n: 0)
         self._replica = Replica(raft, self.store, self.broker.clock)
         self.connect(entities)
 
@@ -293,7 +294,7 @@ def run_with_random_changes(seed: int) -> int:
                 must_stay.pop(key, None)
             event = dice.below(300)
             if event == 0:
-                home.store.restore(home.store.records(b"k3", RESERVED, 1000)[0])
+                home.store.restore([home.store.records(b"k3", RESERVED, 1000)[0]])
             elif event < 3 and home.broker.connection is not None:
                 home.restart_home_assistant()
             elif event < 10:

@@ -209,7 +209,7 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
                 assert store.apply(with_header(op, lease, command)) == codes.NOT_OWNER
     assert store.snapshot() == before
     store = KeyValueStore()
-    store.restore(before)
+    store.restore([before])
     newer = with_header(AS_EPHEMERAL, lease_of(2, 6), set_command(key, 1))
     assert store.apply(newer) == codes.COMMITTED and list(store.items()) == [(key, 1)]
     lease_key = OWNER_OF + key.encode()

@@ -422,3 +422,30 @@ def test_weak_bit_is_resolved_at_the_next_boot():
             fill(journal, (1000,))
             chip._rng = WeakBitReads(after)
             assert opened(chip)[1].term == 1000, (where, before)
+
+
+def test_spool_survives_a_compaction_and_leaves_nothing_behind():
+    chip, journal = begun()
+    spool, data = journal.storage.spool, bytes(range(250)) * 20
+    spool.reset(len(data))
+    for offset in (4000, 0, 3000, 2000, 1000):
+        spool.write(offset, data[offset : offset + 1000])
+    fill(journal, range(1, 20), every=5)
+    assert spool.read(0, 9999) == data and spool.read(4060, 8) == data[4060:4068]
+    journal, found = opened(chip)
+    assert found.term == 19 and not journal.storage.spool.size
+    fill(journal, range(20, 100), every=5)  # uses every sector again
+    assert opened(chip)[1].term == 99 and not journal.storage.bad
+
+
+def test_journal_takes_precedence_over_the_spool():
+    _, journal = begun()
+    journal.sync()
+    spool = journal.storage.spool
+    spool.reset(8 * 4000)
+    assert not spool.size
+    spool.reset(7 * 4000)
+    assert spool.size
+    fill(journal, range(1, 6), every=5)
+    spool.write(0, b"lost")
+    assert not spool.size and spool.read(0, 4) == b""

@@ -51,7 +51,7 @@ def test_every_type_of_value_is_read_back_unchanged():
             store = holding({key: "before"})
             assert store.apply(set_command(key, value)) == COMMITTED
             copy = KeyValueStore()
-            copy.restore(store.snapshot())
+            copy.restore([store.snapshot()])
             assert repr(store.get(key)) == repr(value)
             assert repr(list(copy.items())) == repr([(str(key), value)])
 
@@ -145,7 +145,7 @@ def test_random_commands_agree_with_a_dict():
             codes.add(code)
             if dice.below(150) == 0:
                 data, size = store.snapshot(), 1 + len(model) % 9
-                store.restore(*[data[at : at + size] for at in range(0, len(data), size)])
+                store.restore([data[at : at + size] for at in range(0, len(data), size)])
             key = dice.choice(keys)
             prefix = key[: dice.below(3)]
             wanted = [(one, model[one]) for one in sorted(model) if one.startswith(prefix)]
@@ -314,11 +314,11 @@ def test_a_bad_snapshot_changes_nothing():
     bad = [good[:size] for size in range(len(good)) if size not in (0, 3, 8)]
     bad += [b"\xff\x01a", b"\x01a\xfd", b"\x01a\xfd\x01", good + b"\x00"]
     for snapshot_data in bad:
-        raises(ValueError, store.restore, snapshot_data)
+        raises(ValueError, store.restore, [snapshot_data])
     assert list(store.items()) == [("k", 1)]
     long = holding({"a": "v" * 20}).snapshot()
     for data in (good, long):  # too many keys, too many bytes
-        assert "space" in str(raises(ValueError, KeyValueStore(len(long) - 1).restore, data))
+        assert "space" in str(raises(ValueError, KeyValueStore(len(long) - 1).restore, [data]))
     small = KeyValueStore(len(long))
-    small.restore(long)
+    small.restore([long])
     assert small.apply(set_command("x", "")) == FULL, "the limit counts from what was restored"

@@ -35,6 +35,6 @@ def test_page_reports_only_the_revision_up_to_which_it_has_sent_the_changes():
 def test_client_that_is_behind_the_change_log_starts_again():
     store = holding({"a": 0})
     query = pages.encode_query(store.revision, b"", b"\xff", b"\xff")
-    store.restore(store.snapshot())
+    store.restore([store.snapshot()])
     flags = pages.RESTART | pages.COMPLETE
     assert pages.reply(store, query) == [head(store.revision, flags) + store.snapshot()]

@@ -1,0 +1,99 @@
+"""The benchmarks of catching up by snapshot while the cluster is in use."""
+
+from statistics import quantiles
+
+from raftnow.raft.message import COMMITTED
+from rigs.bench.cluster import BenchCluster
+
+_LIMIT_S = 15
+_WATCH_MS = 7000  # the writer goes on for at least this long
+_WRITE_MS = 100
+
+
+def mass_return(repeats=3):
+    """Ten learners of 19 nodes return from a power cut, and all need a snapshot of a full store.
+
+    Meanwhile, a voter that follows begins ten writes per second. `failed` counts those that were
+    not committed, and `write_p99` is their latency in ms. `seconds` is the time from power-on until
+    all ten have caught up.
+    """
+    return {"rows": [_mass_return(seed) for seed in range(1, repeats + 1)]}
+
+
+def _mass_return(seed: int) -> dict:
+    cluster = BenchCluster(19, seed=seed)
+    world = cluster.world
+    writer, off = cluster.followers()[0], cluster.followers()[-10:]
+    cluster.write(writer)
+    for node_id in off:
+        world.crash(node_id)
+    _leave_behind(cluster)
+    for node_id in off:
+        world.restart(node_id)
+    began_ms, writes, seconds = world.now_ms, [], None
+    while world.now_ms - began_ms < (_WATCH_MS if seconds else 1000 * _LIMIT_S):
+        writes.append(cluster.propose(writer))
+        next_ms = world.now_ms + _WRITE_MS
+        if not seconds and world.run_until_true(lambda: _have_caught_up(cluster, off), _WRITE_MS):
+            seconds = (world.now_ms - began_ms) / 1000
+        world.run_until(next_ms)
+    cluster.wait(lambda: all(write.took_ms is not None for write in writes))
+    return {"seed": seed, "writes": len(writes)} | _row(writes, seconds)
+
+
+def loaded_catch_up(repeats=5, tasks=8):
+    """One follower of five returns, and needs a snapshot of a full store, while each other node's
+    app has `tasks` that write without a pause.
+
+    `seconds` is the time from power-on until it has caught up. `failed` and `write_p99` (ms) are of
+    the writes in that time.
+    """
+    return {"rows": [_loaded_catch_up(seed, tasks) for seed in range(1, repeats + 1)]}
+
+
+def _loaded_catch_up(seed: int, tasks: int = 8) -> dict:
+    cluster = BenchCluster(5, seed=seed)
+    world = cluster.world
+    cluster.warm_up()
+    late = cluster.followers()[0]
+    world.crash(late)
+    _leave_behind(cluster)
+    writers = [node.id for node in world.alive()]
+    # The return falls into another phase of the log's compaction for each seed.
+    began_ms, first = world.now_ms + 1000 + 400 * seed, len(world.proposals)
+    world.at(round(1000 * began_ms), world.restart, late)
+    cluster.keep_writing(
+        writers,
+        tasks,
+        (began_ms - world.now_ms) / 1000 + _LIMIT_S,
+        lambda: _have_caught_up(cluster, [late]),
+    )
+    seconds = (world.now_ms - began_ms) / 1000 if _have_caught_up(cluster, [late]) else None
+    writes = [write for write in world.proposals[first:] if write.at_us >= 1000 * began_ms]
+    cluster.wait(lambda: all(write.took_ms is not None for write in writes))
+    return {"seed": seed, "writes": len(writes)} | _row(writes, seconds)
+
+
+def _leave_behind(cluster: BenchCluster) -> None:
+    """Fill the store, and write until the log no longer reaches back to the nodes that are off."""
+    raft = cluster.world.nodes[cluster.leader()].raft
+    last_index = raft.log.last_index
+    cluster.fill_up(at_once=8)
+    while raft.log.base_index <= last_index:
+        cluster.write(cluster.leader())
+
+
+def _have_caught_up(cluster: BenchCluster, node_ids: list[int]) -> bool:
+    """Return True if these nodes have every entry that the leader has broadcast."""
+    nodes = cluster.world.nodes
+    sent_index = nodes[cluster.leader()].raft.sent_index
+    return all(nodes[n].alive and nodes[n].raft.log.last_index >= sent_index for n in node_ids)
+
+
+def _row(writes: list, seconds: float | None) -> dict:
+    times_ms = [write.took_ms for write in writes]
+    return {
+        "failed": sum(write.code != COMMITTED for write in writes),
+        "write_p99": round(quantiles(times_ms, n=100, method="inclusive")[98]),
+        "seconds": round(seconds or _LIMIT_S, 1),
+    }
