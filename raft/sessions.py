@@ -19,8 +19,12 @@ A fence makes the commands of its entry conditional: they are applied only if th
 cluster metadata has that value at this point of the log. Otherwise their result is FENCED.
 
 The session table is part of the replicated state, and of snapshots. When it is full, a new session
-evicts the least recently used one. Both the table and the cluster metadata are determined by the
-log alone. The core does not interpret the metadata's fields.
+evicts the least recently used one. So an evicted session applied no command after the index at
+which any open one was last used. If a command was first sent later than that, it was never applied,
+and can be sent again in a new session.
+
+Both the table and the cluster metadata are determined by the log alone. The core does not interpret
+the metadata's fields.
 """
 
 from struct import pack, pack_into, unpack, unpack_from
@@ -215,12 +219,15 @@ class Sessions:
 
         Returns:
             (result code, log index, the state machine's output) if the result is cached. Otherwise
-            index and output are 0, and the code is 0 if the command has not been applied yet,
+            the index is 0, and the code is 0 if the command has not been applied yet,
             INDETERMINATE if the client no longer awaits the result and it was discarded, or
-            NO_SESSION if the session is not open.
+            NO_SESSION if the session is not open. With NO_SESSION, the output is a log index after
+            which the session has applied nothing.
         """
         session = self._find(number)
-        return (NO_SESSION, 0, 0) if session is None else session.result(sequence)
+        if session is None:
+            return NO_SESSION, 0, min([each.used for each in self._open] or [0])
+        return session.result(sequence)
 
     def session_of(self, client: bytes) -> int:
         """Return the id of the open session of `client` (see `client_name`), or 0 if none."""

@@ -436,8 +436,10 @@ class Client:
                     self._commands.lead(message.src, now_ms)
         if message.type == APPEND:
             seen.reported = (message.commit_index, None)
+            self._note_commit(message.commit_index, now_ms)
         elif message.type == ACK:
             seen.reported = (message.applied_index, message.digest)
+            self._note_commit(message.applied_index, now_ms)
             self._led_ms = now_ms
         elif message.dst == self.id:
             if message.type == STATUS:
@@ -447,6 +449,11 @@ class Client:
                 is_ours = to == (self.codec.incarnation, self.codec.epoch)
                 if is_ours and not self._reads.rejected(message, now_ms):
                     self._commands.result(message, now_ms)
+
+    def _note_commit(self, index: int, now_ms: int) -> None:
+        # If the subscription has expired during a pause, the frames that have waited are no news.
+        if not self.subscription.has_expired(now_ms):
+            self._commands.note_commit(index, now_ms)
 
     def _change_id(self, now_ms):
         """Pick a new id after a collision with another client."""

@@ -58,6 +58,7 @@ class Command:
     session: int = 0  # 0 until it is assigned to a session
     sequence: int = 0  # its sequence number in that session
     copies: int = 0  # number of transmissions
+    after_index: int = 0  # this entry was committed before it got its sequence number
     nodes_asked: int = 1  # nodes tried so far; a restarted node counts again
     result_timeout_ms: float = 5000  # timeout for the result
     any_node: bool = False  # True if no node was named, so that it may fail over

@@ -46,6 +46,10 @@ class Subscription:
         self._due_ms = now_ms + (FIRST_EVERY_MS if self.last_seen_ms is None else EVERY_MS)
         return [self.subscribe()]
 
+    def has_expired(self, now_ms: int) -> bool:
+        """Return True if `due` has not been called for so long that the collector has given up."""
+        return now_ms - (self._due_ms - EVERY_MS) >= protocol.SUBSCRIPTION_MS
+
     def take(self, datagram: bytes, now_ms: int) -> list[tuple[int, int, bytes, bytes]]:
         """Process a received datagram, which may be untrusted.
 

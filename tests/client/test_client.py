@@ -15,6 +15,7 @@ from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.names import LAST_CLIENT_ID
 from raftnow.host_ui.client.reads import TURNS
+from raftnow.host_ui.client.commands import RESEND_MS
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACCEPTED,
@@ -325,6 +326,30 @@ def test_expired_session_is_reopened_and_the_command_resent():
     assert forward.data == commands_entry(20, 1, 0, set_command(0, 7))
     client.datagram(result(node, client, command, COMMITTED, 21, 1), 30)
     assert command.state == requests.DONE
+
+
+@pytest.mark.parametrize("used_index", [30, 31])
+def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_applied(used_index):
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    client.datagram(node.says(ACK, 1, applied_index=30), 0)
+    command = client.set(3, 0, 7, 0)
+    client.tick(RESEND_MS)
+    copy = [message for message in sent(client) if message.type == FORWARD][1]
+
+    def reject():
+        to = {"dst_incarnation": client.codec.incarnation, "dst_epoch": client.codec.epoch}
+        fields = {"request": copy.request, "code": NO_SESSION, "data": bytes([used_index, 0, 0, 0])}
+        client.datagram(node.says(RESULT, client.id, **to, **fields), RESEND_MS)
+
+    reject()
+    assert command.finished == (used_index > 30)
+    if not command.finished:
+        (opening,) = sent(client)
+        client.datagram(result(node, client, opening, COMMITTED, 60, 1), RESEND_MS)
+        assert len(sent(client)) == 1
+        reject()  # the other copy
+        assert not sent(client) and command.session == 60
 
 
 def test_commands_in_flight_are_limited_to_the_session_window():

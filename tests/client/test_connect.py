@@ -7,10 +7,11 @@ import runpy
 import pytest
 
 import raftnow
-from raftnow.raft.message import FIRST_CLIENT_ID, RESULT, STATUS
+from raftnow.raft.message import FIRST_CLIENT_ID, OPEN_SESSION, RESULT, STATUS
+from raftnow.raft.sessions import SESSIONS_MAX, client_name
 from raftnow.tools import connect
 from raftnow.tools.build import ROOT
-from tests.demo_cluster import DemoCluster
+from tests.demo_cluster import DemoCluster, is_forward
 
 
 @pytest.fixture
@@ -54,6 +55,24 @@ def test_script_has_the_store_api_of_an_app(demo):
             await cluster.set("t/a", [1])
 
     run(script)
+
+
+@pytest.mark.parametrize("node", [None, 2])
+def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(demo, node):
+    """The first copy of its write is lost, so it cannot tell which copy the rejection is for."""
+
+    async def script(cluster):
+        assert await cluster.add("n") == 1
+        demo.sleep(6)
+        for number in range(SESSIONS_MAX):
+            name = client_name(FIRST_CLIENT_ID, number, 1)
+            demo.world.touch(1, lambda raft, name=name: raft.propose(name, OPEN_SESSION))
+        demo.sleep(0.5)
+        losses = iter([True])
+        demo.network.loses = lambda datagram: is_forward(datagram) and next(losses, False)
+        assert await cluster.add("n") == 2
+
+    run(script, node=node)
 
 
 def test_script_is_told_what_only_an_app_can_do(demo):

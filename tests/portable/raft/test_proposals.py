@@ -461,6 +461,19 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     assert network[1].state_machine.get(0) == 1, "applied twice, answered %s" % answers
 
 
+def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arrived():
+    network = with_leader()
+    first = propose(network, 2, add_command(0, 1))
+    network.run_heartbeats(1, 5)
+    for number in range(SESSIONS_MAX - 1):
+        network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
+    network.run_heartbeats(1, 5)
+    network[1].propose(client_name(0xE9, SESSIONS_MAX, 1), OPEN_SESSION)
+    second = propose(network, 2, add_command(0, 1))
+    network.run_heartbeats(1, 10)
+    assert first[0][0] == second[0][0] == COMMITTED and network[1].state_machine.get(0) == 2
+
+
 # Overload.
 
 
