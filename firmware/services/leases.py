@@ -159,7 +159,7 @@ class Leases:
 
     def _maintain(self, key: bytes, lease: bytes, now_ms: int) -> int:
         """Expire, release or renew `lease` if that is due, and return when it is."""
-        if owner_of(lease) != self._raft.identity:
+        if not self._is_ours(key, lease):
             return self._expire(key, lease, now_ms) if self._term else now_ms + IDLE_MS
         due_ms = self._renewed_ms + ttl_ms_of(lease) // _RENEWALS
         if lease != self._app_lease:
@@ -177,6 +177,16 @@ class Leases:
         if now_ms >= due_ms:
             self._renew(now_ms)
         return due_ms
+
+    def _is_ours(self, key: bytes, lease: bytes) -> bool:
+        """Return True if this node must renew or release `lease`.
+
+        A lock of an earlier incarnation must expire, because another board may still be inside.
+        """
+        owner, raft = owner_of(lease), self._raft
+        if key[0] == OWNER_OF[0] and codes.id_of(owner) == raft.id:
+            return owner <= raft.identity
+        return owner == raft.identity
 
     # The owner.
 

@@ -14,7 +14,7 @@ of the same key, which is a compare-and-set: its key is left out, and has the le
 
 The key of a lease is changed only by a compare-and-set that is a command of its own. An ephemeral
 key and its lease are deleted together. To change an ephemeral key, a command needs a header, which
-is an operation and a lease. That must be the key's lease, or a newer one of the same node:
+is an operation and a lease. That must be the key's lease, or a newer one of the same node id:
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
@@ -70,7 +70,7 @@ EXPECT = const(3)
 AS_OWNER = const(4)
 AS_EPHEMERAL = const(5)
 
-OWNER_SIZE = const(3)  # a lease begins with the identity of its node
+OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id of its node
 
 BYTES_MAX = const(4500)  # 281 keys of ten letters, each with any integer
 BYTES_PER_KEY = const(9)  # limits the number of keys, and so the size of the index
@@ -402,7 +402,7 @@ class KeyValueStore:
         for op, key, value in clauses[:]:
             if op != EXPECT and key < RESERVED:
                 held = bytes(self._look_up(OWNER_OF + key)[2][2:])
-                if held and (lease[:OWNER_SIZE] != held[:OWNER_SIZE] or lease < held):
+                if held and (lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]):
                     return False
                 if value == ABSENT:
                     clauses.append((SET, OWNER_OF + key, ABSENT))

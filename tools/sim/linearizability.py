@@ -30,7 +30,7 @@ from raftnow.firmware.store.kvstore import (
     AS_OWNER,
     BYTES_MAX,
     BYTES_PER_KEY,
-    OWNER_SIZE,
+    OWNER_ID_AT,
 )
 from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_command
 from raftnow.raft.message import (
@@ -176,7 +176,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
         expect = {key: arguments[0]}
     lease = command[1 : 1 + LEASE_SIZE] if command[0] in (AS_OWNER, AS_EPHEMERAL) else b""
     for held in filter(None, [store.get(_OWNER_OF + changed) for changed in changes]):
-        if lease[:OWNER_SIZE] != held[:OWNER_SIZE] or lease < held:
+        if lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]:
             return store, NOT_OWNER, None
     if kind == "add":
         if type(store.get(key, 0)) is not int:

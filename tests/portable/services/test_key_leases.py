@@ -165,6 +165,32 @@ def test_a_restarted_node_releases_its_lock_before_the_ttl():
     assert not held.leader.driver.state_machine.has_leases()
 
 
+def test_wiped_node_takes_over_or_releases_its_ephemeral_keys_before_the_ttl():
+    testbed = running()
+    node, answers = testbed[testbed.other_than()], []
+
+    def set_ephemeral(key):
+        command = node.leases.as_ephemeral(set_command(key, 1))
+        node.driver.replica.propose(command, lambda *result: answers.append(result[0]))
+
+    set_ephemeral("again")
+    set_ephemeral("once")
+    testbed.run(300)
+    testbed.lose_flash(node.number, 0)
+    while not codes.incarnation_of(node.raft.identity):
+        testbed.run(1)
+    set_ephemeral("again")
+    testbed.run(600)
+    assert answers == [codes.COMMITTED] * 3 and testbed.leader().values == {"again": 1}
+
+
+def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():
+    """That may be another board, which is cut off and still inside."""
+    held = Held(5000)
+    held.testbed.lose_flash(held.node.number, 2500)
+    assert held.node.state == codes.JOINED and held.is_stored()
+
+
 def test_a_removed_node_cannot_keep_its_lock():
     held = Held()
     sender = held.node.raft.identity
