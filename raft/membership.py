@@ -1,6 +1,6 @@
 """Cluster membership (thesis 4). A member is a pair (id, incarnation), and a voter or a learner.
 
-    configuration   for each id ever used, in ascending order: id u8, role u8 (0 removed,
+    configuration   for each id, in ascending order: id u8, role u8 (0 removed,
                     1 learner, 2 voter), incarnation u16, chip u32 (0 if unknown)
 
 A configuration is a log entry, and takes effect as soon as it is appended, committed or not (thesis
@@ -13,6 +13,10 @@ A node whose flash was erased has forgotten its votes. It rejoins as a new membe
 and the next incarnation. So the configuration records the highest incarnation of every id,
 including removed ones. It also records the chip that received that incarnation, so that a duplicate
 id is detected.
+
+Once the configuration is full, a new id takes the slot of a removed one, and gets an incarnation
+above all others. Invariant: no dropped id had an incarnation above the highest that is recorded.
+So no identity is assigned twice.
 """
 
 from struct import pack_into, unpack_from
@@ -48,7 +52,7 @@ _ROLE = const(2)
 _SIZE = const(8)
 _INCARNATION_MAX = const(0xFFFF)
 NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
-MEMBERS_MAX = const(22)  # ids ever used; more do not fit into one entry
+MEMBERS_MAX = const(22)  # ids, including removed ones; more do not fit into one entry
 VOTERS_MAX = const(7)  # seven tolerate three failures; each additional voter slows down writes
 
 
@@ -106,9 +110,21 @@ class Configuration:
         _, role, _ = self.find(member)
         return role
 
+    def may_have_dropped(self, member: int) -> bool:
+        """Return True if the id `member` is not recorded, but may have been used."""
+        return len(self.members) >= MEMBERS_MAX and not self.find(member)[0]
+
+    def next_incarnation(self, member: int) -> int:
+        """Return an incarnation that the id `member` has never had."""
+        if self.may_have_dropped(member):
+            return 1 + max([m[_INCARNATION] for m in self.members])
+        return 1 + self.find(member)[0]
+
     def changed(self, member: int, incarnation: int, role: int, chip: int) -> "Configuration":
         """Return a copy in which the member with id `member` is replaced or added."""
         others = [m for m in self.members if m[_ID] != member]
+        if len(others) >= MEMBERS_MAX:  # which exceeds NODES_MAX, so one of them is removed
+            others.remove(min(others, key=lambda m: m[_ROLE]))
         return Configuration(others + [(member, incarnation, role, chip)])
 
     def with_chips(self, chips: dict[int, int]) -> "Configuration":
@@ -236,11 +252,11 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         raise ValueError("node %d has rejoined too often: give it another id" % member)
     if not may_change(raft):
         raise ChangePending()
+    if raft.configuration.may_have_dropped(member):
+        assert incarnation >= raft.configuration.next_incarnation(member)
     new = raft.configuration.changed(member, incarnation, role, chip)
     if len(new.voters) + len(new.learners) > NODES_MAX:
         raise ValueError("a cluster has at most %d nodes: remove one first" % NODES_MAX)
-    if len(new.members) > MEMBERS_MAX:
-        raise ValueError("a cluster has at most %d ids, including removed nodes" % MEMBERS_MAX)
     added = [v for v in new.voters if v not in raft.configuration.voters]
     removed = [v for v in raft.configuration.voters if v not in new.voters]
     if len(added) + len(removed) > 1:

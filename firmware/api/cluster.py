@@ -155,10 +155,11 @@ class Cluster(StoreApi):
         Nodes that are in contact with the leader share its time, give or take the delay of a frame.
         It is not the time of day, and like `time.ticks_ms()` it wraps after 2**30 ms (12.4 days).
 
-        It can jump, forwards or backwards: when this node first hears a leader, when a node becomes
-        leader without having heard one since it booted, and when a node's own clock has gone wrong
-        by a second, as after hours without contact. So measure durations with `time.ticks_ms()`.
-        It never steps back by less than a second; it pauses instead.
+        It goes on for as long as one node does. It can jump, forwards or backwards: when this node
+        first hears another, when the only nodes that have kept it were cut off and come back, and
+        when a node's own clock has gone wrong by a second, as after hours without contact. So
+        measure durations with `time.ticks_ms()`. It never steps back by less than a second; it
+        pauses instead.
         """
         now_ms = self._replica.cluster_clock.at(self._replica.now_ms())
         if not -_JUMP_MS < difference(now_ms, self._clock_ms) <= 0:

@@ -1,16 +1,18 @@
 """The cluster clock, which is synchronised by the leader's time in each heartbeat (AppendEntries).
 
 Queueing and transmission delay a heartbeat, but it never arrives early. So a follower synchronises
-to the least delayed of the last few. A new leader continues from its own estimate. Cluster time is
-not the time of day: it starts when the cluster starts, and restarts if a node becomes leader
-without having received a heartbeat since it booted.
+to the least delayed of the last few. A new leader continues from its own estimate.
+
+Cluster time is not the time of day. A leader that knows none begins a time base, which is named by
+its term. Every HELLO carries the sender's time and its base, and the older base wins. A node that
+has restarted exchanges HELLOs before it can be elected, so the time lasts as long as one node does.
 """
 
 from raftnow.raft.message import const
 
 _MASK = const(0x3FFFFFFF)  # wraps at 2**30 ms (12.4 days), like time.ticks_ms()
 _HALF = const(0x20000000)
-_JUMP_MS = const(1000)  # a larger difference means that the leader has a new time base
+_JUMP_MS = const(1000)  # a larger difference means another time base, or a faulty clock
 _BEATS = const(4)  # number of heartbeats from which the least delayed one is chosen
 
 
@@ -20,28 +22,55 @@ def difference(a: int, b: int):
 
 
 class ClusterClock:
-    """A node's estimate of cluster time. `now_ms` is always local time, which never wraps."""
+    """A node's estimate of cluster time. `now_ms` is always local time, which never wraps.
+
+    Attributes:
+        base_term: The term in which its time base began, or 0 if it has none. Once set, it only
+            decreases.
+    """
 
     def __init__(self):
+        self.base_term = 0
         self._offset_ms = 0  # cluster time minus local time
         self._beats = 0  # heartbeats since the offset was last set
         self._least_late_ms = 0  # smallest delay among those heartbeats, by our estimate
-        self._is_set = False
 
     def at(self, now_ms: int):
         """Return the cluster time at local time `now_ms`, in ms modulo 2**30."""
         return (now_ms + self._offset_ms) & _MASK
 
-    def on_heartbeat(self, leader_ms: int, now_ms: int):
-        """Synchronise to a heartbeat that the leader sent at cluster time `leader_ms`."""
+    def on_elected(self, term: int) -> None:
+        """Begin a time base, unless there is one."""
+        self.base_term = self.base_term or term
+
+    def on_heartbeat(self, leader_ms: int, term: int, now_ms: int) -> bool:
+        """Synchronise to a heartbeat that the leader of `term` sent at cluster time `leader_ms`.
+
+        Returns:
+            False if the leader has another time. Then the two must exchange HELLOs.
+        """
         late_ms = difference(self.at(now_ms), leader_ms)
-        if not self._is_set or not -_JUMP_MS < late_ms < _JUMP_MS:
-            self._least_late_ms = late_ms
-        else:
+        if not self.base_term:
+            self.base_term = term  # the leader had none either when we got its HELLO
+            self._set_back(late_ms)
+        elif -_JUMP_MS < late_ms < _JUMP_MS:
             self._least_late_ms = min(self._least_late_ms, late_ms) if self._beats else late_ms
             self._beats += 1
-            if late_ms > 0 and self._beats < _BEATS:
-                return
-        self._offset_ms -= self._least_late_ms
+            if late_ms <= 0 or self._beats == _BEATS:
+                self._set_back(self._least_late_ms)
+        else:
+            return False
+        return True
+
+    def on_hello(self, time_ms: int, base_term: int, is_from_leader: bool, now_ms: int) -> None:
+        """Adopt the time in a HELLO if its base is older, or is ours and the leader sent it."""
+        is_first = not self.base_term
+        if base_term and (is_first or base_term < self.base_term + is_from_leader):
+            self.base_term = base_term
+            late_ms = difference(self.at(now_ms), time_ms)
+            if is_first or not -_JUMP_MS < late_ms < _JUMP_MS:  # heartbeats are more exact
+                self._set_back(late_ms)
+
+    def _set_back(self, time_ms: int) -> None:
+        self._offset_ms -= time_ms
         self._beats = 0
-        self._is_set = True

@@ -51,7 +51,7 @@ class Joining:
     """One node's join state machine, and the leader's side of admitting other nodes.
 
     Args:
-        replica: The node's replica. Each HELLO carries our name from its `names`, and adds to them.
+        replica: The node's replica. HELLOs carry and update its `names` and its `cluster_clock`.
         raft: Its core.
         peers: Its replay protection.
         persistence: Its journal's writer.
@@ -80,6 +80,7 @@ class Joining:
         self._settings = bytes_max, settings.election_min_ms, settings.drift_percent
         self._replica = replica
         self._names = replica.names
+        self._clock = replica.cluster_clock
         self.raft = raft
         self._peers = peers
         self._persistence = persistence
@@ -156,6 +157,8 @@ class Joining:
         now_ms = self.raft.now_ms
         self._on_peer(now_ms)
         self._replica.schedule(self)
+        is_from_leader = message.src == self.raft.leader
+        self._clock.on_hello(message.time_ms, message.base_term, is_from_leader, now_ms)
         if message.state != codes.LOST:  # otherwise the id may belong to another node
             self._names[message.src] = name_in(message)
         if self.state == codes.JOINED:
@@ -197,8 +200,10 @@ class Joining:
     def tick(self, now_ms: int):
         """Run the timers, send a HELLO if one is due, and return the next deadline (ms)."""
         raft = self.raft
+        if raft.role == codes.LEADER:
+            self._clock.on_elected(raft.term)
         if raft.unknown_peer != codes.NOBODY and now_ms >= self._ask_at_ms:
-            # A non-member has responded to us, or a name is missing: ask for a HELLO.
+            # A non-member has responded, a name is missing, or the leader has another time.
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
@@ -279,7 +284,9 @@ class Joining:
             if (
                 message.state == codes.LOST
                 or message.state == codes.JOINED
-                and message.incarnation < incarnation
+                and (
+                    message.incarnation < incarnation or raft.configuration.may_have_dropped(member)
+                )
             ):
                 if member != raft.id:
                     self._give_identity(message, incarnation, chip)
@@ -290,7 +297,7 @@ class Joining:
             ):
                 change(raft, member, incarnation, codes.LEARNER, chip)
         except (ChangePending, ValueError):
-            pass  # it will repeat its HELLO
+            pass  # it will repeat its HELLO, from which `raftnow status` finds the reason
 
     def _give_identity(self, message: "Message", incarnation: int, chip: int):
         """Admit a node under the next incarnation, valid only for that node's current boot."""
@@ -309,8 +316,9 @@ class Joining:
             )
             if not is_silent_for(raft, present, timeout_ms):
                 return
-        change(raft, member, incarnation + 1, codes.LEARNER, message.chip)
-        self._admitted[member] = (incarnation + 1, message.epoch, raft.term)
+        incarnation = raft.configuration.next_incarnation(member)
+        change(raft, member, incarnation, codes.LEARNER, message.chip)
+        self._admitted[member] = (incarnation, message.epoch, raft.term)
 
     def _welcome(self, message: "Message", incarnation: int):
         raft = self.raft
@@ -328,6 +336,7 @@ class Joining:
             message.state = codes.READY
         message.chip = self.chip
         message.bytes_max, message.election_min_ms, message.drift_percent = self._settings
+        message.time_ms, message.base_term = self._clock.at(now_ms), self._clock.base_term
         self._peers.fill(message, now_ms)
         if self._names[raft.id]:
             message.data += b"\xff" + self._names[raft.id].encode()

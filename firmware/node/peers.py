@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
-_ECHOES_MAX = const(21)  # as many as fit in a HELLO, beside the longest name
+_ECHOES_MAX = const(20)  # as many as fit in a HELLO, beside the longest name
 _CAPACITY = NODES_MAX + 8  # with some clients
 _CLIENT_LATE_MS = const(2000)  # the network between a client and a node may be slow
 VERIFIED_MS = const(600_000)  # in this time, clocks that differ by 100 ppm drift 60 ms apart

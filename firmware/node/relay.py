@@ -16,6 +16,7 @@ The bit COPY is not authenticated. It only decides when a node stops asking for 
 reports about its links.
 """
 
+from raftnow.firmware.node.peers import find_echo
 from raftnow.raft import member_timers
 from raftnow.raft import message as codes
 from raftnow.raft.acks import bit_count
@@ -57,7 +58,8 @@ class Relay:
 
     Attributes:
         alert_ms: From this time on, the transport must call `inspect` and `on_frame` for every
-            frame. Before, it must call them only for a copy and a RELAY_REQUEST, respectively.
+            frame. Before, it must call them only for a copy, and for a RELAY_REQUEST or
+            a HELLO, respectively.
         is_copy: Whether the frame in the radio's buffer is a copy.
         is_needed: Whether that frame must be verified, even if it is addressed to another node.
         via: The id of the node that we ask to relay, or NOBODY.
@@ -163,6 +165,8 @@ class Relay:
                 message.flags |= codes.RELAYED
             elif self._choose_ms is not None and message.dst != raft.id:
                 self._consider(message, now_ms)
+        elif kind == codes.HELLO and message.src == raft.leader:
+            self._on_leaders_hello(message)
 
     def _review(self, now_ms: int) -> None:
         """Run the timers, and decide whether the following frames need attention."""
@@ -231,6 +235,15 @@ class Relay:
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
                 unheard = self._unheard + 1
         self._unheard = unheard
+
+    def _on_leaders_hello(self, hello: "Message") -> None:
+        """Ask for no relay if the leader echoes a frame of ours: it is in range, and only busy.
+
+        A leader that reads our acks too late reports us as silent, but also challenges us.
+        """
+        own_echo = find_echo(hello, self._peers.codec)
+        if own_echo is not None and own_echo[0] and not self.is_copy:
+            self._unheard = 0
 
     def _consider(self, ack: "Message", now_ms: int) -> None:
         """Choose the sender of `ack` as our relay node, unless a better one may still turn up."""

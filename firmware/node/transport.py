@@ -245,7 +245,7 @@ class Transport:
         if self.on_accepted is not None:
             self.on_accepted(message)
         kind = message.type
-        if now_ms >= self.relay.alert_ms or kind == codes.RELAY_REQUEST:
+        if now_ms >= self.relay.alert_ms or kind == codes.RELAY_REQUEST or kind == codes.HELLO:
             self.relay.on_frame(message, length, now_ms)
         self.airtime.used(length)
         if self._neighbours.is_listening:
@@ -285,7 +285,9 @@ class Transport:
         self._leader_rssi = 0 if self.relay.is_copy else self.radio.rssi
         if message.type == codes.APPEND:
             raft = self._raft
-            self._replica.cluster_clock.on_heartbeat(message.time_ms, raft.now_ms)
+            clock = self._replica.cluster_clock
+            if not clock.on_heartbeat(message.time_ms, message.term, raft.now_ms):
+                raft.note_unknown_peer(raft.leader)  # then `Joining` asks for its HELLO
             self._is_behind = raft.commit_index < message.commit_index
             if not self._is_behind:
                 self._replica.in_sync_until_ms = raft.now_ms + raft.settings.absent_ms

@@ -139,8 +139,10 @@ class ClusterConfig:
             values["next_secret"] = bytes.fromhex(values.get("next_secret", ""))
             boards = [BoardEntry(chip, **b) for chip, b in values.pop("boards", {}).items()]
             cluster = cls(**values, boards=boards, path=pathlib.Path(path))
-            nodes = [board.id for board in boards if board.role == ROLES[0]] + cluster.nodes
-            check_size(len(set(nodes)) or 1)
+            present = [board.id for board in boards if board.role == ROLES[0]]
+            # A founding node stays in `nodes` after its board has been replaced.
+            check_size(max(len(set(present)), len(set(cluster.nodes)), 1))
+            nodes = present + cluster.nodes
             check_names(cluster.names)
             for node in nodes or [1]:  # validate the settings even if there is no node yet
                 Config(cluster.node_config(node))

@@ -307,7 +307,6 @@ class _ApiNode(SimulatedNode):
 
     Attributes:
         reads: What its apps have read, in order of time.
-        time_base: The boot of the leader whose clock began the cluster time that it follows.
         holder: The part of its apps that competes for the lock, if they have one.
         turned_us: When its app could last run, on `ApiWorld.real_us`.
     """
@@ -325,8 +324,7 @@ class _ApiNode(SimulatedNode):
     def boot(self, now_us: int) -> None:
         super().boot(now_us)
         self.app = _ApiApp(self)
-        self.time_base: tuple | None = None
-        self._sample: tuple | None = None  # (time base, local time, cluster time)
+        self._sample: tuple | None = None  # (base term, local time, cluster time)
         if self.running.persistence.lost is not None:
             self._stepped_us = 0
         # A read from long before the power cut bounds those of this boot: count it as one.
@@ -334,21 +332,11 @@ class _ApiNode(SimulatedNode):
         old = [r for r in self.reads if r.boot == before and r.key is None]
         old = [read for read in old if read.returned_us < self._stepped_us - _FRESH_US]
         self.reads += [replace(read, boot=(self.id, self.boots)) for read in old[-1:]]
-        clock = self.running.replica.cluster_clock
-        on_heartbeat = clock.on_heartbeat
-
-        def follow(leader_ms: int, now_ms: int) -> None:
-            self.time_base = self.world.time_bases[self.raft.term]
-            on_heartbeat(leader_ms, now_ms)
-
-        clock.on_heartbeat = follow
 
     def step(self, now_us: int) -> int:
         deadline_ms = super().step(now_us)
         self._stepped_us = now_us
         if self.raft.role == codes.LEADER:
-            self.time_base = self.time_base or (self.id, self.boots)
-            self.world.time_bases[self.raft.term] = self.time_base
             self.world.leaders.add(self.id)
         return deadline_ms
 
@@ -387,10 +375,11 @@ class _ApiNode(SimulatedNode):
     def cluster_ms(self) -> int:
         """Return the app's `clock_ms()`, and check it against the previous one."""
         now_ms = self.cluster.clock_ms()
-        before, self._sample = self._sample, (self.time_base, self.clock_ms(), now_ms)
+        base_term = self.running.replica.cluster_clock.base_term
+        before, self._sample = self._sample, (base_term, self.clock_ms(), now_ms)
         if before is not None:
             step_ms, passed_ms = difference(now_ms, before[2]), self.clock_ms() - before[1]
-            may_jump = before[0] is None or before[0] != self.time_base or self.world.clocks_differ
+            may_jump = not before[0] or base_term < before[0] or self.world.clocks_differ
             has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
             if -_JUMP_MS < step_ms < 0 or has_jumped and not may_jump:
                 facts = "the clock of node %d steps by %d ms in %d ms" % (
@@ -411,7 +400,6 @@ class ApiWorld(World):
         numbers: A source of unique values.
         writes: The writes of all apps.
         tickets: What `add(_TICKET)` has returned.
-        time_bases: {term: the `time_base` of its leader}.
         leaders: The ids of the nodes that have led.
         clocks_differ: True once local clocks may have moved apart by a second.
     """
@@ -426,7 +414,6 @@ class ApiWorld(World):
         self.numbers = count(1)
         self.writes: list[Write] = []
         self.tickets: list[int] = []
-        self.time_bases: dict[int, tuple] = {}
         self.clocks_differ = False
         self.leaders: set[int] = set()
         self._fenced = None  # the value of _FENCED at the last turn

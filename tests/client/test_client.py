@@ -13,9 +13,9 @@ from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.commands import RESEND_MS
 from raftnow.host_ui.client.names import LAST_CLIENT_ID
 from raftnow.host_ui.client.reads import TURNS
-from raftnow.host_ui.client.commands import RESEND_MS
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACCEPTED,

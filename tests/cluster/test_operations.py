@@ -10,11 +10,12 @@ from raftnow.collector import protocol
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client import requests as client_requests
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
+from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import (
     APPEND,
     COMMITTED,
@@ -451,6 +452,33 @@ def test_status_says_why_the_others_refuse_a_node(is_wiped, word, difference):
         found = status.collect(cluster.cluster)
     assert found["state"] == status.DEGRADED and found["may_fail"] == 0
     assert found["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
+
+
+@pytest.mark.slow
+def test_status_says_why_a_21st_node_cannot_join():
+    with DemoCluster(NODES_MAX) as cluster:
+        cluster.world.join(NODES_MAX + 1)
+        cluster.sleep(1)
+        [problem] = status.collect(cluster.cluster)["problems"]
+    assert problem["what"] == "node 21 cannot join, because the cluster has 20 nodes already"
+    assert "'raftnow cluster remove'" in problem["do"]
+
+
+def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one():
+    with DemoCluster(3) as cluster:
+        cluster.world.wipe(3)
+        cluster.nodes[3].identity.chip += 1
+        cluster.world.restart(3)
+        cluster.sleep(2)
+        found = status.collect(cluster.cluster)
+    assert found["problems"][0]["what"] == "node 3 cannot join, because another board has its id"
+    assert "'raftnow cluster remove 3'" in found["problems"][0]["do"] and found["may_fail"] == 0
+
+
+def test_cluster_file_of_twenty_founders_accepts_a_replacement(tmp_path):
+    boards = [BoardEntry("%012x" % each, "node", each) for each in range(2, NODES_MAX + 2)]
+    ClusterConfig.create("big", range(1, NODES_MAX + 1), boards=boards).save(tmp_path / "file")
+    assert len(ClusterConfig.load(tmp_path / "file").boards) == NODES_MAX
 
 
 def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect():

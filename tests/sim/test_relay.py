@@ -119,6 +119,20 @@ def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     assert not relaying(world)
 
 
+def test_busy_leader_is_not_taken_for_a_distant_one():
+    """The leader reads the acks of node 3 too late to accept them."""
+    world = led_by(1, 5)
+    enqueue = world.nodes[1].enqueue_frame
+
+    def enqueue_late(frame, rssi):
+        delay_us = 400_000 if frame[4] == 3 else 0
+        world.at(world.now_us + delay_us, lambda _: enqueue(frame, rssi), None)
+
+    world.nodes[1].enqueue_frame = enqueue_late
+    world.run(8000)
+    assert world.leader() == 1 and not any(frame[1] == RELAY_REQUEST for frame in world.sent)
+
+
 def test_new_node_that_the_leader_does_not_hear_joins():
     world = led_by(1, 3)
     world.join(4)

@@ -12,13 +12,15 @@ from raftnow.firmware.node.admin import (
 )
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.apps import app_error_texts
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.names import MEMBER_NAMES
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import node_label
-from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE
+from raftnow.raft.membership import NODES_MAX
+from raftnow.raft.message import HELLO, LEADER, LINEARIZABLE, LOST, NOBODY, REMOVED, STALE
 from raftnow.tools.cluster import table
 
 LISTEN_S = 3  # long enough for one status report per node
@@ -54,7 +56,14 @@ def collect(cluster, seconds=LISTEN_S):
         LinkError: The cluster is unreachable from this host.
     """
     model = Model()
-    with Link.to(cluster, lambda received: model.take((received,))) as link:
+    hellos: dict[tuple[int, int], int] = {}  # {(node id, chip id): its latest join state}
+
+    def take(received: ReceivedFrame) -> None:
+        model.take((received,))
+        if received.message is not None and received.message.type == HELLO:
+            hellos[received.message.src, received.message.chip] = received.message.state
+
+    with Link.to(cluster, take) as link:
 
         def is_complete():
             nodes = model.nodes.values()
@@ -100,6 +109,7 @@ def collect(cluster, seconds=LISTEN_S):
             missing = [node_id for node_id in sorted(missing) if members[node_id] != REMOVED]
             if missing and (distant := _reaching(link, leader, missing)):
                 counts["distant"] = distant
+        counts["waiting"] = _waiting(link, leader, hellos)
         counts["dropped_frames"] = _dropped_frames(link, model)
         now_ms = link.now_ms()
     model.tick(now_ms)
@@ -112,6 +122,27 @@ def _leader(link: Link, model: Model) -> int | None:
     """Return the last known leader, unless it is silent or has been seen in another role since."""
     leader = link.leader()
     return leader if leader and model.nodes[leader].role in (LEADER, None) else None
+
+
+def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int]) -> list[dict]:
+    """Return the id of each node that asks to join, and why the leader has not admitted it."""
+    if leader is None or LOST not in hellos.values():
+        return []
+    members = link.read(leader, READ_S, STALE, MEMBERS).values_as(tuple) or ()
+    chips = {member: chip for member, _, role, chip in members if role != REMOVED}
+    waiting = []
+    for node_id, chip in sorted(board for board, state in hellos.items() if state == LOST):
+        what = "is waiting to join"
+        do = "wait a moment; if it goes on, switch on all voters, and move it closer to the leader"
+        if chips.get(node_id, chip) not in (chip, 0):
+            what = "cannot join, because another board has its id"
+            do = "if that one is gone, run 'raftnow cluster remove %d'" % node_id
+            do += "; otherwise give the new one its own id with 'raftnow flash'"
+        elif node_id not in chips and len(chips) >= NODES_MAX:
+            what = "cannot join, because the cluster has %d nodes already" % NODES_MAX
+            do = "switch off one that you can spare, and remove it with 'raftnow cluster remove'"
+        waiting.append({"id": node_id, "what": what, "do": do})
+    return waiting
 
 
 def _dropped_frames(link: Link, model: Model) -> int:
@@ -163,7 +194,9 @@ def build_summary(model, leader, members, counts, now_ms, names=None):  # noqa: 
         if node["id"] in distant:
             node |= {"silent": False, "role": "follower"}
     voters = [node for node in nodes if node["member"] == "voter"]
-    reachable = [node for node in voters if not node["silent"]]
+    # A node without an identity has the incarnation 0, and cannot vote.
+    strangers = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
+    reachable = [node for node in voters if not node["silent"] and node["id"] not in strangers]
     led = [
         node
         for node in reachable
@@ -189,6 +222,9 @@ def build_summary(model, leader, members, counts, now_ms, names=None):  # noqa: 
             problems.append((what, "move the collector closer to it, to see its details"))
         else:
             problems += _node_problems(node, leader)
+    for each in counts.get("waiting", ()):
+        if each["id"] not in [node["id"] for node in odd]:
+            problems.append(("%s %s" % (_label(nodes, each["id"]), each["what"]), each["do"]))
     if agreed and agreed["bytes_max"] != counts.get("bytes_max", agreed["bytes_max"]):
         what = "the cluster file has bytes_max = %d, but the store was created with %d"
         advice = "it cannot be changed: correct the file, or no new node can join"

@@ -375,8 +375,7 @@ def test_stalled_leader_has_no_quorum_even_before_its_next_step():
     assert not nodes[nodes.leader()].has_quorum
 
 
-def test_clocks_agree_again_after_a_node_that_has_just_booted_becomes_leader():
-    """The survivor's clock then jumps back, which is why `clock_ms` does not promise otherwise."""
+def test_clock_goes_on_after_a_node_that_has_just_booted_becomes_leader():
     nodes = Nodes()
     nodes.run(2000)
     leader, booted = nodes.leader(), nodes.follower()
@@ -386,9 +385,10 @@ def test_clocks_agree_again_after_a_node_that_has_just_booted_becomes_leader():
     nodes.testbed.boot(booted)
     nodes.start_app(booted)
     clock = nodes.testbed[booted].driver.replica.cluster_clock
-    clock.on_heartbeat(0, nodes.testbed.now_ms)  # the testbed's own clock does not restart
+    clock._set_back(nodes.testbed.now_ms)  # the testbed's own clock does not restart
     nodes.run(1000)
-    assert nodes.testbed[booted].raft.role == LEADER and survivor.clock_ms() < before_ms
+    assert nodes.testbed[booted].raft.role == LEADER
+    assert abs(survivor.clock_ms() - before_ms - 1000) <= 2
     assert abs(survivor.clock_ms() - nodes[booted].clock_ms()) <= 2
 
 
@@ -399,7 +399,7 @@ def test_clock_pauses_instead_of_stepping_back_a_little():
     before_ms = nodes[node_id].clock_ms()
     for _ in range(8):  # enough heartbeats to be believed
         clock = nodes.testbed[node_id].driver.replica.cluster_clock
-        clock.on_heartbeat(before_ms - 100, nodes.testbed.now_ms)
+        clock.on_heartbeat(before_ms - 100, 1, nodes.testbed.now_ms)
     nodes.run(60)
     assert nodes[node_id].clock_ms() == before_ms
     nodes.run(60)

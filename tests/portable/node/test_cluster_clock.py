@@ -15,7 +15,7 @@ def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
     errors = []
     for beat, delay in enumerate(delays):
         now_ms = begin + (beat * _BEAT_MS + delay) * (1_000_000 + drift_ppm) // 1_000_000
-        clock.on_heartbeat((leader_ms + beat * _BEAT_MS) % _WRAP_MS, now_ms)
+        clock.on_heartbeat((leader_ms + beat * _BEAT_MS) % _WRAP_MS, 5, now_ms)
         errors.append(difference(clock.at(now_ms), leader_ms + beat * _BEAT_MS + delay))
     return clock, errors
 
@@ -38,7 +38,13 @@ def test_clock_wraps_around_at_2_to_the_30():
     assert difference(5, _WRAP_MS - 5) == 10 and difference(_WRAP_MS - 5, 5) == -10
 
 
-def test_a_leader_with_a_very_different_time_is_followed_at_once():
-    clock, _ = follow([1] * 10)
-    _, errors = follow([4], leader_ms=500_000_000, begin=2_000_000, clock=clock)
-    assert errors == [-4]
+def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_leader():
+    clock, _ = follow([0], begin=0, leader_ms=100)
+    assert not clock.on_heartbeat(9000, 6, 0)
+    for base_term, is_from_leader in (0, True), (6, True), (5, False):
+        clock.on_hello(9000, base_term, is_from_leader, 0)
+        assert clock.at(0) == 100
+    clock.on_hello(9000, 5, True, 0)
+    assert clock.at(0) == 9000
+    clock.on_hello(3000, 4, False, 0)
+    assert (clock.at(0), clock.base_term) == (3000, 4)

@@ -7,7 +7,7 @@ from raftnow.firmware.node.replica import Replica
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Raft
-from raftnow.raft.membership import change, change_role
+from raftnow.raft.membership import MEMBERS_MAX, change, change_role
 from raftnow.raft.message import (
     ANNOUNCE,
     COMMITTED,
@@ -306,3 +306,21 @@ def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_app
         node.driver.replica.propose(set_command("k", value), lambda *a, to=answers: to.append(a[0]))
         testbed.write(value)
         assert answers == [COMMITTED] and testbed.leader().values["k"] == value
+
+
+def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
+    testbed = bootstrapped()
+    testbed.step_ms = 25
+    first, used = 4, set()
+    for node_id in [*range(first, MEMBERS_MAX + 4), first + 1]:
+        testbed.join(100 + node_id, node_id)
+        testbed.run(500)
+        node = testbed[100 + node_id]
+        assert testbed.members()[node_id][1] == LEARNER and node.raft.identity not in used
+        used.add(node.raft.identity)
+        node.off()
+        testbed.at_leader(change_role, node_id, REMOVED)
+    assert first not in testbed.members()
+    testbed.boot(100 + first)  # it still has its journal
+    testbed.run(3000)
+    assert testbed.members()[first][1] == LEARNER and testbed[100 + first].raft.identity not in used

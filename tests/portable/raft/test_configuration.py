@@ -89,17 +89,21 @@ def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
     change(raft, 99, 1, LEARNER, 0)
 
 
-def test_more_ids_than_fit_into_one_frame_are_rejected():
+def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     members = [(node_id, 1, VOTER, 0) for node_id in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
     assert entries.size_of(entry, 0) <= APPEND_DATA_MAX
     network = with_leader()
-    others = [(node_id, 1, REMOVED, 0) for node_id in range(4, MEMBERS_MAX + 1)]
+    others = [
+        (node_id, 7 if node_id == 4 else 1, REMOVED, 0) for node_id in range(4, MEMBERS_MAX + 1)
+    ]
     raft = network[1]
     raft.append_as_leader(
         CONFIGURATION, Configuration(list(raft.configuration.members) + others).encode()
     )
     network.run_heartbeats(1)
     assert len(raft.configuration.members) == MEMBERS_MAX
-    assert "at most" in str(raises(ValueError, change, raft, 99, 1, LEARNER, 0))
-    change(raft, MEMBERS_MAX, 2, LEARNER, 0)  # reusing an id needs no new slot
+    change(raft, 99, raft.configuration.next_incarnation(99), LEARNER, 0)
+    new = raft.configuration
+    assert len(new.members) == MEMBERS_MAX and len(new.voters) == 3 and new.may_have_dropped(4)
+    assert new.next_incarnation(4) > 7 and new.next_incarnation(5) == 2

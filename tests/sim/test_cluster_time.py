@@ -1,0 +1,68 @@
+"""The cluster's time survives as long as one node does (firmware.node.cluster_clock)."""
+
+import pytest
+
+from raftnow.firmware.api.cluster import Cluster
+from raftnow.firmware.node.cluster_clock import difference
+from raftnow.tools.sim.world import World
+
+_ERROR_MS = 50
+
+
+def time_at(world, node_id):
+    world.nodes[node_id].wake_up(world.now_us)
+    return Cluster(world.nodes[node_id].running.replica).clock_ms()
+
+
+def running_for_a_while(seed, nodes, **options):
+    """Return a World, and a function that checks that a node's cluster time has not jumped."""
+    world = World(seed, nodes, **options)
+    world.run(3000)
+    began_ms, first_ms = world.now_ms, time_at(world, 1)
+
+    def has_kept_time(node_id):
+        return (
+            abs(difference(time_at(world, node_id), first_ms) - (world.now_ms - began_ms))
+            < _ERROR_MS
+        )
+
+    return world, has_kept_time
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("survivor", [3, 4], ids=["voter", "learner"])
+def test_time_survives_the_restart_of_all_nodes_but_one(survivor, seed):
+    world, has_kept_time = running_for_a_while(seed, 4, voters=3)
+    for node_id in set(world.nodes) - {survivor}:
+        world.reset(node_id)
+    for _ in range(100):
+        world.run(20)
+        assert has_kept_time(survivor)
+    assert all(map(has_kept_time, world.nodes))
+
+
+def test_survivor_that_was_cut_off_brings_the_time_back():
+    world, has_kept_time = running_for_a_while(1, 4, voters=3)
+    world.partition([[1, 2, 3], [4]])
+    for node_id in 1, 2, 3:
+        world.reset(node_id)
+    world.run(2000)
+    assert world.leader() and not has_kept_time(1)
+    world.heal()
+    for _ in range(150):
+        world.run(20)
+        assert has_kept_time(4)
+    assert all(map(has_kept_time, world.nodes))
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_nodes_agree_on_the_time_of_the_leader_after_a_clock_has_gone_wrong(is_leader):
+    world, has_kept_time = running_for_a_while(1, 3)
+    leader = world.leader()
+    clock = world.nodes[leader if is_leader else leader % 3 + 1].running.replica.cluster_clock
+    clock._offset_ms += 5000
+    world.run(1500)
+    assert has_kept_time(leader) != is_leader
+    assert all(
+        abs(time_at(world, each) - time_at(world, leader)) < _ERROR_MS for each in world.nodes
+    )
