@@ -1,0 +1,102 @@
+"""The times that the documentation promises, in the largest cluster and with the timing model."""
+
+from itertools import pairwise
+
+import pytest
+
+from raftnow.firmware.api.cluster import Cluster
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
+from raftnow.raft.message import COMMITTED
+from rigs.bench.cluster import BenchCluster
+from rigs.bench.locks import Contest
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def cluster():
+    return BenchCluster(NODES_MAX, voters=VOTERS_MAX)
+
+
+def api(cluster: BenchCluster, node_id: int) -> Cluster:
+    return Cluster(cluster.world.nodes[node_id].running.replica)
+
+
+def is_true_within(cluster: BenchCluster, limit_ms: int, condition) -> bool:
+    end_ms = cluster.world.now_ms + limit_ms
+    while not condition() and cluster.world.now_ms < end_ms:
+        cluster.world.run(50)
+    return bool(condition())
+
+
+def all_see_online(cluster: BenchCluster, node_ids: set[int]) -> bool:
+    return all(
+        {node.id for node in api(cluster, node_id).nodes if node.online} == node_ids
+        for node_id in node_ids
+    )
+
+
+def test_new_leader_within_one_second_and_online_within_four(cluster):
+    world, dead = cluster.world, cluster.leader()
+    world.crash(dead)
+    died_ms = world.now_ms
+    assert is_true_within(cluster, 1000, world.leader)
+    left_ms = died_ms + 4000 - world.now_ms
+    assert is_true_within(
+        cluster, left_ms, lambda: all_see_online(cluster, set(world.nodes) - {dead})
+    )
+    world.restart(dead)
+    assert is_true_within(cluster, 4000, lambda: all_see_online(cluster, set(world.nodes)))
+
+
+def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard(cluster):
+    world, leader, mute = cluster.world, cluster.leader(), NODES_MAX
+    for other in range(1, mute):
+        world.cut(mute, other)
+    assert is_true_within(cluster, 4000, lambda: not api(cluster, mute).has_quorum)
+    for other in cluster.followers():
+        world.cut_link(leader, other)
+    assert is_true_within(cluster, 2000, lambda: not api(cluster, leader).has_quorum)
+
+
+def test_ephemeral_key_of_a_learner_lasts_five_seconds_after_its_death(cluster):
+    world = cluster.world
+    cluster.write(NODES_MAX, world.nodes[NODES_MAX].leases.as_ephemeral(set_command("here", 1)))
+    world.run(1000)
+    world.crash(NODES_MAX)
+    world.run(4000)
+    assert world.checks.store.get("here")
+    assert is_true_within(cluster, 1200, lambda: not world.checks.store.get("here"))
+
+
+def test_lock_has_a_new_holder_after_its_ttl_and_an_election():
+    contest = Contest(NODES_MAX, 0.0)
+    assert contest.kill_holder(holder_leads=False) < contest.ttl_ms + 500
+    assert not contest.losses()
+
+
+def test_ready_learner_replaces_a_silent_voter_on_time():
+    """The two timers are shortened from one minute and from ten."""
+    cluster = BenchCluster(NODES_MAX, promote_ms=3000, remove_ms=4000)
+
+    def voters():
+        return {node.id for node in api(cluster, cluster.leader()).nodes if node.voter}
+
+    dead = min(voters() - {cluster.leader()})
+    cluster.world.crash(dead)
+    assert is_true_within(cluster, 5000, lambda: dead not in voters() and len(voters()) == 5)
+
+
+@pytest.mark.parametrize(("nodes", "relays"), [(12, 3), (NODES_MAX, 1)])
+def test_farthest_node_is_served_within_ten_seconds_of_a_power_cut(nodes, relays):
+    world = BenchCluster(nodes).world
+    cells = [list(range(1, nodes - relays)), *([each] for each in range(nodes - relays, nodes + 1))]
+    world.partition([near + far for near, far in pairwise(cells)])
+    for node_id in world.nodes:
+        world.reset(node_id)
+    world.run(9000)
+    for value in range(3):
+        proposal = world.propose(nodes, set_command("far", value))
+        assert world.run_until_true(lambda p=proposal: p.code, 1000) == COMMITTED
+    assert len(set(world.relays().values())) == relays
