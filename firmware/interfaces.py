@@ -314,6 +314,9 @@ class Platform(Protocol):
 
         Returns:
             The names of its modules, starting with the one that has `main`.
+
+        Raises:
+            MemoryError: Its code does not fit into the heap.
         """
         ...
 

@@ -12,6 +12,7 @@ The nodes run the real firmware, with a simulated radio, flash and pins. A simul
 threads, ports or files, and depends only on its seed. This module exists on hosts only.
 """
 
+import warnings
 from collections.abc import Callable, Iterable, Sequence
 from os import PathLike
 from pathlib import Path
@@ -20,10 +21,12 @@ from typing import Any, Self
 from raftnow.firmware.api.runner import BLOCKED
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.cluster_config import check_names, check_size
+from raftnow.host_ui.client.printing import echo
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.cluster.apps import sources
+from raftnow.tools.cluster.budget import WARNING, Footprint
 from raftnow.tools.demo.fake_chip import Blocked, Reset
 from raftnow.tools.demo.framebuf import text_columns
 from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
@@ -156,6 +159,9 @@ class Simulation:
     Leaving the `with` block checks that all reads and writes were linearizable. Where a method
     takes a node, its id or name works too.
 
+    The constructor prints about how much heap the app's code takes on an ESP32. It issues a
+    `UserWarning` if that is too much even for a flashed app, or if the app needs TLS.
+
     Args:
         app: The path of the app: a Python file, or a folder, which may have a `lib`.
         nodes: The number of nodes, or their names.
@@ -195,6 +201,7 @@ class Simulation:
         self._chaos_calls = 0
         self._world = _World(self, seed, len(voters), own)
         self._world.own_app = sources(Path(app))
+        _report_heap(Footprint(Path(app)))
         self.nodes: list[SimulationNode] = [
             SimulationNode(self, node) for node in self._world.nodes.values()
         ]
@@ -391,6 +398,14 @@ def _settings_of(what: str, nodes: int | Sequence[str], **settings: object) -> l
     if isinstance(nodes, str):
         raise ValueError("%s must be a number or a list of names, like [%r]" % (what, nodes))
     return [settings] * nodes if isinstance(nodes, int) else [settings | {"name": n} for n in nodes]
+
+
+def _report_heap(footprint: Footprint) -> None:
+    for line in footprint.forecast():
+        if line.startswith(WARNING):
+            warnings.warn(line.removeprefix(WARNING), stacklevel=3)
+        else:
+            echo(line)
 
 
 def _bug_report(violation: Violation) -> str:

@@ -1,6 +1,7 @@
 """An app in a folder, with the kinds of imports that libraries use."""
 
 from pathlib import Path
+from random import Random
 
 from raftnow.tools import build
 
@@ -68,3 +69,21 @@ def write(folder: Path, files: dict[str, str] = FILES, compiled: str | tuple = (
         else:
             path.write_text(text)
     return folder
+
+
+# The modules that a `random_app` may have: plain ones, a package, and one without __init__.py.
+MODULES = ("a", "b", "p/__init__", "p/x", "p/y", "q/z")
+
+
+def random_app(random: Random, like: dict[str, int] | None = None) -> dict[str, int]:
+    """Return {module path: version} of some of MODULES: mostly as in `like`, if that is given."""
+    versions = {
+        name: like.get(name, 0) if like and random.random() < 0.7 else random.randrange(4)
+        for name in MODULES
+    }
+    return {name: version for name, version in versions.items() if version} or {"a": 1}
+
+
+def versioned(app: dict[str, int]) -> dict[str, str]:
+    """Return {module path: source} of a `random_app`."""
+    return {name: "VERSION = %d\n" % version for name, version in app.items()}

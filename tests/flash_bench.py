@@ -5,12 +5,12 @@ port for the real mpremote. When a bootloader session ends, the bench inspects t
 the virtual board with the partition table and the frozen modules that it finds there.
 
 `python -m tests.flash_bench ARGS` runs `raftnow ARGS` with these boards as the USB ports.
-Environment variables specify the boards, the firmware image, and when to kill the process.
+Environment variables specify the boards, the firmware, and when to kill the process.
 """
 
-import hashlib
 import json
 import os
+import pickle
 import re
 import signal
 import socket
@@ -18,9 +18,10 @@ import threading
 from pathlib import Path
 
 from rigs import clock
+from tests import small_freeze
 
 ROOT = Path(__file__).resolve().parent.parent
-PORTS, DOOR, KILL, IMAGE = "BENCH_PORTS", "BENCH_DOOR", "BENCH_KILL", "BENCH_IMAGE"
+PORTS, DOOR, KILL, MODULES = "BENCH_PORTS", "BENCH_DOOR", "BENCH_KILL", "BENCH_MODULES"
 
 
 def firmware(version):
@@ -38,28 +39,7 @@ def small_image(official):
     from raftnow.tools.boards import partitions
 
     names = re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
-    return official[: partitions.APPLICATION.address - 0x1000] + _application(names)
-
-
-def image_with(modules, official):
-    """Like tools.boards.firmware.firmware_image, but also accept a `small_image`."""
-    from raftnow.tools.boards.firmware import firmware_image
-    from raftnow.tools.boards.images import Image
-
-    start, application = official.application
-    if len(application) > 0x100000:
-        return firmware_image(official, modules)
-    digest = hashlib.sha256(repr(sorted(modules.items())).encode()).digest()
-    fresh = _application(application[32:132] + digest)
-    return Image(official.kind, official.data[: start - official.kind.offset] + fresh)
-
-
-def _application(held):
-    """Return an application image with one segment that starts with `held`."""
-    held = held.ljust(0x11000 - 32, b"\0")
-    data = b"\xe9\1" + bytes(21) + b"\1" + bytes(4) + len(held).to_bytes(4, "little") + held
-    data += bytes(-(len(data) + 1) % 16 + 1)
-    return data + hashlib.sha256(data).digest()
+    return official[: partitions.APPLICATION.address - 0x1000] + small_freeze.application(names)
 
 
 class Loader:
@@ -97,7 +77,7 @@ class Bench:
     """`count` fake boards named board1, board2, ... in the VirtualBoards `boards`.
 
     Args:
-        image: The file of the official MicroPython image.
+        image: The file of a `small_image`, which stands for the official one.
         is_broken: If true, boards fail to boot any other image.
     """
 
@@ -107,7 +87,7 @@ class Bench:
         self.boards = boards
         self._official = images.get(images.KINDS["ESP32"], image)
         self._is_broken = is_broken
-        self._runs = {0: self._official}  # {firmware version: image}
+        self._firmware = {}  # {version: its modules}
         self.names = ["board%d" % n for n in range(1, count + 1)]
         self.loaders = {}
         self._has_started = set()
@@ -126,19 +106,19 @@ class Bench:
             loader.close()
         self._door.close()
 
-    def firmware_image(self, version=1):
-        """Return the images.Image that contains this version of the firmware."""
-        if version not in self._runs:
-            self._runs[version] = image_with(firmware(version), self._official)
-        return self._runs[version]
+    def firmware(self, version=1):
+        """Return the modules of this version of the firmware, which the boards can then boot."""
+        if version not in self._firmware:
+            self._firmware[version] = firmware(version)
+        return self._firmware[version]
 
     def run(self, *words, names=None, kill_at=0, version=1, **environment):
         """Run `raftnow WORDS` with the boards `names`, and return the CompletedProcess.
 
         If `kill_at` is set, the process is killed before that step.
         """
-        image = Path(self.boards.directory, "firmware.bin")
-        image.write_bytes(self.firmware_image(version).data)
+        modules = Path(self.boards.directory, "firmware.pickle")
+        modules.write_bytes(pickle.dumps(self.firmware(version)))
         ports = [
             (self.boards.port(name), self.loaders[name].url, name, self.boards.mac(name).hex())
             for name in names or self.names
@@ -147,7 +127,7 @@ class Bench:
             PORTS: json.dumps(ports),
             DOOR: str(self._door.getsockname()[1]),
             KILL: str(kill_at),
-            IMAGE: str(image),
+            MODULES: str(modules),
         }
         return clock.run_python(__name__, *words, env=os.environ | folders | environment, cwd=ROOT)
 
@@ -165,12 +145,11 @@ class Bench:
         table = bytes(loader[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
         if table[:2] == b"\xff\xff" and self.boards.boots(name):
             self.boards.start(name)  # its earlier firmware is only in the virtual board
-        runs = {version: image.application for version, image in self._runs.items()}
-        there = [v for v, (at, data) in runs.items() if loader[at : at + len(data)] == data]
-        if table[:2] != b"\xaaP" or not there:
+        start, official = self._official.application
+        application = bytes(loader[start : start + len(official)])
+        modules = self._modules_in(application) if table[:2] == b"\xaaP" else None
+        if modules is None:
             return
-        version = there[0]
-        start, application = runs[version]
         flash = self.boards.image(name)
         if name not in self._has_started:
             self._has_started.add(name)
@@ -178,10 +157,18 @@ class Bench:
         with open(flash, "r+b") as file:
             file.seek(start)
             file.write(application)
-        if version and self._is_broken:
+        if modules and self._is_broken:
             return
-        self.boards.flash(name, firmware(version) if version else {})
+        self.boards.flash(name, modules)
         self.boards.start(name)
+
+    def _modules_in(self, application):
+        """Return the modules that are frozen in `application`, or None if it is incomplete."""
+        official, app = self._official.application[1], small_freeze.frozen_app(application)
+        for modules in self._firmware.values():
+            if application == small_freeze.freeze(official, modules | app):
+                return modules | app
+        return {} if application == official else None
 
     def _serve(self):
         while True:
@@ -196,7 +183,7 @@ class Bench:
 
 
 def main():
-    from raftnow.tools.boards import chip, flash, images, ports, serial
+    from raftnow.tools.boards import chip, firmware, flash, ports, serial
     from raftnow.tools.cli import main as cli
 
     there = json.loads(os.environ[PORTS])
@@ -218,8 +205,8 @@ def main():
     detect, chip.esptool.detect_chip = chip.esptool.detect_chip, enter
     ports.find = lambda: [ports.Port(port, url, port, chip) for port, url, _, chip in there]
     chip.esptool.reset_chip = restart
-    image = Path(os.environ[IMAGE]).read_bytes()
-    flash.firmware_image = lambda official: images.Image(official.kind, image)
+    flash.Flasher.firmware = lambda self: pickle.loads(Path(os.environ[MODULES]).read_bytes())
+    firmware.freeze = small_freeze.freeze
     flash._parallel_map = parallel_map
     left = int(os.environ[KILL])
     if left:

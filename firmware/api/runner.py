@@ -247,6 +247,8 @@ class Runner:
         problem = None
         try:
             self._modules = platform.load(self._number)
+        except MemoryError as error:
+            problem = "the heap is too small: %s" % error
         except Exception as error:  # whatever is in the file, the node keeps running
             problem = "the new app cannot be read: %r" % error
         self._apps.started(self._modules[0])

@@ -18,7 +18,7 @@ import vfs
 from raftnow.firmware.api.cluster import wake_tasks
 from raftnow.firmware.api.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Run, Runner
 from raftnow.firmware.board import stopper, supervisor
-from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS
+from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS, measure_heap
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from raftnow.firmware.board.loop import MainLoop
+    from raftnow.firmware.interfaces import Files
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 
@@ -60,7 +61,7 @@ class BoardPlatform:
         self._raft = replica.raft
         self._files = apps.files
         self._modules = _app_modules()
-        self._is_mounted = False
+        self._path = sys.path[:]
         self._stopper: stopper.Stopper | None = None
         self._ctrl_c: BaseException | None = None  # the user's, if it has hit the app
         self._is_halting = False
@@ -78,8 +79,7 @@ class BoardPlatform:
                 runner.finish()
             else:
                 self._node.step()
-        if self._is_mounted:
-            _unmount()
+        unmount(self._path)
 
     def _run_tasks(self, run: Run) -> None:
         """Run the app until it terminates. If the firmware ends first, stop the app."""
@@ -160,13 +160,7 @@ class BoardPlatform:
     def load(self, number: int) -> list[str]:
         if not number and "app.py" in os.listdir("/"):
             return ["app"]
-        from raftnow.firmware.storage import app_files
-
-        self._is_mounted = True
-        folder = app_files.AppFileSystem(app_files.load(self._files, number))
-        vfs.mount(folder, _FOLDER)
-        sys.path.insert(0, _FOLDER)
-        return folder.names
+        return mount(self._files, number, measure_heap())
 
     def open(self, run: Run) -> None:
         loop = asyncio.new_event_loop()
@@ -252,10 +246,40 @@ class BoardPlatform:
         self._keep_reserve()  # the app may have deleted files meanwhile
 
 
-def _unmount() -> None:
-    """Make the modules of the deployed app unavailable. Does nothing if they are not mounted."""
-    if _FOLDER in sys.path:
-        sys.path.remove(_FOLDER)
+def mount(files: "Files", number: int, free_bytes: int) -> list[str]:
+    """Make the modules of app `number` importable, and return their names.
+
+    Frozen code is in folders that are named by its digest. Only those that the app names get onto
+    the path, so it can never import a module of another app.
+
+    Raises:
+        MemoryError: The modules that are not frozen need more heap than `free_bytes`.
+        OSError, ValueError: The app's file is missing or damaged.
+    """
+    from raftnow.firmware.storage import app_files
+
+    try:
+        index = __import__(app_files.FROZEN)
+        del sys.modules[app_files.FROZEN]
+    except ImportError:
+        index = None
+    folder = app_files.AppFileSystem(app_files.load(files, number), index.DIGESTS if index else ())
+    if 0 < folder.heap_bytes <= free_bytes:
+        vfs.mount(folder, _FOLDER)
+        sys.path.insert(0, _FOLDER)
+    else:
+        folder.umount()  # closes the file
+        if folder.heap_bytes:
+            text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
+            raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))
+    for digest in folder.frozen:
+        sys.path.insert(0, index.__path__ + "/" + digest)
+    return folder.names
+
+
+def unmount(path: list[str]) -> None:
+    """Undo `mount`, if it has succeeded. `path` is what `sys.path` was before."""
+    sys.path[:] = path
     try:
         vfs.umount(_FOLDER)
     except OSError:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 _APPS = ("app.py", "app.bundle")  # the second is app_files.FLASHED, which costs heap to import
 _RESERVE = "reserve."
-_COUNT = const(7)  # blocks: the largest app, plus what firmware.services.deploy keeps free
+_COUNT = const(16)  # blocks: the largest app, plus what firmware.services.deploy keeps free
 _BLOCK_KB = const(4)
 _CHUNKS = const(16)  # a block is written in this many chunks, to save memory
 

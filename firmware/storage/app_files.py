@@ -2,9 +2,12 @@
 
 The number is derived from the SHA-256 of the bundle of modules that `raftnow app push` sends:
 
-    "lamp 1234 rooms 567" newline | the .mpy file of lamp, which has `main` | the .mpy file of rooms
+    "lamp 1234:5e1f.. rooms 567:09c3.." newline | lamp.mpy, which has `main` | rooms.mpy
 
-A module in a package has a name like "microdot/__init__". Simulated nodes get source files instead.
+Each module has a name, like "microdot/__init__" in a package, and a size. If a digest follows, a
+board that has frozen code with that digest runs it instead (docs/design/decisions/frozen-apps.md).
+Simulated nodes get source files.
+
 Chunks are stored in their order of arrival, so that none is buffered in memory or written twice:
 
     chunks, APP_CHUNK_MAX bytes each | position of each chunk, u8 each | size of the app u16
@@ -30,6 +33,7 @@ APP_CHUNK_MAX = BODY_MAX - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 FLASHED = "app.bundle"  # the file of app 0
+FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
 _FILES = "program."  # file name prefix, followed by the number
 _NEW = _FILES + "new"  # an app that is incomplete or not yet verified
 _MISSING = const(0xFF)
@@ -46,6 +50,11 @@ def number_of(digest: bytes):
 def count_chunks(total: int):
     """Return the number of chunks in an app of `total` bytes."""
     return (total + APP_CHUNK_MAX - 1) // APP_CHUNK_MAX
+
+
+def loaded_bytes(size: int) -> int:
+    """Return about how much heap a module takes that is imported from `size` bytes of .mpy data."""
+    return size * 3 // 2
 
 
 def file_data(bundle: bytes) -> bytes:
@@ -218,16 +227,22 @@ def load(files: "Files", number: int):
 
 
 class AppFileSystem:
-    """A read-only MicroPython VFS that serves the modules of `app`, an AppFile.
+    """A read-only MicroPython VFS that serves the modules of an app, except the frozen ones.
+
+    Args:
+        app: The app.
+        frozen: The digests of the code that is frozen on this board.
 
     Attributes:
-        names: The module names.
+        names: The names of all modules.
+        frozen: Those of the digests that the app uses.
+        heap_bytes: About how much heap the other modules take once they are imported.
 
     Raises:
         ValueError: The app's header line is damaged.
     """
 
-    def __init__(self, app: "AppFile"):
+    def __init__(self, app: "AppFile", frozen: tuple = ()):
         self._app = app
         head = b""
         for at in range(0, app.total, APP_CHUNK_MAX):
@@ -239,11 +254,18 @@ class AppFileSystem:
         if not words or len(words) % 2:
             raise ValueError("the app's header is invalid")
         self.names = words[::2]
+        self.frozen = set()
+        self.heap_bytes = 0
         self._spans = {}
         at = len(head) + 1
         for i in range(0, len(words), 2):
-            end = at + int(words[i + 1])
-            self._spans["/" + words[i] + ".mpy"] = at, end
+            size, _, digest = words[i + 1].partition(":")
+            end = at + int(size)
+            if digest in frozen:
+                self.frozen.add(digest)
+            else:
+                self._spans["/" + words[i] + ".mpy"] = at, end
+                self.heap_bytes += loaded_bytes(end - at)
             at = end
 
     def mount(self, readonly: bool, mkfs: bool):

@@ -12,7 +12,7 @@ from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.firmware.node.airtime import airtime_us
 from raftnow.firmware.services.apps import HEAD
 from raftnow.firmware.services.deploy import SPARE_KB
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, count_chunks
+from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, AppFile, AppFileSystem, count_chunks
 from raftnow.host_ui.client.requests import Reading
 from raftnow.raft.message import STALE
 
@@ -41,6 +41,19 @@ def app_error_texts(app_errors: Mapping[int, str | None]) -> list[str]:
         if app_error:
             nodes.setdefault(app_error, []).append(node)
     return ["%s: %s" % (node_names(nodes[text], len(app_errors)), text) for text in nodes]
+
+
+def read_modules(app: AppFile) -> dict[str, bytes]:
+    """Return {name: contents} of the modules in an app's file, the one with `main` first.
+
+    Raises:
+        ValueError, IndexError: The file is damaged.
+    """
+    folder, buffer = AppFileSystem(app), bytearray(app.total)
+    return {
+        name: bytes(buffer[: folder.open("/%s.mpy" % name, "rb").readinto(buffer)])
+        for name in folder.names
+    }
 
 
 @dataclass(slots=True, frozen=True)

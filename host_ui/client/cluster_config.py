@@ -49,6 +49,8 @@ class BoardEntry:
         secret_number: The number of the newest secret that it has.
         name: The node's name; empty for the default.
         vote: False if the node must not be a voter, for example because it sleeps.
+        model: Its chip (tools.cluster.chips); empty if unknown.
+        frozen: The digests of the app's modules that are frozen on it, separated by spaces.
     """
 
     chip: str
@@ -60,6 +62,8 @@ class BoardEntry:
     secret_number: int = 0
     name: str = ""
     vote: bool = True
+    model: str = ""
+    frozen: str = ""
 
     def __post_init__(self):
         if self.role not in ROLES:

@@ -97,6 +97,8 @@ BOARD = Section(
         "secret_number": (int, "The number of the newest secret on the board." + _AUTOMATIC),
         "is_ready": (bool, "Whether the board has received its config." + _AUTOMATIC),
         "was_erased": (bool, "Whether its flash was erased after that." + _AUTOMATIC),
+        "model": (str, "Its chip, which decides how much heap an app may hold." + _AUTOMATIC),
+        "frozen": (str, "The digests of the app's modules that are frozen on it." + _AUTOMATIC),
     },
     required=("role", "id"),
 )

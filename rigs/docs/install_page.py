@@ -6,8 +6,10 @@ python -m rigs.docs.install_page build/site/install
 import json
 import shutil
 import sys
+import zipfile
 from pathlib import Path
 
+from raftnow.tools import build
 from raftnow.tools.boards import firmware, images
 from raftnow.tools.build import ROOT
 from rigs.docs import demo_page
@@ -29,14 +31,21 @@ def make(folder: Path) -> None:
 
 
 def add_images(folder: Path) -> None:
-    """Write the firmware images for all chips to the new `folder`: ours, and the official ones as a
-    fallback for boards that do not boot with ours.
+    """Write the official images and the compiled firmware to the new `folder`.
+
+    The page freezes the firmware into an image, together with the user's app.
     """
     folder.mkdir()
     for kind in images.KINDS.values():
-        official = images.get(kind)
-        for start, image in ("official", official), ("raftnow", firmware.firmware_image(official)):
-            (folder / firmware.file_name(start, kind)).write_bytes(image.data)
+        (folder / firmware.file_name("official", kind)).write_bytes(images.get(kind).data)
+    add_firmware(folder, build.modules())
+
+
+def add_firmware(folder: Path, modules: dict[str, bytes]) -> None:
+    """Write the compiled `modules` for the page to `folder`."""
+    with zipfile.ZipFile(folder / "firmware.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        for path, data in modules.items():
+            archive.writestr(path, data)
 
 
 if __name__ == "__main__":

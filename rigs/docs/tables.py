@@ -10,7 +10,7 @@ from raftnow.host_ui.client.cluster_config import NODES_MAX
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
-from raftnow.tools.cluster import chips
+from raftnow.tools.cluster import apps, chips
 from raftnow.tools.sim import probes, timing
 from raftnow.tools.sim.scenario import Scenario, found
 from rigs.docs import commands, settings, wire_format
@@ -33,9 +33,12 @@ def readme_parts():
     """Return {name: Markdown} for the generated parts of README.md."""
     app = (ROOT / "examples" / "lamp.py").read_text()
     sizes = "A cluster has at most %d nodes. Its store holds %s bytes, in at most %d keys.\n"
+    sizes += "An app may hold [%d KB of heap on an ESP32](docs/reference/app-environment.md#size),"
+    sizes += " and more on newer chips.\n"
+    store = format(BYTES_MAX, ","), BYTES_MAX // BYTES_PER_KEY
     return {
         "lamp": "```python\n%s```\n" % app,
-        "sizes": sizes % (NODES_MAX, format(BYTES_MAX, ","), BYTES_MAX // BYTES_PER_KEY),
+        "sizes": sizes % (NODES_MAX, *store, chips.MODELS[chips.ESP32].app_kb()),
     }
 
 
@@ -115,7 +118,11 @@ def app_environment_parts():
         for name, model in models.items()
     ]
     head = "chip", "heap for an app, KB", "on a node that may be the gateway", "memory for TLS"
-    return {"size": table(head, [[str(cell) for cell in row] for row in rows])}
+    return {
+        "size": table(head, [[str(cell) for cell in row] for row in rows]),
+        "bundle": "An app has at most %d KB of compiled code, libraries included.\n"
+        % (apps.SIZE_MAX // 1024),
+    }
 
 
 def fuzz_tables():

@@ -53,11 +53,12 @@ def test_only_the_plain_esp32_has_slow_flash():
 
 
 def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, monkeypatch):
-    monkeypatch.setattr(flash.Flasher, "ours", lambda self, kind: official(kind.name))
+    monkeypatch.setattr(flash.Flasher, "firmware", lambda self: {})
+    monkeypatch.setattr(flash, "firmware_image", lambda official, modules: official)
     path = tmp_path / "cluster.toml"
 
     def written(chip):
-        return flash.Flasher(path, None)._image(images.KINDS[chip])
+        return flash.Flasher(path, None)._image(images.KINDS[chip], {})
 
     old = written("ESP32")
     assert old.data == official("ESP32").data
@@ -145,7 +146,7 @@ def test_a_module_that_cannot_be_frozen_is_rejected():
     native = b"import micropython\n@micropython.native\ndef f(): pass"
     for path, data, why in (
         ("main.py", build.compiled("main.py", b""), "must stay a file"),
-        ("raft/a.py", build.compiled("a.py", b""), "was compiled as a.py"),
+        ("a.py", build.compiled("a.py", b"a = ..."), "cannot be frozen"),
         ("a.py", build.compiled("a.py", native, "-march=xtensawin"), "machine code"),
         ("a.py", b"print(1)", "not bytecode"),
     ):

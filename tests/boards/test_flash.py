@@ -70,15 +70,19 @@ def roles(link):
 def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_update(
     boards, tmp_path, small
 ):
-    """The cluster stays available. `raftnow flash` repairs a board that lost power mid-update."""
+    """The cluster stays available. `raftnow flash` repairs a board that lost power mid-update.
+
+    All of that keeps the app frozen.
+    """
     file = tmp_path / "cluster.toml"
     words = ("--all", "--image", small, "--cluster", file)
-    (tmp_path / "lamp.py").write_text("async def main(cluster): print('a lamp')")
+    (tmp_path / "lamp.py").write_text("async def main(cluster): print('a lamp', __file__)")
     with Bench(boards, 4, small) as bench:
         first, last = bench.names[:3], bench.names[3:]
         done = bench.run("flash", *words, "--app", tmp_path / "lamp.py", names=first)
         assert done.returncode == 0, done.stderr
-        boards.wait_for("board2", "a lamp")
+        assert "the code of lamp.py takes about 0.1 KB of heap" in done.stderr
+        boards.wait_for("board2", "a lamp /.frozen/")
         cluster = ClusterConfig.load(file)
         assert cluster.nodes == [1, 2, 3] and os.stat(file).st_mode & 0o777 == 0o600
         logs = [boards.log(name).read_text(errors="replace") for name in first]
@@ -95,7 +99,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         with Link.to(cluster) as link:
             leader = link.wait_leader(WAIT_S)
             assert link.set(leader, 2, 34, WAIT_S).state == "committed"
-            cut = bench.run("update", *words, names=first, version=2, kill_at=3)
+            cut = bench.run("update", *words, names=first, version=2, kill_at=6)
             assert cut.returncode == -9 and "writing MicroPython" in cut.stderr
             broken = next(name for name in first if boards.state(name) != "on")
             assert link.wait_leader(WAIT_S) == leader and broken != "board%d" % leader
@@ -112,6 +116,12 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
             )
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
             assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
+        entries = ClusterConfig.load(file).boards
+        frozen = {entry.id: entry.frozen for entry in entries if entry.model == "ESP32"}
+        assert frozen[1] == frozen[2] == frozen[3] != frozen[4] == ""
+        for name in first:
+            places = re.findall(r"a lamp /(\.frozen|program)", boards.log(name).read_text("latin1"))
+            assert len(places) > 1 and places[-1] == ".frozen"
 
 
 def test_board_with_other_firmware_is_backed_up_and_erased(boards, tmp_path, small):
@@ -374,7 +384,7 @@ def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
 
 
 def test_used_board_is_erased_only_after_confirmation(mock, small, monkeypatch):
-    monkeypatch.setattr(flash, "firmware_image", lambda official: official)
+    monkeypatch.setattr(flash, "firmware_image", lambda official, modules: official)
     port = mock("esp32")
     before = Chip(port)
     before._write(0x1000, b"something else that ran here" * 4)
@@ -393,7 +403,7 @@ def test_used_board_is_erased_only_after_confirmation(mock, small, monkeypatch):
 @pytest.fixture
 def earlier_layout(mock, monkeypatch):
     """(Port, Chip) of a board with an old raftnow table, and data at the current addresses."""
-    monkeypatch.setattr(flash, "firmware_image", lambda official: official)
+    monkeypatch.setattr(flash, "firmware_image", lambda official, modules: official)
     port = mock("esp32")
     board = Chip(port)
     journal = partitions.JOURNAL._replace(address=partitions.STOCK_APPLICATION.end)
@@ -443,6 +453,25 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
     assert ("has a damaged file system" in reporter.lines[0]) == is_stale
     assert board.holds(partitions.JOURNAL.address, STALE) != is_stale
     assert board.can_mount()
+
+
+@pytest.mark.parametrize("has_psram", [False, True])
+def test_chip_that_is_too_small_for_the_firmware_gets_a_warning(
+    flashed_cluster, monkeypatch, has_psram
+):
+    file, port = flashed_cluster
+    identify, s2 = provision.identify, images.KINDS["ESP32-S2"].number
+    monkeypatch.setattr(
+        provision,
+        "identify",
+        lambda board: identify(board)._replace(number=s2, has_psram=has_psram),
+    )
+    monkeypatch.setattr(flash.Flasher, "_is_current", lambda *_: True)
+    reporter = FakeReporter()
+    flash.Flasher(file, reporter).run([port])
+    warning = "warning: an ESP32-S2 without PSRAM probably has too little memory"
+    assert any(line.startswith(warning) for line in reporter.lines) != has_psram
+    assert ClusterConfig.load(file).boards[0].model == "ESP32-S2" + " with PSRAM" * has_psram
 
 
 def test_invalid_setting_is_rejected_before_any_board_is_provisioned(tmp_path):

@@ -61,6 +61,6 @@ def test_invalid_app_is_rejected_with_its_line(tmp_path):
     path.write_text("async def main(cluster):\n    lamp = = 1\n")
     with pytest.raises(UserError, match="lamp.py, line 2: SyntaxError"):
         compiled_app(path)
-    path.write_text("async def main(cluster):\n    return %r\n" % ("long" * 9000))
-    with pytest.raises(UserError, match="KB when compiled, and boards accept 18 KB"):
+    path.write_text("async def main(cluster):\n    return %r\n" % ("long" * 14000))
+    with pytest.raises(UserError, match="KB when compiled, and boards accept 52 KB"):
         compiled_app(path)

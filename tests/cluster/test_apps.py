@@ -28,8 +28,8 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
             "line 2: boards have no module raftnow.firmware.noth",
         ),
         (
-            "x = %r\n" % ("long" * 9000) + MAIN,
-            r"lamp.py: it has 3\d\.\d KB when compiled, and boards accept 18 KB: shorten",
+            "x = %r\n" % ("long" * 14000) + MAIN,
+            r"lamp.py: it has 5\d\.\d KB when compiled, and boards accept 52 KB: shorten",
         ),
     ],
 )

@@ -112,8 +112,8 @@ def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
         (MAIN + "import p.x\n", "@micropython.viper\ndef f():\n    pass\n", "x.py.*-march"),
         (
             MAIN + "import p.x\n",
-            "FONT = %r\n" % ("long" * 9000),
-            r"boards accept 18 KB: .* largest modules are \S*x.py \(3\d\.\d KB\)",
+            "FONT = %r\n" % ("long" * 14000),
+            r"boards accept 52 KB: .* largest modules are \S*x.py \(5\d\.\d KB\)",
         ),
     ],
     ids=lambda value: value[-30:],

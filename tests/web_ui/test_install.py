@@ -6,10 +6,10 @@ import zipfile
 import pytest
 
 from raftnow.tools import build
-from raftnow.tools.boards import firmware, images, serial
+from raftnow.tools.boards import firmware, images, provision, serial
 from rigs.docs import demo_page, install_page
 from rigs.virtual.boards import VirtualBoards
-from tests import flash_bench
+from tests import flash_bench, small_freeze
 from tests.flash_bench import Bench
 from tests.waiting import REAL_WAIT_S, wait_until
 from tests.web_ui.browser import served
@@ -37,6 +37,9 @@ def folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("site")
     demo_page.make(folder / "try")
     install_page.make(folder / "install")
+    with zipfile.ZipFile(folder / "install" / "install.zip", "a") as archive:
+        with pytest.warns(UserWarning, match="Duplicate name"):  # the later file is unpacked last
+            archive.write(small_freeze.__file__, "raftnow/tools/boards/freeze.py")
     (folder / "install" / "images").mkdir()
     official = flash_bench.small_image(images.get(ESP32).data)
     (folder / "install" / firmware.file_name("images/official", ESP32)).write_bytes(official)
@@ -49,7 +52,7 @@ def bench(request, folder, tmp_path):
     path = folder / "install" / "images"
     with VirtualBoards(tmp_path / "boards", seed=1, real_time=True) as boards:
         with Bench(boards, getattr(request, "param", 3), path / "official-esp32.bin") as bench:
-            (path / "raftnow-esp32.bin").write_bytes(bench.firmware_image().data)
+            install_page.add_firmware(path, bench.firmware())
             yield bench
 
 
@@ -99,11 +102,13 @@ def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, fo
     # The command writes the same bytes as the page.
     image = folder / "install" / "images" / "official-esp32.bin"
     with VirtualBoards(bench.boards.directory) as boards, Bench(boards, 3, image) as same:
+        frozen = firmware.app_modules(provision.modules_of(provision.compiled_app(app)))
         for name in same.names:
-            boards.flash(name, flash_bench.firmware(1))
+            boards.flash(name, same.firmware() | frozen)
         boards.start_all()
-        done = same.run("flash", "--all", "--cluster", file, "--app", app)
+        done = same.run("flash", "--all", "--image", image, "--cluster", file, "--app", app)
     assert done.stderr.count("up (0 files sent)") == 3, done.stderr
+    assert "writing MicroPython" not in done.stderr and frozen
     secret = file.read_text().split('secret = "')[1][:64]
     assert secret not in page.evaluate(
         "JSON.stringify([localStorage, sessionStorage, document.cookie])"

@@ -9,11 +9,13 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from raftnow.firmware.storage.app_files import FROZEN
 from raftnow.tools import build
 from raftnow.tools.boards import images, partitions
 from raftnow.tools.boards.application import Application
 from raftnow.tools.boards.freeze import freeze
 from raftnow.tools.boards.images import KINDS, Image
+from raftnow.tools.cluster import apps
 
 # MicroPython calls `setup` on the first boot of a blank board, to create the file system.
 BLANK = """
@@ -60,6 +62,19 @@ def with_fast_flash(image: Image) -> Image:
     application = Application(image.application[1])
     application.set_flash_to_80_mhz()
     return Image(image.kind, image.data[: -len(image.application[1])] + application.pack())
+
+
+def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
+    """Return the modules to freeze for an app, given as {module path: .mpy data}.
+
+    firmware.board.board_runner.mount finds them. Those that cannot be frozen are left out.
+    """
+    digests = apps.freezable(app)
+    if not digests:
+        return {}
+    index, source = FROZEN + "/__init__.py", "DIGESTS = %r" % (tuple(sorted({*digests.values()})),)
+    modules = {"%s/%s/%s.py" % (FROZEN, digests[name], name): app[name] for name in digests}
+    return modules | {index: build.compiled(index, source.encode())}
 
 
 def file_name(start: str, kind: images.Kind) -> str:

@@ -2,7 +2,8 @@
 
 Each step is idempotent, so a new run completes one that was interrupted at any point:
 
-1. Write MicroPython with the raftnow firmware, and the partition table, unless the board has both.
+1. Write MicroPython with the raftnow firmware and the app frozen in, and the partition table,
+   unless the board has both. Without a new app, that is the one in the board's files.
 2. Add each board to the cluster file, and save that before any board gets its config.
 3. Copy the board's files, restart it, and wait until it reports that it is up.
 """
@@ -29,8 +30,10 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, images, provision
 from raftnow.tools.boards.chip import Chip
-from raftnow.tools.boards.firmware import firmware_image, with_fast_flash
+from raftnow.tools.boards.firmware import app_modules, firmware_image, with_fast_flash
 from raftnow.tools.boards.serial import NotRunning, SerialBoard
+from raftnow.tools.cluster import chips
+from raftnow.tools.cluster.budget import WARNING, Footprint, Target
 
 NODE, COLLECTOR = "node", "collector"
 SAVED = "saved"  # a folder next to the cluster file
@@ -67,7 +70,8 @@ class Flasher:
         self._vote = vote
         self._bytes_max = bytes_max
         self._app = provision.compiled_app(pathlib.Path(app)) if app else {}
-        self._images = {}  # {chip model: images.Image with the raftnow firmware}
+        self._footprint = Footprint(pathlib.Path(app)) if app else None
+        self._images = {}  # {(chip model, app file): images.Image with the firmware and that app}
         self._written = {}  # {Port: chip model} of the boards that this run has flashed
         self._blank = set()  # chip ids of the nodes that have lost their cluster state
         self._has_failed = False
@@ -136,27 +140,45 @@ class Flasher:
         """
         self._reporter.info(port.name, "probing")
         is_saved = False
+        app = self._app if self._role == NODE else {}
         with SerialBoard(port.name) as board:
             identity = None
             with contextlib.suppress(NotRunning):
                 identity = provision.identify(board)
-            if identity and self._is_current(board, identity):
+            if identity:
+                app = self._app_for(board, identity)
+            if identity and self._is_current(board, identity, app):
                 self._reporter.info(port.name, "runs MicroPython, board %s" % identity.chip)
                 return identity
             if identity and not identity.is_ours:
                 is_saved = self._save(board, identity)
+        identity, wanted = self._install(port, app, is_saved, may_erase)
+        if wanted != app:  # the board did not run before, so its files could not be read
+            identity, _ = self._install(port, wanted, is_saved, may_erase)
+        return identity
+
+    def _install(self, port, app, is_saved, may_erase):
+        """Write the image with `app`. Return the BoardIdentity, and the app that it should have."""
         with Chip(port) as chip:
-            self._write(port, chip, is_saved, may_erase)
+            self._write(port, chip, is_saved, may_erase, app)
         self._reporter.info(port.name, "starting MicroPython: if it takes long, press RESET")
         with self._restore_official_on_failure(port), _connect(port) as board:
-            return provision.identify(board)
+            identity = provision.identify(board)
+            return identity, self._app_for(board, identity)
 
-    def _is_current(self, board, identity):
+    def _app_for(self, board, identity):
+        """Return the app that the board is to have, like provision.compiled_app."""
+        known = ClusterConfig.load(self._path).boards if self._app and self._path.exists() else []
+        role = next((entry.role for entry in known if entry.chip == identity.chip), self._role)
+        if self._app and role == NODE:
+            return self._app
+        return provision.app_on(board) if identity.is_ours else {}
+
+    def _is_current(self, board, identity, app):
         """Return whether the board already runs the image that we would write."""
-        kind = next((k for k in images.KINDS.values() if k.number == identity.number), None)
-        if not identity.is_ours or kind is None:  # a virtual board is always current
+        if not identity.is_ours or identity.kind is None:  # a virtual board is always current
             return identity.is_ours
-        image = self._image(kind)
+        image = self._image(identity.kind, app)
         if provision.runs(board, image.application[1]):
             return True
         if self._file or identity.machine.encode() in image.data:
@@ -165,32 +187,34 @@ class Flasher:
         self._reporter.info(board.port, text % identity.machine)
         return True
 
-    def _image(self, kind):
-        """Return the cached result of `ours(kind)`, with the cluster's flash speed."""
+    def _image(self, kind, app):
+        """Return the images.Image for chip model `kind`, with the firmware and `app` frozen in."""
+        key = kind, *app.values()
         with self._lock:
-            if kind not in self._images:
-                image = self.ours(kind)
-                self._images[kind] = with_fast_flash(image) if self._has_fast_flash() else image
-            return self._images[kind]
+            if key not in self._images:
+                modules = self.firmware() | app_modules(provision.modules_of(app))
+                image = firmware_image(self.official(kind), modules)
+                self._images[key] = with_fast_flash(image) if self._has_fast_flash() else image
+            return self._images[key]
 
     def _has_fast_flash(self) -> bool:
         return self._path.exists() and ClusterConfig.load(self._path).fast_flash
 
-    def ours(self, kind):
-        """Build the images.Image with the raftnow firmware for chip model `kind`."""
-        return firmware_image(self.official(kind))
+    def firmware(self):
+        """Return the compiled modules of the raftnow firmware."""
+        return build.modules()
 
     def official(self, kind):
         """Return the official images.Image, which is restored if a board fails to boot ours."""
         return images.get(kind, self._file)
 
-    def _write(self, port, chip, is_saved, may_erase=True):
-        """Write the raftnow image.
+    def _write(self, port, chip, is_saved, may_erase=True, app=None):
+        """Write the raftnow image, with `app` frozen in.
 
         The board keeps its data only if it has the raftnow partition table and an intact file
         system: MicroPython would not boot with stale bytes there.
         """
-        image = self._image(chip.kind)
+        image = self._image(chip.kind, app or {})
         has_our_table = chip.holds(*image.table)
         keep_data = has_our_table and chip.can_mount()
         if not keep_data and not chip.is_free():
@@ -342,8 +366,10 @@ class Flasher:
         if self._role == COLLECTOR and entry.role == NODE:
             text = "stays node %d of the cluster: to make it the collector, plug in no other board"
             self._reporter.info(port.name, text % entry.id)
+        entry.model, entry.frozen = identity.model, identity.frozen
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         if entry.role == NODE:
+            self._report_memory(port, Target.of(cluster, entry.id))
             files |= self._app
         with self._restore_official_on_failure(port), _connect(port) as board:
             if provision.identify(board).chip != entry.chip:
@@ -365,6 +391,15 @@ class Flasher:
             line = board.wait_for(_UP[entry.role], _START_S)
         self._reporter.info(port.name, "%s (%d files sent)" % (line, count))
         return entry
+
+    def _report_memory(self, port, target):
+        """Say whether the firmware and the app fit on a node, a tools.cluster.budget.Target."""
+        if not chips.model(target.model).app_kb():
+            text = "an %s without PSRAM probably has too little memory for a node: use another chip"
+            self._reporter.info(port.name, WARNING + text % target.model)
+        elif self._footprint is not None:
+            for line in self._footprint.describe(target):
+                self._reporter.info(port.name, line)
 
     def _save_entry(self, entry):
         """Update one BoardEntry in the cluster file, and return the ClusterConfig.

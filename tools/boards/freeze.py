@@ -6,7 +6,6 @@ the read-only data of a finished application, so no C toolchain is needed. An ap
 unexpected layout is rejected.
 """
 
-import io
 import re
 import struct
 from array import array
@@ -14,6 +13,7 @@ from collections.abc import Collection
 
 from raftnow.tools.boards import ImageError
 from raftnow.tools.boards.application import Application
+from raftnow.tools.cluster.mpy import Module
 
 _PAGE = 0x10000  # bytes; flash is memory-mapped in pages
 _STEP = 0x4000  # bytes; read-only data grows in these steps, so small changes move nothing else
@@ -23,7 +23,6 @@ _STEP = 0x4000  # bytes; read-only data grows in these steps, so small changes m
 _POOL = struct.Struct("<6I")
 _SORTED = 1 << 31  # a flag in the number of strings in earlier pools
 _POOL_CAPACITY = 10  # the capacity field of each pool in the official image
-_INTERNED = 25  # bytes; shorter string constants are interned, as in MicroPython's own build
 
 
 def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
@@ -31,14 +30,15 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
 
     Args:
         application: The application part of an official image.
-        modules: {path such as "raftnow/raft/core.py": .mpy data}, each compiled with its path as
-            the source name. If MicroPython has a frozen module of the same name, that one gets the
-            prefix "official_".
+        modules: {path such as "raftnow/raft/core.py": .mpy data}. If MicroPython has a frozen
+            module of the same name, that one gets the prefix "official_".
 
     Raises:
         ImageError: The application's layout is not recognised.
         ValueError: A module cannot be frozen.
     """
+    for path in modules.keys() & {"boot.py", "main.py"}:
+        raise ValueError("%s must stay a file, so that users can change it" % path)
     image = Application(application)
     found = Interpreter(image)
     parsed = [Module(path, data) for path, data in modules.items()]
@@ -188,71 +188,6 @@ def _loads(address: int, register: int) -> tuple[bytes, bytes]:
     """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
     high, low = address + 0x800 & 0xFFFFF000, address & 0xFFF
     return _words(high | register << 7 | 0x37), _words(low << 20 | register * 0x8080 | 0x13)
-
-
-class Module:
-    """A parsed .mpy file. The constructor raises ValueError if it cannot be frozen.
-
-    Attributes:
-        path: The path under which the module is imported.
-        strings: Its qstr table. Each entry is a string, or the number of a static qstr.
-        constants: Its constant objects.
-        code: (bytecode, [code of each nested function]).
-        texts: All strings that must be interned.
-    """
-
-    def __init__(self, path: str, data: bytes):
-        if path in ("boot.py", "main.py"):
-            raise ValueError("%s must stay a file, so that users can change it" % path)
-        self.path = path
-        self._file = io.BytesIO(data)
-        magic, version, features, _ = self._file.read(4)
-        if (magic, version) != (ord("M"), 6):
-            raise ValueError("%s is not bytecode for MicroPython 1.27" % path)
-        if features >> 2:  # the architecture of its native code
-            raise ValueError("%s has machine code, which cannot be frozen" % path)
-        self.texts = set()
-        strings, constants = self._number(), self._number()
-        self.strings = [self._string() for _ in range(strings)]
-        self.constants = [self._constant() for _ in range(constants)]
-        self.code = self._code()
-        if self.strings[0] != path:
-            raise ValueError("%s was compiled as %s" % (path, self.strings[0]))
-
-    def _number(self) -> int:
-        value = 0
-        while True:
-            (byte,) = self._file.read(1)
-            value = value << 7 | byte & 0x7F
-            if byte < 0x80:
-                return value
-
-    def _string(self) -> int | str:
-        size = self._number()
-        if size & 1:
-            return size >> 1
-        text = self._file.read((size >> 1) + 1)[:-1].decode()
-        self.texts.add(text)
-        return text
-
-    def _constant(self):
-        (kind,) = self._file.read(1)
-        if kind in (1, 2, 3):
-            return (None, False, True)[kind - 1]
-        size = self._number()
-        if kind == 10:
-            return tuple([self._constant() for _ in range(size)])
-        data = self._file.read(size)
-        if kind in (5, 6):
-            self._file.read(1)  # the terminating zero
-        if kind == 5 and size < _INTERNED:
-            self.texts.add(data.decode())
-        return {5: bytes.decode, 6: bytes, 7: int, 8: float}[kind](data)
-
-    def _code(self):
-        head = self._number()
-        bytecode = self._file.read(head >> 3)
-        return bytecode, [self._code() for _ in range(self._number() if head & 4 else 0)]
 
 
 class Tables:

@@ -1,18 +1,22 @@
 """Provisioning of a board's files: the boot files, the config and the user's app.
 
 The firmware's modules are not files: they are frozen into MicroPython (tools/boards/firmware.py).
+The app's modules are both. Its file says what to run, and what to freeze into the next image.
 """
 
 import contextlib
 import hashlib
+import io
 import json
 import re
-from typing import NamedTuple
+from types import SimpleNamespace
+from typing import Any, NamedTuple
 
 from raftnow.firmware.storage import app_files, nvs
-from raftnow.tools.boards import BoardError, partitions
+from raftnow.host_ui.client.apps import read_modules
+from raftnow.tools.boards import BoardError, images, partitions
 from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.cluster import apps
+from raftnow.tools.cluster import apps, chips
 
 CONFIG = "/config.json"
 _APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"
@@ -33,6 +37,10 @@ def number(name):
         return esp32.NVS("raftnow").get_i32(name)
     except OSError:
         return 0
+try:
+    frozen = " ".join(__import__(%r).DIGESTS)
+except ImportError:
+    frozen = ""
 head = bytearray(16)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(0, head, 0)
 print(json.dumps([
@@ -41,8 +49,10 @@ print(json.dumps([
     is_ours,
     number("joined") == 1,
     head[12] if head[0] == 0xE9 else None,
+    any(region[0] > 1000000 for region in esp32.idf_heap_info(esp32.HEAP_DATA)),
+    frozen,
 ]))
-""" % (partitions.JOURNAL[:4],)
+""" % (partitions.JOURNAL[:4], app_files.FROZEN)
 _END = """
 import binascii, esp32
 end = bytearray(32)
@@ -79,6 +89,18 @@ class BoardIdentity(NamedTuple):
     is_ours: bool = True  # has the raftnow firmware and partition table, and a mounted file system
     has_joined: bool = True  # has had a journal since its flash was erased
     number: int | None = None  # the chip model (images.Kind.number); None for a virtual board
+    has_psram: bool = False
+    frozen: str = ""  # the digests of the frozen modules of an app, separated by spaces
+
+    @property
+    def kind(self) -> images.Kind | None:
+        """The chip model, or None for a virtual board."""
+        return next((kind for kind in images.KINDS.values() if kind.number == self.number), None)
+
+    @property
+    def model(self) -> str:
+        """The name of the chip for `chips.model`, or "" for a virtual board."""
+        return self.kind.name + chips.WITH_PSRAM * self.has_psram if self.kind else ""
 
 
 def identify(board):
@@ -124,6 +146,21 @@ def compiled_app(path):
         BoardError: The app is too large, or has an error. The message names the line.
     """
     return {_APP: app_files.file_data(apps.load(path).bundle)}
+
+
+def app_on(board):
+    """Return the app that was flashed on a board, like `compiled_app`, or {} if there is none."""
+    has_app = board.run("import os; print(%r in os.listdir('/'))" % app_files.FLASHED)
+    return {_APP: board.read(_APP)} if has_app.strip() == "True" else {}
+
+
+def modules_of(app):
+    """Return {module path: .mpy data} of a `compiled_app`, or {} if it is empty or damaged."""
+    files: Any = SimpleNamespace(open=lambda name, mode: io.BytesIO(app.get(_APP, b"")))
+    try:
+        return read_modules(app_files.load(files, 0))
+    except app_files.READ_ERRORS:
+        return {}
 
 
 def logs(port):

@@ -9,6 +9,7 @@ import typer
 
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client.apps import AppStatus, app_error_texts
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.model.node_state import node_label
@@ -24,6 +25,7 @@ from raftnow.tools.cli.common import (
 )
 from raftnow.tools.cluster.apps import load
 from raftnow.tools.cluster.apps import push as send
+from raftnow.tools.cluster.budget import Footprint
 
 group = typer.Typer()
 commands = typer.Typer()
@@ -63,10 +65,18 @@ def push(
     cluster: ClusterFile = "",
 ):
     """Deploy an app to all nodes by radio, and start it on all at once."""
-    with connect(cluster) as link:
+    config = ClusterConfig.load(cluster)
+    with Link.to(config) as link:
         members = link.present()
         link.wait_leader(ANSWER_S)
         app = load(file, is_source=link.is_simulated)
+        footprint = Footprint(file)
+        if link.is_simulated:
+            report = footprint.forecast(bool(config.gateway))
+        else:
+            report = footprint.describe_nodes(config, members)
+        for line in report:
+            progress(line)
         size_kb = len(app.bundle) / 1024
         progress("sending %s (%.1f KB) to %d nodes" % (app.name, size_kb, len(members)))
         holders = send(link, app, list(members))

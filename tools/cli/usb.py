@@ -45,7 +45,7 @@ def flash(
     image: Image = None,
     app: Annotated[
         pathlib.Path | None,
-        typer.Option(exists=True, help="An app to install on the boards: a file or a folder."),
+        typer.Option(exists=True, help="An app to freeze into the image: a file or a folder."),
     ] = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", "--dry", help="Only show what would be installed.")
@@ -63,11 +63,14 @@ def flash(
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import firmware, ports, provision
     from raftnow.tools.boards.reporter import ConsoleReporter
+    from raftnow.tools.cluster.budget import Footprint
 
     if dry_run:
         if app:
             size = sum(map(len, provision.compiled_app(app).values()))
             progress("%s: %.1f KB when compiled" % (app.name, size / 1024))
+            for line in Footprint(app).forecast():
+                progress(line)
         for line in firmware.describe_dry_run():
             progress(line)
         return

@@ -90,6 +90,7 @@ def demo(
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
     from raftnow.tools.cluster.apps import sources
+    from raftnow.tools.cluster.budget import Footprint
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
     from raftnow.tools.demo.gateway import gateway_settings_at
@@ -138,6 +139,8 @@ def demo(
             command += " --cluster %s" % cluster.path
         # The terminal UI covers what was printed before, so it must show these lines too.
         say = progress if viewer else tell
+        for text in Footprint(app).forecast(bool(gateway)) if app else ():
+            say(text)
         say("try in another terminal: " + command)
         if isinstance(running, BrokenDemo):
             say("node 3 has a bug: it %s" % running.bug.says)

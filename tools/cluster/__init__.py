@@ -3,6 +3,8 @@
 source.py   checks and compiles a user's app
 modules.py  finds the modules that the app imports
 apps.py     bundles the app and pushes it to the nodes
+mpy.py      parses compiled modules
+budget.py   estimates the heap that the app takes
 chips.py    lists the heap that an app may hold on each chip
 status.py   reports cluster health, with advice
 radio.py    reports link quality between the nodes

@@ -8,10 +8,11 @@ from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, nu
 from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
-from raftnow.tools.cluster import modules, source
+from raftnow.tools.cluster import modules, mpy, source
 
 PUSH_S = 120
-SOURCE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX
+SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # of a bundle, in bytes
+_DIGEST_DIGITS = 12
 
 
 class PackedApp(NamedTuple):
@@ -42,10 +43,10 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
     if not is_source:
         return _compile(modules.find(path))
     app = _pack_app(sources(path))
-    if len(app.bundle) > SOURCE_MAX:
+    if len(app.bundle) > SIZE_MAX:
         text = "%s: it has %.1f KB of source code, and simulated nodes accept %d KB by radio:"
         text += " start it with 'raftnow demo --app'"
-        raise UserError(text % (app.name, len(app.bundle) / 1024, SOURCE_MAX // 1024))
+        raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024))
     return app
 
 
@@ -68,7 +69,7 @@ def _compile(found: list[modules.AppModule]) -> PackedApp:
         largest = sorted(found, key=lambda module: -len(compiled[module.name]))[:3]
         sizes = ["%s (%.1f KB)" % (one.file, len(compiled[one.name]) / 1024) for one in largest]
         advice += ". Its largest modules are " + ", ".join(sizes)
-    source.check_size(app.name, len(app.bundle), source.SIZE_MAX, advice)
+    source.check_size(app.name, len(app.bundle), SIZE_MAX, advice)
     return app
 
 
@@ -78,9 +79,37 @@ def _pack_app(contents: dict[str, bytes]) -> PackedApp:
 
 def pack(name: str, contents: dict[str, bytes]) -> PackedApp:
     """Bundle modules, given as {module path: .mpy data}."""
-    head = " ".join("%s %d" % (module, len(data)) for module, data in contents.items())
+    digest = digests(contents)
+    head = " ".join("%s %d:%s" % (one, len(data), digest[one]) for one, data in contents.items())
     bundle = head.encode() + b"\n" + b"".join(contents.values())
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
+
+
+def digests(contents: dict[str, bytes]) -> dict[str, str]:
+    """Return {module path: the digest under which it is frozen}, for {module path: .mpy data}.
+
+    The modules of a package share one digest, because MicroPython looks for them in one folder.
+    """
+    hashes = {_top(name): hashlib.sha256() for name in contents}
+    for name, data in sorted(contents.items()):
+        hashes[_top(name)].update(b"%s %d\n%s" % (name.encode(), len(data), data))
+    return {name: hashes[_top(name)].hexdigest()[:_DIGEST_DIGITS] for name in contents}
+
+
+def freezable(contents: dict[str, bytes]) -> dict[str, str]:
+    """Return the `digests` of those modules that can be frozen, with their whole package."""
+    found = digests(contents)
+    unfit = set()
+    for name, data in contents.items():
+        try:
+            mpy.Module(name, data)
+        except (ValueError, IndexError):
+            unfit.add(found[name])
+    return {name: digest for name, digest in found.items() if digest not in unfit}
+
+
+def _top(name: str) -> str:
+    return name.partition("/")[0]
 
 
 def push(link: Link, app: PackedApp, nodes: list[int]) -> list[int]:

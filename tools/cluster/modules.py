@@ -8,7 +8,7 @@ import ast
 import io
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -92,6 +92,15 @@ def find(path: Path) -> list[AppModule]:
         if not (module.is_library or module.is_compiled):
             source.check_api_use(module.file)
     return sorted(found, key=lambda module: (module != main, module.name))
+
+
+def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
+    """Return (file, line) of an import of one of `names`, unless a library can do without it."""
+    for module in found:
+        for name, line, is_required in () if module.is_compiled else _imports(module, None):
+            if name in names and (is_required or not module.is_library):
+                return module.file, line
+    return None
 
 
 def _main_module(path: Path) -> AppModule:

@@ -11,9 +11,6 @@ from raftnow import Cluster
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
 
-# The size limit of a compiled app, in bytes. Loading takes twice that much heap, and 20 KB was too
-# much.
-SIZE_MAX = 18 * 1024
 _NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
 _COROUTINES = {name for name in _NAMES if iscoroutinefunction(getattr(Cluster, name))}
 # What to write instead of names that are easily guessed.

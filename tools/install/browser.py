@@ -4,8 +4,10 @@ The cluster file exists only in the page's memory until the user saves it.
 """
 
 import contextlib
+import io
 import json
 import shutil
+import zipfile
 from pathlib import Path
 
 import page  # a JavaScript module, registered by install.js
@@ -17,27 +19,29 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, firmware, flash, images
 from raftnow.tools.boards.ports import Port
+from raftnow.tools.cluster.budget import WARNING
 from raftnow.tools.install import webserial
 
 FILE, APP_FILE = Path("cluster.toml"), Path("app.py")
 
 
 class BrowserFlasher(flash.Flasher):
-    """A Flasher that downloads its firmware images from the page's web server."""
+    """A Flasher that downloads MicroPython and the compiled firmware from the page's web server."""
 
-    def ours(self, kind):
-        return _download_image("raftnow", kind)
+    def firmware(self):
+        with zipfile.ZipFile(io.BytesIO(_download("firmware.zip"))) as archive:
+            return {name: archive.read(name) for name in archive.namelist()}
 
     def official(self, kind):
-        return _download_image("official", kind)
+        name = firmware.file_name("official", kind)
+        return images.Image(kind, _download(name), name)
 
 
-def _download_image(start, kind):
-    name = firmware.file_name("images/" + start, kind)
-    data = run_sync(page.load(name))
+def _download(name):
+    data = run_sync(page.load("images/" + name))
     if not data:
         raise BoardError("cannot download %s: check your connection and try again" % name)
-    return images.Image(kind, data.to_bytes(), name)
+    return data.to_bytes()
 
 
 class BrowserReporter:
@@ -48,6 +52,8 @@ class BrowserReporter:
     def info(self, port, text):
         self.last = text
         page.info(text)
+        if text.startswith(WARNING):  # the next message would replace it
+            self.confirm(text + ". Continue?")
 
     def progress(self, port, done, of):
         page.progress(done, of)
@@ -57,9 +63,10 @@ class BrowserReporter:
             raise BoardError("nothing was changed")
 
 
-def compiled(name, source, level):
+def compiled(name, source, level="-O0"):
     """Replace tools.build.compiled, using the page's mpy-cross."""
-    mpy, output = run_sync(page.compile(name, source.decode(), to_js([level, "-s", name])))
+    file = Path(name).name  # the compiler's file system has no folders
+    mpy, output = run_sync(page.compile(file, source.decode(), to_js([level, "-s", name])))
     if not mpy:
         raise ValueError(output)
     return mpy.to_bytes()

@@ -16,9 +16,10 @@ from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import Leases, leases_of
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, AppFileSystem, load
+from raftnow.firmware.storage.app_files import load
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.host_ui.client.apps import read_modules
 from raftnow.host_ui.client.client import original_of
 from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, Message, identity
@@ -423,14 +424,8 @@ class SimulatedNode:
         Raises:
             ValueError: The app cannot be read.
         """
-        found = {}
-        if self.apps.running_app:
-            folder = AppFileSystem(load(self.files, self.apps.running_app))
-            source = bytearray(APP_CHUNKS_MAX * APP_CHUNK_MAX)
-            for name in folder.names:
-                size = folder.open("/%s.mpy" % name, "rb").readinto(source)
-                found[name] = bytes(source[:size])
-        return found
+        number = self.apps.running_app
+        return read_modules(load(self.files, number)) if number else {}
 
     def _soon(self, action, what):
         """Defer `action(id, what)` until after this step, because the driver itself requests it."""

@@ -29,7 +29,7 @@ class AppFolder(TemporaryFolder):
         from raftnow.tools.sim.memory_flash import MemoryFlash
 
         self._back = os.getcwd()
-        self.disk = MemoryFlash(16)
+        self.disk = MemoryFlash(25)
         vfs.VfsLfs2.mkfs(self.disk)
         vfs.mount(vfs.VfsLfs2(self.disk), "/flash")
         os.chdir("/flash")
@@ -171,7 +171,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
         for _ in FILES.keep_reserve():
             pass
         kept_kb = FILES.reserve_kb()
-        assert kept_kb > len(bundle) // 1024 + SPARE_KB
+        assert kept_kb > app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024 + SPARE_KB
         for stops_after in (30, 50):
             download = app_files.Download(FILES, number_of(bundle), len(bundle))
             for offset in range(0, stops_after * APP_CHUNK_MAX, APP_CHUNK_MAX):

@@ -1,0 +1,111 @@
+"""Clusters whose boards have different apps frozen in, while apps are pushed and rolled back."""
+
+import re
+from pathlib import Path
+from random import Random
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.firmware.node.admin import ADMIN_RUN
+from raftnow.host_ui.client.link import Link
+from raftnow.tools import build
+from raftnow.tools.boards import firmware, provision
+from raftnow.tools.cli.main import app as cli
+from raftnow.tools.cluster import apps
+from rigs.virtual.cluster import VirtualCluster
+from tests.app_folder import MODULES, random_app, versioned, write
+from tests.waiting import WAIT_S, wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+# A virtual board's heap is three times a chip's, so any app that the radio can carry would fit.
+HEAVY_CODE = """
+from raftnow.firmware.storage import app_files
+app_files.loaded_bytes = lambda size: 200 * size
+"""
+# Prints the versions that it was written for, and those that it finds.
+MAIN = "found = {}\nasync def main(cluster):\n    print('RUNS', %r, sorted(found.items()))\n"
+IMPORT = """
+try:
+    import %(module)s
+    found[%(name)r] = %(module)s.VERSION
+except (ImportError, AttributeError):
+    pass
+"""
+
+
+class Site(VirtualCluster):
+    def __enter__(self):
+        """Wait until all nodes have formed the cluster: a late one would join as a learner."""
+        with Link.to(self.cluster) as link:
+            assert link.run(lambda: len(link.stores()) == len(self.cluster.nodes), WAIT_S)
+            link.wait_leader(WAIT_S)
+        return self
+
+    def flash(self, node: int, folder: Path) -> None:
+        """Do what `raftnow flash --app` does to a board of the cluster."""
+        name, files = self.board(node), provision.compiled_app(folder)
+        self.kill(node)
+        self.boards.write_files(name, files)
+        self.boards.flash(name, build.modules() | firmware.app_modules(provision.modules_of(files)))
+        self.start(node)
+
+    def console(self, node: int) -> str:
+        return self.boards.log(self.board(node)).read_text(errors="replace")
+
+
+def write_app(folder: Path, versions: dict[str, int]) -> Path:
+    main = MAIN % sorted(versions.items())
+    for name in MODULES:
+        main += IMPORT % {"name": name, "module": name.replace("/__init__", "").replace("/", ".")}
+    files = {name + ".py": text for name, text in versioned(versions).items()}
+    return write(folder, files | {"main.py": main})
+
+
+def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
+    random = Random(1)
+    base = random_app(random)
+    versions = [random_app(random, base) for _ in range(5)]
+    folders = [write_app(tmp_path / str(at), app) for at, app in enumerate(versions)]
+    with Site("test-frozen-mixture", nodes=3, seed=1) as site, Link.to(site.cluster) as link:
+        nodes = site.cluster.nodes
+
+        def runs(node):
+            return re.findall(r"RUNS (\[.*?\]) (\[.*\])", site.console(node))
+
+        for node in nodes[:-1]:  # the last one is a replacement board without an app
+            site.flash(node, random.choice(folders))
+        pushed = random.sample(range(len(folders)), 3)
+        for chosen in [*pushed, pushed[-2]]:  # the last step is a rollback
+            app, absent = apps.load(folders[chosen]), random.choice(nodes)
+            site.kill(absent)
+            apps.push(link, app, [node for node in nodes if node != absent])
+            link.admin_request(ADMIN_RUN, app.number, WAIT_S)
+            if random.random() < 0.5:
+                site.flash(absent, random.choice(folders))
+            site.start(absent)
+            wanted = [(repr(sorted(versions[chosen].items())),) * 2]
+            wait_until(lambda w=wanted: all(runs(node)[-1:] == w for node in nodes), WAIT_S)
+        assert [run for node in nodes for run in runs(node) if run[0] != run[1]] == []
+
+
+def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
+    main = "import font\nasync def main(cluster):\n    print('VERSION', %d, len(font.DATA))\n"
+    write(tmp_path, {"font.py": "DATA = b'%s'" % ("x" * 5000), "main.py": main % 1})
+    with Site("test-frozen-usb", nodes=2, seed=1) as site:
+        site.flash(1, tmp_path)
+        site.kill(2)
+        start = build.start_files()["/main.py"].read_text()
+        site.boards.write_files(site.board(2), {"/main.py": HEAVY_CODE + start})
+        site.start(2)
+        write(tmp_path, {"main.py": main % 2})
+        done = CliRunner().invoke(
+            cli, ["app", "push", str(tmp_path), "--cluster", str(site.cluster.path)]
+        )
+        assert done.exit_code == 1 and "the code of main.py takes about" in done.output, done.output
+        assert re.search(r"node 2: .* main.py needs USB \('raftnow flash --app'\)", done.output)
+        assert "VERSION 2 5000" in site.console(1) and "VERSION" not in site.console(2)
+        write(tmp_path, {"main.py": main % 1})
+        site.flash(2, tmp_path)
+        site.boards.wait_for(site.board(2), "VERSION 2 5000")

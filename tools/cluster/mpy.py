@@ -1,0 +1,68 @@
+"""A parser for the .mpy files that can be frozen (py/persistentcode.c)."""
+
+import io
+
+_INTERNED = 25  # bytes; shorter string constants are interned, as in MicroPython's own build
+
+
+class Module:
+    """A parsed .mpy file. The constructor raises ValueError if it cannot be frozen.
+
+    Attributes:
+        path: The path under which the module is imported.
+        strings: Its qstr table. Each entry is a string, or the number of a static qstr.
+        constants: Its constant objects.
+        code: (bytecode, [code of each nested function]).
+        texts: All strings that must be interned.
+    """
+
+    def __init__(self, path: str, data: bytes):
+        self.path = path
+        self._file = io.BytesIO(data)
+        magic, version, features, _ = self._file.read(4)
+        if (magic, version) != (ord("M"), 6):
+            raise ValueError("%s is not bytecode for MicroPython 1.27" % path)
+        if features >> 2:  # the architecture of its native code
+            raise ValueError("%s has machine code, which cannot be frozen" % path)
+        self.texts = {path}  # an import interns it, for `__file__`
+        strings, constants = self._number(), self._number()
+        self.strings = [self._string() for _ in range(strings)]
+        self.constants = [self._constant() for _ in range(constants)]
+        self.code = self._code()
+
+    def _number(self) -> int:
+        value = 0
+        while True:
+            (byte,) = self._file.read(1)
+            value = value << 7 | byte & 0x7F
+            if byte < 0x80:
+                return value
+
+    def _string(self) -> int | str:
+        size = self._number()
+        if size & 1:
+            return size >> 1
+        text = self._file.read((size >> 1) + 1)[:-1].decode()
+        self.texts.add(text)
+        return text
+
+    def _constant(self):
+        (kind,) = self._file.read(1)
+        if kind in (1, 2, 3):
+            return (None, False, True)[kind - 1]
+        if kind not in (5, 6, 7, 8, 10):
+            raise ValueError("%s has `...` or a complex number, which cannot be frozen" % self.path)
+        size = self._number()
+        if kind == 10:
+            return tuple([self._constant() for _ in range(size)])
+        data = self._file.read(size)
+        if kind in (5, 6):
+            self._file.read(1)  # the terminating zero
+        if kind == 5 and size < _INTERNED:
+            self.texts.add(data.decode())
+        return {5: bytes.decode, 6: bytes, 7: int, 8: float}[kind](data)
+
+    def _code(self):
+        head = self._number()
+        bytecode = self._file.read(head >> 3)
+        return bytecode, [self._code() for _ in range(self._number() if head & 4 else 0)]
