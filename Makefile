@@ -35,9 +35,9 @@ SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed images
 
 .DEFAULT_GOAL := help
-.PHONY: help demo flash viewer web setup test test-all \
+.PHONY: help demo weather flash viewer web setup test test-all \
 	lint sim fuzz shrink explore spec powercuts mutants \
-	soak mqtt home-assistant bench costs ram regen screenshots platforms docs lock images qt clean
+	soak mqtt home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 16
@@ -46,6 +46,9 @@ help: ## show this list
 
 demo: $(VENV)/base.installed $(if $(SCREEN),qt) ## try it without hardware; APP=file runs your app, EXAMPLE=integers none
 	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(EXAMPLE:%=--example %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
+
+weather: libraries $(if $(SCREEN),qt) ## the demo with a weather station, whose drivers it fetches into build/weather
+	@$(RAFTNOW) demo --app build/weather --hardware examples/host/weather_hardware.py --nodes garden,cellar,attic,hall $(ARGS)
 
 flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file, PORT=one serial port
 	@$(RAFTNOW) flash $(if $(PORT),--port "$(PORT)",--all) $(if $(APP),--app "$(APP)") $(ARGS)
@@ -60,7 +63,7 @@ setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=
 
 # Tests. Each campaign ends with one line of JSON.
 
-test: $(VENV)/test.installed images ## run the fast tests
+test: $(VENV)/test.installed images libraries ## run the fast tests
 	@$(PYTEST) -m "not slow" $(ARGS)
 
 # The tests with a browser or a broker often wait, so a third worker keeps two cores busy.
@@ -155,7 +158,10 @@ $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
 	$(PIP) --no-compile --no-build-isolation --requirement $<
 	@touch $@
 
-# If the download fails, the tests that need the images are skipped.
+# If one of these downloads fails, the tests that need it are skipped.
+libraries: $(VENV)/base.installed
+	-@$(BIN)/python -m rigs.libraries
+
 images: $(VENV)/base.installed
 	-@$(BIN)/python -m rigs.official_images
 

@@ -50,12 +50,15 @@ class SimulationNode:
         id: The node id, from 1.
         name: The node's name, by default `node1`, `node2` and so on.
         output: The lines that the node has printed, oldest first, also before its restarts.
+        i2c: Your own I2C devices, by address. A device has `write(data: bytes)` and
+            `read(count: int) -> bytes`, which are called once for each transfer.
     """
 
     def __init__(self, simulation: "Simulation", node: LiveNode):
         self.id: int = node.id
         self.name: str = node.config.name or "node%d" % node.id
         self.output: list[str] = []
+        self.i2c: dict[int, Any] = node.i2c
         self._simulation = simulation
         self._node = node
 

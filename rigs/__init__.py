@@ -16,5 +16,6 @@ rng.py               random numbers that are identical on CPython and MicroPytho
 workers.py           worker processes for campaigns
 clock.py             simulated time, shared by the host's code, virtual boards and the demo
 interpreter.py       starts MicroPython's Unix port, through run_micropython.py
+libraries.py         fetches the MicroPython libraries that an example and tests use
 official_images.py   provides the official MicroPython images without micropython.org
 """

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from raftnow.tools.boards import images
+from rigs import libraries
 from rigs.docs.browsing import CHROMIUM
 from rigs.interpreter import InterpreterMissing, micropython
 
@@ -39,6 +40,10 @@ def _images() -> str | None:
     return "needs the official MicroPython images: build/venv/bin/python -m rigs.official_images"
 
 
+def _libraries() -> str | None:
+    return None if libraries.are_fetched() else "needs MicroPython libraries: make libraries"
+
+
 def _program(path: str | None, package: str) -> str | None:
     return None if path else "needs a system package: install " + package
 
@@ -54,6 +59,7 @@ _CHECKS = {
     "micropython": _micropython,
     "virtual boards": _virtual_boards,
     "images": _images,
+    "libraries": _libraries,
     "browser": _browser,
     "broker": lambda: _program(
         shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin"), "mosquitto"

@@ -2,17 +2,20 @@
 
 import functools
 import json
+from pathlib import Path
 from random import Random
 
 import pytest
 
 from raftnow.firmware.storage import app_files
 from raftnow.tools import build
-from raftnow.tools.boards import firmware, images
+from raftnow.tools.boards import firmware, images, provision
 from raftnow.tools.boards.freeze import freeze
 from raftnow.tools.cluster import apps
+from raftnow.tools.cluster.budget import Footprint
+from rigs import libraries
 from rigs.ram.interpreter import OfficialInterpreter
-from tests.app_folder import MODULES, random_app, versioned
+from tests.app_folder import MODULES, random_app, versioned, write
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
@@ -44,6 +47,15 @@ for name in %r:
         pass
 print(json.dumps(found))
 """ % (MODULES,)
+WEIGHS = """
+gc.collect()
+before = gc.mem_alloc()
+__import__(names[0])
+gc.collect()
+size = gc.mem_alloc() - before
+pushed = [name for name in names if "/program" in getattr(sys.modules.get(name), "__file__", "")]
+print(json.dumps([size, pushed]))
+"""
 RAISES = """
 try:
     __import__(names[0])
@@ -109,3 +121,37 @@ def test_package_that_cannot_be_frozen_is_loaded_from_the_file():
     app = compiled(sources | {"p/x": sources["p/x"] + "ANYTHING = ..."})
     with board_with(app, IMPORTS_ALL) as board:
         assert run(board, app) == {"a": [1, True], "p/__init__": [1, False], "p/x": [1, False]}
+
+
+def modules_of(folder: Path) -> dict[str, bytes]:
+    return provision.modules_of(provision.compiled_app(folder))
+
+
+def weigh(flashed: dict[str, bytes], app: dict[str, bytes]) -> tuple[int, list[str]]:
+    """Return the heap that importing `app` takes, and its plain modules that are not frozen."""
+    with board_with(flashed, WEIGHS) as board:
+        return run(board, app)
+
+
+@pytest.mark.needs("libraries")
+@pytest.mark.parametrize("library", ["bme280", "ssd1306", "microdot"])
+def test_estimates_are_close_and_frozen_code_takes_little_heap(tmp_path, library):
+    main = "import %s\nasync def main(cluster):\n    pass\n" % library
+    folder = libraries.install(write(tmp_path, {"app.py": main}))
+    app, footprint = modules_of(folder), Footprint(folder)
+    (flashed, _), (pushed, _) = weigh(app, app), weigh({}, app)
+    assert flashed < 0.4 * pushed
+    assert footprint.flashed_bytes == pytest.approx(flashed, rel=0.15)
+    assert footprint.pushed_bytes == pytest.approx(pushed, rel=0.15)
+
+
+@pytest.mark.needs("libraries")
+def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(tmp_path):
+    flashed = modules_of(libraries.weather(tmp_path))
+    station = tmp_path / "station.py"
+    station.write_text(station.read_text().replace("PERIOD_S = 10", "PERIOD_S = 60"))
+    (before, none), (after, pushed) = weigh(flashed, flashed), weigh(flashed, modules_of(tmp_path))
+    assert (none, pushed) == ([], ["station"])
+    estimate = Footprint(tmp_path).module_bytes(apps.digests(flashed).values())
+    assert 0 < after - before < estimate["station"]
+    assert sum(estimate.values()) == pytest.approx(after, rel=0.25)

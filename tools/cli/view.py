@@ -67,6 +67,12 @@ def demo(
         pathlib.Path | None,
         typer.Option("--app", exists=True, help="An app to run on all nodes: a file or a folder."),
     ] = None,
+    hardware: Annotated[
+        pathlib.Path | None,
+        typer.Option(
+            exists=True, dir_okay=False, help="A file whose attach(node) adds your I2C devices."
+        ),
+    ] = None,
     example: Annotated[
         str, typer.Option(help="The example to run if there is no --app: %s." % ", ".join(EXAMPLES))
     ] = FIRST,
@@ -94,6 +100,7 @@ def demo(
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
     from raftnow.tools.demo.gateway import gateway_settings_at
+    from raftnow.tools.demo.hardware import attach
     from raftnow.tools.demo.running_demo import CLUSTER_FILE, RECORDINGS
 
     if example not in EXAMPLES:
@@ -124,6 +131,8 @@ def demo(
         tell=tell,
         gateway=gateway,
     )
+    if hardware:
+        attach(hardware, running.world.nodes.values())
     if not app:
         running.world.run_example(example)
     if row:

@@ -226,7 +226,7 @@ class SimulatedPlatform:
             lambda: node.now_us,
             lambda ms, call: loop.call_later(ms / 1000, call),
         )
-        self.chip.runner = self._runner
+        self.chip.runner, self.chip.i2c = self._runner, node.i2c
         self.chip.random, self.chip.on_output = node.app_random, node.set_output
         self.chip.settings["high_pins"] = [
             pin for pin, output in node.outputs.items() if output.get("level") == 1

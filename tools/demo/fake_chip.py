@@ -11,6 +11,7 @@ import calendar
 import gc
 import importlib.util
 import io
+import struct
 import sys
 import time
 from collections.abc import Callable
@@ -34,7 +35,7 @@ LINES_MAX = 1000 * STEP_MAX_MS // _LINE_US
 FREE_HEAP = 100_000
 # CPython modules that a board also has. Apps use them unchanged.
 SAME = """
-    array binascii cmath collections errno hashlib heapq io json math re struct
+    array binascii cmath collections errno hashlib heapq io json math re
     __future__ typing
 """
 OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
@@ -65,6 +66,7 @@ class FakeChip:
         random: The source of the app's `random` module.
         on_output: Called with the message of `tell` after an output has changed.
         sources: The app, in which parts get their names.
+        i2c: The user's I2C devices, by address.
         runner: The supervisor of the app, if there is one.
     """
 
@@ -81,6 +83,7 @@ class FakeChip:
         self.random = Random()
         self.on_output: Callable[[dict], object] = lambda message: None
         self.sources: dict[str, bytes] = {}
+        self.i2c: dict[int, Any] = {}
         self.runner: Runner | None = None
         self.settings: dict = {}
         self.words: dict = {}
@@ -255,6 +258,10 @@ class Modules:
             __getattr__=lambda name: getattr(sys, name),
             path=[],  # apps often append "/lib", which must not affect the host
             print_exception=lambda error, file=None: self._print(repr(error)),
+        )
+        # MicroPython's `unpack` accepts a longer buffer, and drivers rely on that.
+        self._loaded["struct"] = _module(
+            "struct", __getattr__=lambda name: getattr(struct, name), unpack=struct.unpack_from
         )
         draws = {name: getattr(chip.random, name) for name in _RANDOM.split()}
         self._loaded["random"] = _module("random", **draws)

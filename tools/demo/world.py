@@ -43,6 +43,7 @@ class LiveNode(SimulatedNode):
         random_range: Restricts the driver's random numbers: (0.2, 0.4) means 20 to 40 % of the
             requested range.
         hands: Maps a pin to the input value set by the user.
+        i2c: Maps an address to an I2C device of the user's.
         outputs: Maps a pin to its last output (FakeChip.tell). As on an ESP32, that outlasts the
             app and a reset, but not deep sleep or a power cut.
         is_resetting: True while `power_off` stands for a reset.
@@ -58,6 +59,7 @@ class LiveNode(SimulatedNode):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self.hands: dict[int, float] = {}
+        self.i2c: dict[int, object] = {}
         self.outputs: dict[int, dict] = {}
         self.app_random = Random("%d/app %d" % (self.world.seed, self.id))
         self.rtc = BytesIO(bytes(RTC_BYTES))

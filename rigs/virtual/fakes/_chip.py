@@ -32,6 +32,7 @@ heap_of_fakes = 0  # bytes in use before the firmware starts
 ballast = None  # fills the part of the heap that a chip does not have
 in_frames = 0  # bytes of ESP-IDF memory held by frames in the transmit queue
 timers = {}  # id -> machine.Timer
+i2c = {}  # address -> a further I2C device
 words = {}  # address -> an object with read() and write(word), for machine.mem32
 
 

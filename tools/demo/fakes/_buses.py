@@ -1,12 +1,13 @@
 """The serial buses of the fake `machine`, with the ESP32's default pins and speeds.
 
-An SSD1306 display is attached to every I2C bus, and nothing to SPI and UART. As on a chip, a
-transfer blocks the node while its bits are on the wire.
+Every I2C bus has an SSD1306 display and the user's devices. Nothing is attached to SPI and UART. As
+on a chip, a transfer blocks the node while its bits are on the wire.
 """
 
 import errno
 import time
 
+import _chip
 from _ssd1306 import SSD1306
 from machine import Pin
 
@@ -44,14 +45,21 @@ class SoftI2C:
     def _transfer(self, address, count):
         """Return the device at `address` after the time of `count` bytes, each with its ack."""
         _block(9, self._hz)
-        if address != _DISPLAY_ADDRESS:
+        device = self._devices().get(address)
+        if device is None:
             raise OSError(errno.ENODEV, "ENODEV")
         _block(9 * count, self._hz)
-        return self._display
+        return device
+
+    def _devices(self):
+        devices = {_DISPLAY_ADDRESS: self._display}
+        devices.update(_chip.i2c)
+        return devices
 
     def scan(self):
         _block(9 * len(_SCANNED), self._hz)
-        return [_DISPLAY_ADDRESS]
+        devices = self._devices()
+        return [address for address in _SCANNED if devices.get(address) is not None]
 
     def writeto(self, addr, buf, stop=True):
         return self.writevto(addr, [buf])
@@ -65,7 +73,11 @@ class SoftI2C:
         self.writevto(addr, [memaddr.to_bytes(addrsize // 8, "big"), buf])
 
     def readfrom(self, addr, nbytes, stop=True):
-        return self._transfer(addr, nbytes).read(nbytes)
+        data = bytes(self._transfer(addr, nbytes).read(nbytes))
+        if len(data) != nbytes:
+            text = "the simulated I2C device 0x%02X returned %d bytes from read(%d)"
+            raise ValueError(text % (addr, len(data), nbytes))
+        return data
 
     def readfrom_into(self, addr, buf, stop=True):
         _fill(buf, self.readfrom(addr, len(buf)))

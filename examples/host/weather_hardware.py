@@ -1,0 +1,33 @@
+"""Simulated sensors for examples/weather: `raftnow demo --app ... --hardware THIS_FILE`."""
+
+import struct
+
+ADDRESS = 0x76
+CALIBRATION, HUMIDITY_CALIBRATION, READINGS = 0x88, 0xE1, 0xF7  # registers
+
+
+class BME280:
+    """A BME280 as its I2C bus sees it. Its calibration makes the datasheet's formulas linear."""
+
+    def __init__(self, celsius: float, percent: float, hpa: float):
+        self.celsius, self.percent, self.hpa = celsius, percent, hpa
+        self._register = 0
+
+    def write(self, data: bytes) -> None:
+        """Select the register for the next read. Settings have no effect."""
+        self._register = data[0] if data else self._register
+
+    def read(self, count: int) -> bytes:
+        registers = bytearray(256)
+        struct.pack_into("<HhhH", registers, CALIBRATION, 16384, 16384, 0, 31250)  # T1 to T3, P1
+        struct.pack_into("<h", registers, HUMIDITY_CALIBRATION, 256)  # H2
+        pressure, temperature = 2**20 - round(500 * self.hpa), 2**18 + round(5120 * self.celsius)
+        readings = pressure << 44 | temperature << 20 | round(256 * self.percent)
+        struct.pack_into(">Q", registers, READINGS, readings)
+        return bytes(registers[self._register :][:count])
+
+
+def attach(node) -> None:
+    """Give the first three nodes a sensor. All simulated nodes have a display."""
+    if node.id <= 3:
+        node.i2c[ADDRESS] = BME280(celsius=16 + 2.5 * node.id, percent=70 - 8 * node.id, hpa=1013)
