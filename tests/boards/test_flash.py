@@ -105,6 +105,8 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
             assert link.wait_leader(WAIT_S) == leader and broken != "board%d" % leader
             done = bench.run("flash", *words, names=[broken, *last], version=2)
             assert done.returncode == 0, done.stderr
+            warned = re.findall(r"(\S+): warning: other nodes have a flashed app", done.stderr)
+            assert warned == [boards.port(*last)]
             assert link.run(lambda: (link.stores().get(4) or (0, {}))[1].get("2") == 34, WAIT_S)
             assert roles(link)[4] == LEARNER
             done = bench.run("update", *words, names=first, version=2)

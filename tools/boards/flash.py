@@ -369,7 +369,7 @@ class Flasher:
         entry.model, entry.frozen = identity.model, identity.frozen
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         if entry.role == NODE:
-            self._report_memory(port, Target.of(cluster, entry.id))
+            self._report_app(port, cluster, entry)
             files |= self._app
         with self._restore_official_on_failure(port), _connect(port) as board:
             if provision.identify(board).chip != entry.chip:
@@ -392,14 +392,18 @@ class Flasher:
         self._reporter.info(port.name, "%s (%d files sent)" % (line, count))
         return entry
 
-    def _report_memory(self, port, target):
-        """Say whether the firmware and the app fit on a node, a tools.cluster.budget.Target."""
+    def _report_app(self, port, cluster, entry):
+        """Say whether the firmware and the app fit on a node, and whether it lacks an app."""
+        target = Target.of(cluster, entry.id)
         if not chips.model(target.model).app_kb():
             text = "an %s without PSRAM probably has too little memory for a node: use another chip"
             self._reporter.info(port.name, WARNING + text % target.model)
         elif self._footprint is not None:
             for line in self._footprint.describe(target):
                 self._reporter.info(port.name, line)
+        elif not entry.frozen and any(board.frozen for board in cluster.boards):
+            text = "other nodes have a flashed app, which is not sent by radio, and this one has"
+            self._reporter.info(port.name, WARNING + text + " none: flash it with that app too")
 
     def _save_entry(self, entry):
         """Update one BoardEntry in the cluster file, and return the ClusterConfig.
