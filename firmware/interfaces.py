@@ -197,7 +197,14 @@ class Identity(Protocol):
 class Files(Protocol):
     """The files that hold apps, such as firmware.board.files.Files. Methods raise OSError."""
 
-    def names(self) -> list[str]: ...
+    def names(self) -> list[str]:
+        """Return the paths of the files in firmware.storage.base.APP_FOLDER."""
+        ...
+
+    def size(self, name: str, /) -> int:
+        """Return the size of a file in bytes, or 0 if there is none."""
+        ...
+
     def open(self, name: str, mode: str, /) -> Any: ...
     def rename(self, name: str, new: str, /) -> None: ...
     def remove(self, name: str, /) -> None: ...
@@ -206,8 +213,8 @@ class Files(Protocol):
         """Return the KB available to a new app, including the reserve."""
         ...
 
-    def keep_reserve(self) -> Iterable[None]:
-        """Reserve flash for the next app, one block in each iteration."""
+    def keep_reserve(self) -> Iterable[object]:
+        """Reserve flash for the next app, at most one block in each iteration."""
         ...
 
     def release_reserve(self) -> None:
@@ -375,8 +382,8 @@ class Platform(Protocol):
         """Enter deep sleep, like machine.deepsleep."""
         ...
 
-    def log(self, error: BaseException, prefix: str) -> None:
-        """Write `error` to the crash log, if there is one."""
+    def log(self, error: BaseException, prefix: str) -> Iterable[object]:
+        """Print `error`, and return the steps that write it to the crash log."""
         ...
 
     def log_line(self, text: str) -> None:

@@ -67,7 +67,7 @@ def _run(node: "MainLoop"):
     is_start = True
     try:
         while True:
-            if apps.running_app or has_local_app():
+            if apps.running_app or _has_local_app(node):
                 # Imported late, because it loads asyncio, which only apps need.
                 from raftnow.firmware.board.board_runner import BoardPlatform
 
@@ -78,6 +78,14 @@ def _run(node: "MainLoop"):
             is_start = False
     finally:
         node.stop()
+
+
+def _has_local_app(node: "MainLoop") -> bool:
+    try:
+        return has_local_app()
+    except OSError as error:
+        node.apps.note_file_error(error)
+        return False
 
 
 def start_node(config: "Config"):

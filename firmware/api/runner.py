@@ -37,7 +37,7 @@ from raftnow.firmware.api.cluster import (
 )
 from raftnow.firmware.api.errors import Indeterminate, LockLost, Unavailable
 from raftnow.firmware.storage.base import FULL
-from raftnow.raft.message import const
+from raftnow.raft.message import NOBODY, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -243,7 +243,8 @@ class Runner:
         self._is_retired = False
         self._is_suspended = False  # until the node is repaired, which restarts it
         self._is_halting = False
-        self._sleep: tuple[_SleepRequest, int] | None = None  # (request, latest time to sleep)
+        self._sleep: _SleepRequest | None = None
+        self._read_ms: int | None = None  # when the read before that sleep ended
         problem = None
         try:
             self._modules = platform.load(self._number)
@@ -284,11 +285,9 @@ class Runner:
         if self._replica.is_diverged and not self._is_suspended:
             self._is_suspended, self._start_ms, self._sleep = True, None, None
             self._report("%s is stopped, because this node's store has diverged" % self.file)
-        if self._sleep is not None:
-            request, latest_ms = self._sleep
-            if now_ms >= latest_ms or not self._apps.is_outdated():
-                self._sleep = None
-                self._sleep_unless_voter(request)
+        if self._sleep is not None and self._may_sleep(now_ms):
+            request, self._sleep = self._sleep, None
+            self._sleep_unless_voter(request)
         if self._start_ms is None or now_ms < self._start_ms:
             return None
         self._start_ms = now_ms
@@ -468,7 +467,7 @@ class Runner:
 
     def _log(self, error: BaseException) -> None:
         try:
-            self._platform.log(error, self.file + ": ")
+            self._apps.write_files(self._platform.log(error, self.file + ": "))
         except Exception as reason:  # it needs memory, and calls the app's __repr__
             self._platform.print_line(
                 "%s: the error cannot be logged: %s" % (self.file, type(reason))
@@ -491,9 +490,18 @@ class Runner:
         """
 
         def done(code: int):  # sleep even without a leader, to save the battery
-            self._sleep = request, self._replica.now_ms() + _UPDATE_MS
+            self._read_ms = self._replica.now_ms()
 
+        self._sleep, self._read_ms = request, None
         self._replica.read(done)
+
+    def _may_sleep(self, now_ms: int) -> bool:
+        if self._read_ms is not None:
+            return now_ms >= self._read_ms + _UPDATE_MS or not self._apps.is_outdated()
+        # The time since the boot counts as waiting for a leader, or an app would wait twice.
+        raft = self._replica.raft
+        has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms
+        return has_waited and raft.leader == NOBODY
 
     def _sleep_unless_voter(self, request: _SleepRequest) -> None:
         raft = self._replica.raft

@@ -75,7 +75,9 @@ class BoardPlatform:
             run = runner.start_if_due()
             if run is not None:
                 self._node.has_run_app = True
+                self._node.driver.send_heartbeat()  # importing the app blocks
                 self._run_tasks(run)
+                self._node.driver.send_heartbeat()  # and so do unloading it and printing its error
                 runner.finish()
             else:
                 self._node.step()
@@ -152,8 +154,7 @@ class BoardPlatform:
 
     def _keep_reserve(self) -> None:
         """Reserve flash for the next app, as this one may fill the rest."""
-        for _ in self._files.keep_reserve():
-            self._node.step(0)
+        self._node.apps.write_files(self._files.keep_reserve())
 
     # The Platform interface.
 
@@ -236,8 +237,8 @@ class BoardPlatform:
     def deepsleep(self, *time_ms: int) -> None:
         machine.deepsleep(*time_ms)
 
-    def log(self, error: BaseException, prefix: str) -> None:
-        supervisor.log_error(error, prefix)
+    def log(self, error: BaseException, prefix: str):
+        return supervisor.log_app_error(error, prefix)
 
     def log_line(self, text: str) -> None:
         supervisor.log(text)

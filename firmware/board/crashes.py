@@ -5,19 +5,19 @@ nothing from raftnow, so that logging works even if other modules are broken.
 """
 
 import io
-import os
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from raftnow.firmware.interfaces import Integers
+    from raftnow.firmware.interfaces import Files, Integers
 
-LOG = "crash.log"
-OLD_LOG = "crash.old"
+FOLDER = "logs"  # of their own, for the reason in firmware.board.files
+LOG = FOLDER + "/crash.log"
+OLD_LOG = FOLDER + "/crash.old"
 LOG_MAX = 4096  # bytes in each file
-_ENTRY_MAX = 1500  # bytes; truncates the repetitive traceback of a deep recursion
+ENTRY_MAX = 1500  # bytes; truncates the repetitive traceback of a deep recursion
 
 CRASHES_MAX = 3  # after this many consecutive crashes, the board enters safe mode
 
@@ -111,43 +111,50 @@ class Crashes:
         return self._numbers is not None and self._numbers.set(name, value)
 
 
-def write(head: str, write_details: "Callable[[Any], object] | None" = None):
+def write(files: "Files", head: str, write_details: "Callable[[Any], object] | None" = None):
     """Append an entry of bounded size to the log. If the flash is full, delete older entries.
 
+    This is a generator, which yields between any two operations that may erase a sector.
+
     Args:
+        files: The file system.
         head: The entry's first line.
         write_details: If given, `write_details(stream)` writes details, such as a traceback.
 
     Raises:
         OSError: The entry could not be written even after deleting the old ones.
     """
-    try:
-        if os.stat(LOG)[6] > LOG_MAX - _ENTRY_MAX:
-            os.rename(LOG, OLD_LOG)
-    except OSError:
-        pass  # there is no log yet
+    if files.size(LOG) > LOG_MAX - ENTRY_MAX:
+        _try(files.rename, LOG, OLD_LOG)
+        yield
     for path in (OLD_LOG, LOG):
         try:
-            _append(head, write_details)
+            yield from _append(files, head, write_details)
             return
         except OSError:
-            _remove(path)
-    _append(head, write_details)
+            _try(files.remove, path)
+        yield
+    yield from _append(files, head, write_details)
 
 
-def _append(head: str, write_details: "Callable[[Any], object] | None"):
-    with open(LOG, "ab") as file:
-        stream = _Bounded(file, _ENTRY_MAX - 1)
+def _append(files: "Files", head: str, write_details: "Callable[[Any], object] | None"):
+    file = files.open(LOG, "ab")
+    try:
+        yield
+        stream = _Bounded(file, ENTRY_MAX - 1)
         stream.write(head.encode())
         stream.write(b"\n")
         if write_details is not None:
             write_details(stream)
         file.write(b"\n")
+        yield
+    finally:
+        file.close()
 
 
-def _remove(path: str):
+def _try(operation: "Callable", *paths: str):
     try:
-        os.remove(path)
+        operation(*paths)
     except OSError:
         pass
 

@@ -3,11 +3,16 @@
 An app may fill the flash, but the app that fixes this is deployed by radio and needs space too. So
 a few placeholder files reserve one block each. If the flash is full, a download deletes one
 whenever it needs a block, and uses that block at once, before the running app can.
+
+The reserve, the apps and the crash log each have a folder, because littlefs blocks the chip longer
+the more files the changed folder has: compacting one of 15 files takes 11,000 reads.
 """
 
 import os
+from errno import EEXIST, ENOENT
 
-from raftnow.firmware.storage.base import FULL
+from raftnow.firmware.board import crashes
+from raftnow.firmware.storage.base import APP_FOLDER, FULL
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -15,19 +20,35 @@ if TYPE_CHECKING:
     from typing import Any
 
 _APPS = ("app.py", "app.bundle")  # the second is app_files.FLASHED, which costs heap to import
-_RESERVE = "reserve."
 _COUNT = const(16)  # blocks: the largest app, plus what firmware.services.deploy keeps free
+_RESERVE = "reserve"
 _BLOCK_KB = const(4)
+_SIZES = const(4)  # sizes of blocks that are looked up in one step
 _CHUNKS = const(16)  # a block is written in this many chunks, to save memory
 
 
 class Files:
     """The files in the current directory. All methods may raise OSError."""
 
-    names = staticmethod(os.listdir)
-    open: "Any" = staticmethod(open)
     remove = staticmethod(os.remove)
     rename = staticmethod(os.rename)
+
+    def names(self) -> list[str]:
+        """Return the paths of the files in APP_FOLDER."""
+        return _paths(APP_FOLDER)
+
+    def open(self, name: str, mode: str) -> "Any":
+        """Open a file. For writing, first create its folder if that is missing."""
+        if mode != "rb" and "/" in name:
+            _make_folder(name.split("/")[0])
+        return open(name, mode)
+
+    def size(self, name: str) -> int:
+        """Return the size of a file in bytes, or 0 if there is none."""
+        try:
+            return os.stat(name)[6]
+        except OSError:
+            return 0
 
     def free_kb(self):
         """Return the KB available to a new app, including the reserve."""
@@ -35,38 +56,63 @@ class Files:
         return min(block * free // 1024 + self.reserve_kb(), 0xFFFF)
 
     def keep_reserve(self):
-        """Refill the reserve while there is space. This generator yields after each block."""
+        """Refill the reserve while there is space. Each step yields the blocks it has added."""
+        try:
+            for folder in (APP_FOLDER, crashes.FOLDER, _RESERVE):  # a folder needs space too
+                if _make_folder(folder):
+                    yield 0
+            for number in range(_COUNT):
+                name = "%s/%d" % (_RESERVE, number)
+                if self.size(name) != _BLOCK_KB * 1024:
+                    self._fill(name)
+                    yield 1
+                elif number % _SIZES == _SIZES - 1:
+                    yield 0
+        except OSError as error:
+            if error.errno != FULL:
+                raise
+
+    def _fill(self, name: str) -> None:
         chunk = bytes(_BLOCK_KB * 1024 // _CHUNKS)
-        for number in range(_COUNT):
-            name = _RESERVE + str(number)
-            if _size(name) != _BLOCK_KB * 1024:
-                try:
-                    with open(name, "wb") as file:
-                        for _ in range(_CHUNKS):
-                            file.write(chunk)
-                except OSError:
-                    os.remove(name)
-                    return
-                yield None
+        file = open(name, "wb")
+        try:
+            with file:
+                for _ in range(_CHUNKS):
+                    file.write(chunk)
+        except OSError:
+            os.remove(name)
+            raise
 
     def release_reserve(self):
         """Release one block of the reserve. Raises OSError if the reserve is empty."""
-        for name in os.listdir():
-            if name.startswith(_RESERVE):
-                os.remove(name)
-                return
-        raise OSError(FULL)
+        paths = _paths(_RESERVE)
+        if not paths:
+            raise OSError(FULL)
+        os.remove(paths[0])
 
     def reserve_kb(self):
         """Return the size of the reserve in KB."""
-        return _BLOCK_KB * sum([name.startswith(_RESERVE) for name in os.listdir()])
+        return _BLOCK_KB * len(_paths(_RESERVE))
 
 
-def _size(name: str):
+def _paths(folder: str) -> list[str]:
     try:
-        return os.stat(name)[6]
-    except OSError:
-        return 0
+        return [folder + "/" + name for name in os.listdir(folder)]
+    except OSError as error:
+        if error.errno != ENOENT:
+            raise
+        return []
+
+
+def _make_folder(folder: str) -> bool:
+    """Create `folder`. Return False if it exists already."""
+    try:
+        os.mkdir(folder)
+    except OSError as error:
+        if error.errno != EEXIST:
+            raise
+        return False
+    return True
 
 
 def has_local_app() -> bool:

@@ -6,6 +6,7 @@ held, after three consecutive crashes, or if a restart would not help.
 """
 
 import gc
+import io
 import json
 import os
 import sys
@@ -16,6 +17,7 @@ import micropython
 
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.clock import MonotonicClock
+from raftnow.firmware.board.files import Files
 from raftnow.firmware.board.housekeeping import Watchdog
 from raftnow.firmware.board.nvs import NvsIntegers
 from raftnow.firmware.storage import nvs
@@ -95,11 +97,22 @@ def run(start: "Callable"):
     micropython.kbd_intr(3)
 
 
-def log_error(error: BaseException, prefix: str = ""):
-    """Print and log an exception. If an app raised it, `prefix` is a prefix that names the app."""
+def log_error(error: BaseException):
+    """Print and log an exception of the firmware."""
     sys.print_exception(error)
-    text = prefix + repr(error)[:_REPR_MAX]
-    log(text, lambda stream: sys.print_exception(error, stream))
+    log(repr(error)[:_REPR_MAX], lambda stream: sys.print_exception(error, stream))
+
+
+def log_app_error(error: BaseException, prefix: str):
+    """Print an exception of the app that `prefix` names, and return the steps that log it.
+
+    They run later, so they must neither call the app's code nor keep its memory alive.
+    """
+    stream = io.StringIO()
+    sys.print_exception(error, stream)
+    text = stream.getvalue()[: crashes.ENTRY_MAX]  # type: ignore[unknown to the stubs]
+    print(text, end="")
+    return _log_in_steps(prefix + repr(error)[:_REPR_MAX], lambda file: file.write(text.encode()))
 
 
 def restart(why: str, is_crash: bool = False):
@@ -198,12 +211,17 @@ def _leave_watchdog(timeout_ms: int):
 
 
 def log(text: str, write_details: "Callable[[Any], object] | None" = None):
-    """Write an entry to the crash log, as crashes.write does."""
+    """Write an entry to the crash log at once, as crashes.write does."""
+    for _ in _log_in_steps(text, write_details):
+        pass
+
+
+def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None"):
     cause = machine.reset_cause()
     cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
     facts = (get_crashes().starts(), clock.now_ms(), cause, text)
     try:
-        crashes.write("start %d, %d ms, after %s: %s" % facts, write_details)
+        yield from crashes.write(Files(), "start %d, %d ms, after %s: %s" % facts, write_details)
     except OSError as error:
         print("raftnow: could not write %s: %s" % (crashes.LOG, error))
 

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 _ROUNDS_PER_STEP = const(8)
 _AWAKE_MS = const(3)  # a sleep would miss a deadline this close
 _SLEEP_MAX_MS = const(5)  # within a step
+_FRESH_MS = const(5)  # before a job, a leader repeats a heartbeat that is older
 _RETRY_MS = const(25)  # pending proposals and reads are ticked at least this often
 
 
@@ -52,6 +53,7 @@ class Driver:
         self._clock_ms = replica.now_ms
         self._due_ms = 0  # the deadline of the core's timers; that of the services is the replica's
         self._retry_ms = 0  # when to tick the pending proposals and reads; 0 if there are none
+        self._job_ms = 0  # when the next step of a deferred job may run
 
     def start(self) -> None:
         """Start the node. From now on, the caller must call `step`."""
@@ -88,6 +90,8 @@ class Driver:
                 self.persistence.erase_now()
         elif frames == NO_FRAME and self._storage.dirty and self.is_quiet():
             self._storage.background_erase()
+        if replica.jobs and now_ms >= self._job_ms:
+            self._run_job()
         return self._due_ms if self._due_ms < replica.due_ms else replica.due_ms
 
     def run_core(self) -> None:
@@ -167,6 +171,24 @@ class Driver:
         raft.keep_alive(self._clock_ms())
         if raft.outbox.waiting and not raft.unsaved:
             raft.send(self._send)
+
+    def _run_job(self) -> None:
+        """Run one step of the oldest job. It needs no deadline, as each heartbeat wakes a node."""
+        self.send_heartbeat()
+        try:
+            next(self.replica.jobs[0])
+        except StopIteration:
+            self.replica.jobs.pop(0)
+        self._keep_alive()
+        self._job_ms = self._clock_ms() + self.raft.settings.heartbeat_ms
+
+    def send_heartbeat(self) -> None:
+        """As leader, send a heartbeat unless one has just left, because the node will block."""
+        raft = self.raft
+        sent_ms = raft.sent_at_ms(raft.append_seq) or 0
+        if raft.role == codes.LEADER and self._clock_ms() - sent_ms > _FRESH_MS:
+            raft.schedule_send(0)
+            self._keep_alive()
 
     def _await_ack_slot(self) -> bool:
         """Sleep until our ack is due and return True, if another step would miss its slot."""

@@ -17,7 +17,7 @@ from raftnow.raft.reads import ReadQueue
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from typing import TypeVar
 
     from raftnow.firmware.interfaces import RaftView, Service
@@ -90,6 +90,7 @@ class Replica:
         self.client_routes: dict[int, Callable[[Message], object]] = {}
         self.parts: dict[int, Callable[[], bytes]] = {}
         self.operations: dict[int, Callable[[int, int], object]] = {}
+        self.jobs: list[Iterator[object]] = []
         self.is_dirty = True  # something has changed that the core's timers must see
         self.due_ms = 0  # when the first service is due
         self._core = raft
@@ -120,6 +121,14 @@ class Replica:
             at_ms = self._core.now_ms  # not 0: to the watchdog, a constant deadline means a hang
         service.due_ms = min(service.due_ms, at_ms)
         self.due_ms = min(self.due_ms, at_ms)
+
+    def defer(self, job: "Iterator[object]") -> None:
+        """Run the generator `job`, whose steps block, after those that were deferred earlier.
+
+        A step should erase at most one flash sector. It runs between two heartbeats, and a
+        heartbeat period passes before the next, whatever the load.
+        """
+        self.jobs.append(job)
 
     def tick_services(self, now_ms: int) -> None:
         """Tick the services that are due. Only the driver calls this."""

@@ -22,6 +22,8 @@ from raftnow.raft.wire import STATUS_DATA_MAX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from raftnow.firmware.interfaces import Files, Integers, RaftView
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.node.status import Status
@@ -58,12 +60,10 @@ class AppManager:
         self.files = files
         self._numbers = numbers
         self._deployment = None  # created on first use
+        self._file_error = b""  # the last error of the file system
         self.running_app = numbers.get(nvs.APP)
-        if self.running_app:
-            from raftnow.firmware.storage import app_files
-
-            if not app_files.is_intact(files, self.running_app):
-                self.running_app = 0
+        if self.running_app and not self._is_intact(self.running_app):
+            self.running_app = 0
         self._since_ms = replica.now_ms()
         self._module = ""  # name of the running module, or empty
         self._error = b""  # its last error
@@ -76,6 +76,33 @@ class AppManager:
         replica.on_poll(admin.APP_STATUS, self.status)
         replica.on_admin(admin.ADMIN_RUN, lambda sender, number: self.activate(number))
         replica.on_admin(admin.ADMIN_FAILS, self.note_failure)
+
+    def _is_intact(self, number: int) -> bool:
+        from raftnow.firmware.storage import app_files
+
+        try:
+            return app_files.is_intact(self.files, number)
+        except OSError as error:
+            self.note_file_error(error)
+            return False
+
+    def write_files(self, steps: "Iterable[object]") -> None:
+        """Run the `steps` of a file operation between heartbeats. An OSError ends them."""
+
+        def job():
+            try:
+                yield from steps
+            except OSError as error:
+                self.note_file_error(error)
+
+        self._replica.defer(job())
+
+    def note_file_error(self, error: OSError) -> None:
+        """Print an error of the file system, and show it to clients unless the app has one."""
+        text = "the file system fails (%r): erase this board's flash, and flash it again" % error
+        if text.encode() != self._file_error:
+            self._file_error = text.encode()
+            print("raftnow:", text)
 
     def tick(self, now_ms: int):
         """Switch apps, download and report as needed. Return the next deadline (ms)."""
@@ -108,7 +135,7 @@ class AppManager:
             from raftnow.firmware.services.deploy import Deployment
 
             self._deployment = Deployment(
-                self._replica, self.files, lambda: self.running_app, self._on_push
+                self._replica, self.files, self.write_files, lambda: self.running_app, self._on_push
             )
         return self._deployment
 
@@ -124,7 +151,7 @@ class AppManager:
         self._since_ms = now_ms
         self._reports_left = 0
         self._failed_nodes.clear()
-        self.deployment().remove_old()
+        self.write_files(self.deployment().remove_old())
 
     def is_outdated(self) -> bool:
         """Return True if this node is still downloading the cluster's current app."""
@@ -164,7 +191,7 @@ class AppManager:
             HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
         )
         head += missing + self._module.encode() + b"\n"
-        text = self._error
+        text = self._error or self._file_error
         if self.rollback_error:
             # The newer app's error has priority. The other keeps enough for its file and line.
             free = max(0, STATUS_DATA_MAX - len(head) - 1)

@@ -87,12 +87,19 @@ class Channels:
         self._next = 0  # the channel to switch to at `_move_ms`, or 0
         self._move_ms = 0
         self._moved_ms = now_ms - _PAUSE_MS
-        self._leader_seen_ms = now_ms  # when a leader was last known
+        # A node that may not vote is often on a battery, and no election needs it. So after its
+        # boot it scans sooner, and it visits all channels at once.
+        self._scan_visits = _VISITS if raft.settings.vote else CHANNELS - 1
+        first_ms = (
+            _LOST_MS if raft.settings.vote else min(_LOST_MS, 2 * raft.settings.election_max_ms)
+        )
+        self._leader_seen_ms = now_ms + first_ms - _LOST_MS  # when a leader was last known
         self._has_leader = False  # at the last tick
         self._visits = 0  # remaining visits, including this one; 0 on the home channel
-        self._scan_position = 3 * raft.id  # each node starts its scan at a different channel
+        # Each node starts at a different channel. Each boot has the next epoch, and so continues.
+        self._scan_position = _VISITS * (raft.id + raft.epoch % CHANNELS)
         self._extended = 0  # `_scan_position` of the last visit that was extended
-        self._visit_ms = now_ms + _LOST_MS  # when the next visit begins, or this one ends
+        self._visit_ms = now_ms + first_ms  # when the next visit begins, or this one ends
         self.collector_ms = None  # when a collector was last seen on our channel
         self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, or None
         self._answer_ms = 0
@@ -164,7 +171,7 @@ class Channels:
                 self._visit_ms = now_ms + wait_ms
                 return
         elif now_ms - self._leader_seen_ms >= _LOST_MS:
-            self._visits = _VISITS
+            self._visits = self._scan_visits
         elif raft.role != codes.FOLLOWER or raft.leader == codes.NOBODY:
             self._visit_ms = self._leader_seen_ms + _LOST_MS
             return

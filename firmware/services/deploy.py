@@ -11,16 +11,22 @@ A node that was offline in the meantime fetches the chunks from its peers:
 
 A node accepts chunks of only one app at a time, the wanted app. Only a client's chunk can change
 which app that is. This module is imported on first use.
+
+Changing a file can block a node for a heartbeat period or two. So a few chunks wait in memory, and
+deferred jobs (firmware.node.replica) write them. Further chunks are dropped, and sent again.
 """
+
+from errno import EINVAL
 
 from raftnow.firmware.node.metadata import APP, PREVIOUS_APP
 from raftnow.firmware.storage import app_files
+from raftnow.firmware.storage.base import FULL
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from raftnow.firmware.interfaces import Files
     from raftnow.firmware.node.replica import Replica
@@ -29,8 +35,8 @@ if TYPE_CHECKING:
 SPARE_KB = 8  # flash kept free for the crash log
 _ALL_MISSING = b"\xff" * 32
 _FIRST_MISSING = b"\x01"
-_CHECK_CHUNKS = const(8)  # chunks verified in one tick, before the node does other work
-_CHECK_PAUSE_MS = const(5)
+_WAITING_MAX = const(6)  # chunks in memory: what a client sends between two steps of a job
+_CHECK_CHUNKS = const(16)  # chunks verified in one step
 _PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
 _ANSWER_MS = const(100)
 _RARELY_MS = const(5000)  # request interval when no peer answers
@@ -45,6 +51,7 @@ class Deployment:
     Args:
         replica: The node's replica.
         files: A firmware.interfaces.Files.
+        write_files: firmware.services.apps.AppManager.write_files.
         running: Returns the number of the app that this node runs.
         on_push: Called when a client starts to send a different app.
     """
@@ -53,6 +60,7 @@ class Deployment:
         self,
         replica: "Replica",
         files: "Files",
+        write_files: "Callable[[Iterable[object]], object]",
         running: "Callable[[], int]",
         on_push: "Callable[[], object]",
     ):
@@ -61,87 +69,111 @@ class Deployment:
         self._running = running
         self._on_push = on_push
         self._files = files
+        self._write_files = write_files
         # Numbers of the complete apps, with the most recently wanted one last.
-        self._complete = app_files.numbers(files)
+        self._complete = []
         self._wanted = 0  # number of the app whose chunks we accept
         self._download = None  # the app_files.Download of that app
-        self._check = None  # the generator that verifies a complete download
+        self._waiting: dict[int, bytes] = {}  # {offset: chunk} that the job `_save` will write
+        self._is_saving = False  # that job is pending; meanwhile, only it may change `_wanted`
+        self._served_ms = -_PAUSE_MS  # when a request was last answered
         self._free_kb = 0  # free KB if that was not enough for an app, else 0
         self._pushed_ms = -_PUSH_MS  # when a client last sent a chunk
         self._due_ms = 0  # when to request the next chunk
         self._tries = 0  # requests since the last answer
         self._peer_position = 0  # selects the peer to ask
+        write_files(self._find_apps())
+
+    def _find_apps(self):
+        self._complete = app_files.numbers(self._files)
+        yield from ()
 
     def holds(self, number: int):
         """Return True if this node has all of app `number`, or if `number` is 0."""
         return not number or number in self._complete
 
     def tick(self, missing: int, now_ms: int):
-        """Continue a verification or download, and return the next deadline (ms).
+        """Continue a download, and return the next deadline (ms).
 
         `missing` is the number of the cluster's app if this node lacks it, otherwise 0.
         """
-        if self._check is not None:
-            self._continue_check()
-            return now_ms + _CHECK_PAUSE_MS
         if not missing:
             return now_ms + _RARELY_MS
         if now_ms >= self._due_ms and now_ms - self._pushed_ms >= _PUSH_MS:
             self._ask(missing, now_ms)
-        return max(now_ms + _PAUSE_MS, self._due_ms)
-
-    def _continue_check(self):
-        assert self._check is not None
-        for _ in range(_CHECK_CHUNKS):
-            is_valid = next(self._check)
-            if is_valid is not None:
-                self._check = self._download = None
-                if is_valid:
-                    self._complete.append(self._wanted)
-                else:
-                    # That peer's copy may be damaged, so ask another.
-                    self._peer_position += 1
-                return
+        return now_ms + _PAUSE_MS if self._is_saving else max(now_ms + _PAUSE_MS, self._due_ms)
 
     def on_app_chunk(self, message: "Message"):
         """Handle an APP_CHUNK."""
         number, now_ms = message.digest, self._raft.now_ms
-        if self._check is not None:
-            return
         if number != self._wanted:
             # While one client is pushing an app, ignore other clients.
             is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
-            if is_busy or message.src < codes.FIRST_CLIENT_ID:
+            if is_busy or self._is_saving or message.src < codes.FIRST_CLIENT_ID:
                 return
             self._want(number)
             self._on_push()
-        if self.holds(number):
+        if self.holds(number) or message.offset in self._waiting:
             return
+        if self._download is not None and not self._download.needs_chunk(message.offset):
+            return  # a duplicate may be a replay
+        self._tries = 0
+        # Add jitter, so that nodes that lack the same chunk do not all request it at once.
+        self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
+        if message.src >= codes.FIRST_CLIENT_ID:
+            self._pushed_ms = now_ms
+        if len(self._waiting) < _WAITING_MAX:
+            self._waiting[message.offset] = bytes(message.data)
+        if not self._is_saving:
+            self._is_saving = True
+            self._write_files(self._save(message.total))
+
+    def _save(self, total: int):
+        """Write the waiting chunks of the wanted app, which has `total` bytes. This is a job."""
         try:
-            if self._download is None:
-                self.remove_old()
-                free_kb = self._files.free_kb()
-                is_short = free_kb < message.total // 1024 + SPARE_KB
-                self._free_kb = free_kb if is_short else 0
-                if is_short:
-                    raise OSError("not enough free flash")
-                self._download = app_files.Download(self._files, number, message.total)
-            if self._download.needs_chunk(message.offset):  # a duplicate may be a replay
-                self._tries = 0
-                # Add jitter, so that nodes that lack the same chunk do not all request it at once.
-                self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
-                if message.src >= codes.FIRST_CLIENT_ID:
-                    self._pushed_ms = now_ms
-            if self._download.take(message.offset, message.data):
-                self._check = self._download.check()
+            if self.holds(self._wanted):  # which was not known yet when its chunk arrived
+                self._want(self._wanted)
+                return
+            download = self._download or (yield from self._begin(total))
+            if any([download.take(*self._waiting.popitem()) for _ in range(len(self._waiting))]):
+                yield
+                yield from self._verify(download)
         except OSError as error:
-            print("raftnow: app %d cannot be saved: %s" % (number, error))
+            print("raftnow: app %d cannot be saved: %s" % (self._wanted, error))
             self._want(0)
-            self._due_ms = now_ms + _RARELY_MS
+            self._due_ms = self._raft.now_ms + _RARELY_MS
+            if error.args[0] not in (FULL, EINVAL):  # EINVAL: the app is too large
+                raise
+        finally:
+            self._waiting.clear()
+            self._is_saving = False
+
+    def _begin(self, total: int):
+        """Make space for the wanted app, and return its Download."""
+        yield from self.remove_old()
+        free_kb = self._files.free_kb()
+        is_short = free_kb < total // 1024 + SPARE_KB
+        self._free_kb = free_kb if is_short else 0
+        if is_short:
+            raise OSError(FULL, "not enough free flash")
+        yield
+        self._download = app_files.Download(self._files, self._wanted, total)
+        yield
+        return self._download
+
+    def _verify(self, download: app_files.Download):
+        for count, is_valid in enumerate(download.check(), 1):
+            if is_valid:
+                self._complete.append(self._wanted)
+            elif is_valid is not None:
+                self._peer_position += 1  # that peer's copy may be damaged, so ask another
+            elif count % _CHECK_CHUNKS == 0:
+                yield
+        self._download = None
 
     def _want(self, number: int):
         if self._download is not None:
-            self._download.close()
+            self._write_files(_discard(self._download))
             self._download = None
         if number in self._complete:
             self._complete.remove(number)
@@ -149,26 +181,30 @@ class Deployment:
         self._wanted = number
 
     def remove_old(self):
-        """Delete apps that are no longer needed.
+        """Delete apps that are no longer needed, one in each step of this generator.
 
         Keep the running app, those that the cluster may run or roll back to, and the most recently
         wanted one, which its client may not have activated yet. Delete nothing while this node does
         not know the cluster's current app.
         """
-        if not self._raft.is_current():
-            return
-        metadata = self._replica.metadata()
-        kept = self._complete[-1:] + [self._running()] + [metadata[APP], metadata[PREVIOUS_APP]]
-        for number in self._complete[:]:
-            if number not in kept:
-                self._complete.remove(number)
-                app_files.remove(self._files, number)
+        while self._raft.is_current():
+            metadata = self._replica.metadata()
+            kept = self._complete[-1:] + [self._running(), metadata[APP], metadata[PREVIOUS_APP]]
+            old = [number for number in self._complete if number not in kept]
+            if not old:
+                return
+            self._complete.remove(old[0])
+            app_files.remove(self._files, old[0])
+            yield
 
     def _ask(self, number: int, now_ms: int):
         """Request the next missing chunk, from the same peer for as long as it answers."""
         raft = self._raft
-        if number != self._wanted:
+        if number != self._wanted and not self._is_saving:
             self._want(number)
+        offset = self._next_offset()
+        if number != self._wanted or offset < 0 or now_ms < raft.throttled_until_ms:
+            return
         self._due_ms = now_ms + (_RARELY_MS if self._tries >= _TRIES_MAX else _ANSWER_MS)
         self._tries += 1
         if self._tries % _TRIES == 0:
@@ -177,22 +213,32 @@ class Deployment:
         others = [peer for peer in configuration.identities if configuration.contains(peer)]
         if raft.identity in others:
             others.remove(raft.identity)
-        if others and now_ms >= raft.throttled_until_ms:
+        if others:
             peer = others[self._peer_position % len(others)]
             request = self._replica.send(codes.CHUNK_REQUEST, codes.id_of(peer))
             request.digest = number
-            request.offset = 0 if self._download is None else self._download.wanted()
+            request.offset = offset
+
+    def _next_offset(self) -> int:
+        """Return the offset of the chunk to request, or a negative number if none can be taken."""
+        if self._download is None:
+            return -1 if self._is_saving else 0
+        offset = self._download.wanted()
+        while offset in self._waiting:
+            offset = self._download.wanted(offset + app_files.APP_CHUNK_MAX)
+        return offset if len(self._waiting) < _WAITING_MAX else -1
 
     def on_chunk_request(self, message: "Message"):
-        """Answer a CHUNK_REQUEST."""
-        number = message.digest
-        if number not in self._complete:
+        """Answer a CHUNK_REQUEST, unless one was just answered: all nodes receive each chunk."""
+        number, now_ms = message.digest, self._replica.now_ms()
+        if number not in self._complete or now_ms < self._served_ms + _PAUSE_MS:
             return
         try:
             app = app_files.load(self._files, number)
             data = app.read(message.offset)
         except app_files.READ_ERRORS:  # also raised if there is no such chunk
             return
+        self._served_ms = now_ms
         chunk = self._replica.send(codes.APP_CHUNK, codes.EVERYONE)
         chunk.digest = number
         chunk.total = app.total
@@ -208,8 +254,13 @@ class Deployment:
             0).
         """
         missing = b"" if self.holds(self._wanted) else _ALL_MISSING
-        if self._check is not None:
-            missing = _FIRST_MISSING  # makes the client poll again
-        elif self._download is not None:
+        if self._download is not None:
             missing = self._download.missing()
+        if self._is_saving and (self._download is None or not any(missing)):
+            missing = _FIRST_MISSING  # makes the client poll again
         return self._wanted, missing, self._free_kb
+
+
+def _discard(download: app_files.Download):
+    download.close()
+    yield from ()

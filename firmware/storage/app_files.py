@@ -21,7 +21,7 @@ import errno
 import io
 from hashlib import sha256
 
-from raftnow.firmware.storage.base import FULL
+from raftnow.firmware.storage.base import APP_FOLDER, FULL
 from raftnow.raft.message import APP_CHUNK, COUNTER_LIMIT, const
 from raftnow.raft.wire import BODY_MAX, BODY_SIZES
 
@@ -34,7 +34,7 @@ APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 FLASHED = "app.bundle"  # the file of app 0
 FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
-_FILES = "program."  # file name prefix, followed by the number
+_FILES = APP_FOLDER + "/"  # path prefix, followed by the number
 _NEW = _FILES + "new"  # an app that is incomplete or not yet verified
 _MISSING = const(0xFF)
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
@@ -120,9 +120,9 @@ class Download:
         self._uses_reserve = False
         self._file = files.open(_NEW, "wb")
 
-    def wanted(self):
-        """Return the offset of the first missing chunk."""
-        return bytes(self._slots).find(bytes([_MISSING])) * APP_CHUNK_MAX
+    def wanted(self, start: int = 0):
+        """Return the offset of the first missing chunk from `start` on; it is negative if none."""
+        return bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX) * APP_CHUNK_MAX
 
     def missing(self):
         """Return a bitmap in which the bits of missing chunks are set."""

@@ -29,6 +29,7 @@ _FIVE, _FIFTEEN, _LOSSY = {"nodes": 5}, {"nodes": 15}, {"loss": 0.05}
 _QUIET_FIVE, _QUIET_FIFTEEN = _FIVE | {"loss": 0.0}, _FIFTEEN | {"loss": 0.0}
 _IN_RANGE, _WEAK_LINK = {"topology": IN_RANGE}, {"topology": WEAK_LINK}
 _FAST = {"flash_mhz": FAST_FLASH_MHZ}
+_PUSH, _EXCEPTION = {"event": "app push"}, {"event": "exception"}
 GOALS = (
     Goal("write at the leader, 5 nodes, ms", "latency", _FIVE, "leader_median", 60, "120"),
     Goal("write at a follower, 5 nodes, ms", "latency", _FIVE, "follower_median", 70, "121"),
@@ -73,6 +74,9 @@ GOALS = (
     ),
     Goal("lock: lost in deaths of the leader", "lock_retention", {}, "lost_in_deaths", 0),
     Goal("lock: lost without a node failure", "lock_retention", {}, "lost_idle", 0),
+    Goal("lock: lost with the router off", "router_off", {}, "locks_lost", 0, "6 in 70 s"),
+    Goal("app push: longest heartbeat gap, ms", "file_writes", _PUSH, "longest_gap", 130, "260"),
+    Goal("app exception: longest gap, ms", "file_writes", _EXCEPTION, "longest_gap", 130, "240"),
 )
 
 

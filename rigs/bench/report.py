@@ -7,7 +7,18 @@ import pathlib
 from rich.console import Console
 from rich.table import Table
 
-from rigs.bench import benchmarks, button, catching_up, chip, layouts, locks, plots, relay, serial
+from rigs.bench import (
+    benchmarks,
+    button,
+    catching_up,
+    chip,
+    housekeeping,
+    layouts,
+    locks,
+    plots,
+    relay,
+    serial,
+)
 from rigs.bench.goals import check_goals
 from rigs.docs import markup, tables
 
@@ -35,6 +46,9 @@ BENCHMARKS = {
         relay.relay_elections,
         locks.lock_failover,
         locks.lock_retention,
+        housekeeping.router_off,
+        housekeeping.file_writes,
+        housekeeping.wake_up,
     )
 }
 FOLDER = pathlib.Path("build/bench")

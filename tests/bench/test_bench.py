@@ -17,7 +17,18 @@ from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
 from raftnow.tools.sim.air import airtime_us
 from raftnow.tools.sim.world import World
-from rigs.bench import benchmarks, button, chip, layouts, locks, plots, relay, report, serial
+from rigs.bench import (
+    benchmarks,
+    button,
+    chip,
+    housekeeping,
+    layouts,
+    locks,
+    plots,
+    relay,
+    report,
+    serial,
+)
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.goals import GOALS, check_goals
 from rigs.docs import tables
@@ -52,6 +63,37 @@ def test_a_write_is_not_faster_than_radio_and_flash():
 def test_lamp_follows_a_button_sooner_with_fast_flash():
     slow, fast = button.button_to_lamp(4, 3)["rows"]
     assert 20 < fast["lamp_median"] < slow["lamp_median"] < 150
+
+
+@pytest.mark.slow
+def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
+    for row in housekeeping.file_writes(4, 3)["rows"]:
+        assert 50 < row["longest_gap"] <= 130 and not row["elections"], row
+
+
+@pytest.mark.slow
+def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
+    (row,) = housekeeping.router_off(0.25)["rows"]
+    assert row["scans"] > 2 and row["reads"] > 500, row
+    assert (row["locks_lost"], row["elections"]) == (0, 0)
+
+
+def test_sleeping_node_commits_soon_even_if_the_cluster_has_moved():
+    quiet, behind, moved = housekeeping.wake_up(2, 3)["rows"]
+    assert quiet["commit_median"] < behind["commit_median"] < moved["commit_median"] < 2000
+
+
+@pytest.mark.slow
+def test_node_fetches_an_app_while_all_others_write_without_a_pause():
+    cluster = BenchCluster(5)
+    world, absent = cluster.world, cluster.followers()[0]
+    world.crash(absent)
+    world.push(b"app 8000\n" + bytes(8000))
+    world.run(1000)
+    world.restart(absent)
+    apps = world.nodes[absent].apps
+    cluster.keep_writing([*set(world.nodes) - {absent}], 8, 15, lambda: apps.running_app > 0)
+    assert apps.running_app and len(world.checks.leaders) == 1
 
 
 def test_concurrent_tasks_commit_more_writes():

@@ -383,7 +383,7 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(make_testbed):
     bundle = bundle_of(b"a", 2000)
     push = testbed.pushes(bundle)
     assert testbed.run(20_000, lambda: next(push))
-    damaged = testbed[2].files.open("program.%d" % number_of(bundle), "wb")
+    damaged = testbed[2].files.open("programs/%d" % number_of(bundle), "wb")
     damaged.write(bytes(2100) + bytes(range(10)) + (2000).to_bytes(2, "little"))
     damaged.close()
     testbed.boot(1)
@@ -421,9 +421,40 @@ def test_corrupt_app_file_does_not_crash_a_node(make_testbed):
     assert testbed.run(20_000, lambda: next(push))
     (number,) = app_files.numbers(testbed[2].files)
     for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
-        file = testbed[2].files.open("program.%d" % number, "wb")
+        file = testbed[2].files.open("programs/%d" % number, "wb")
         file.write(end)
         file.close()
         for offset in (0, 1 << 15):
             asked = make_message(CHUNK_REQUEST, 1, digest=number, offset=offset)
             testbed[2].apps.deployment().on_chunk_request(asked)
+
+
+@pytest.mark.parametrize("operation", ["names", "open", "rename", "remove", "free_kb"])
+def test_node_survives_and_reports_an_error_of_its_file_system(make_testbed, operation):
+    def fail(*arguments):
+        raise OSError(5)
+
+    testbed = make_testbed(n=3)
+    for letter in (b"a", b"b", b"c", b"d"):
+        if letter == b"b":
+            setattr(testbed[2].files, operation, fail)
+            testbed.boot(2)
+        push = testbed.push(bundle_of(letter, 500))
+        testbed.run(1500, lambda push=push: push.step(testbed.now_ms))
+        activation = testbed.activate(bundle_of(letter, 500))
+        testbed.run(1000, lambda activation=activation: next(activation))
+        testbed.run(500)
+    assert "the file system fails" in AppStatus.read(testbed[2].apps.status()).error
+
+
+def test_node_serves_chunks_at_a_limited_rate(make_testbed):
+    testbed = make_testbed(n=3)
+    bundle = bundle_of(b"a", 2000)
+    push = testbed.pushes(bundle)
+    assert testbed.run(20_000, lambda: next(push))
+    testbed.frames.clear()
+    for _ in range(100):
+        asked = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
+        testbed[2].apps.deployment().on_chunk_request(asked)
+        testbed.run(5)
+    assert 0 < len(testbed.recorded(APP_CHUNK)) <= 20

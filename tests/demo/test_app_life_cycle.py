@@ -42,7 +42,9 @@ def push(world, name, source):
         chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
         world.touch(
             leader,
-            lambda _, p=chunk: apps.on_app_chunk(make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)),
+            lambda _, p=chunk: world.nodes[leader].receive_app_chunk(
+                make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
+            ),
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
     world.touch(leader, lambda _: apps.activate(app.number))
@@ -256,6 +258,50 @@ def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
     assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
     push(world, "idle", IDLE + 100 * "# several chunks\n")
     assert world.run_until_true(lambda: (LEARNER, "idle") in output, 15_000)
+
+
+GIVES_UP = """
+import asyncio, machine
+async def main(cluster):
+    if cluster.node.id == 4:
+        try:
+            await asyncio.wait_for(cluster.add("wakes", 1), 1)
+        except asyncio.TimeoutError:
+            pass
+        machine.deepsleep(1000)
+"""
+
+
+def with_a_sleeper():
+    world, _ = runs(GIVES_UP, 3)
+    world.join(LEARNER)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
+    return world, world.nodes[LEARNER]
+
+
+def test_each_wake_up_continues_the_search_for_the_channel():
+    world, sleeper = with_a_sleeper()
+    world.partition([[1, 2, 3], [LEARNER]])
+    visited, boots = set(), sleeper.boots
+    world.run_until_true(lambda: visited.add(sleeper.channel) or sleeper.boots > boots + 5, 40_000)
+    assert len(visited) == 13
+
+
+def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
+    world, sleeper = with_a_sleeper()
+    world.configure(LEARNER, ["vote=false"])
+    world.partition([[1, 2, 3], [LEARNER]])
+    assert world.run_until_true(lambda: sleeper.alive, 5000)
+    visited = set()
+    world.run_until_true(lambda: visited.add(sleeper.channel) or not sleeper.alive, 10_000)
+    assert len(visited) == 13
+
+
+def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sleeps():
+    world, sleeper = with_a_sleeper()
+    world.partition([[1, 2, 3], [LEARNER]])
+    assert world.run_until_true(lambda: sleeper.alive, 5000)
+    assert world.run_until_true(lambda: not sleeper.alive, 3100)
 
 
 def test_invalid_sleep_time_is_reported_as_an_app_error():

@@ -18,9 +18,18 @@ class TemporaryFolder:
             except OSError:
                 pass
             os.chdir(name)
-        for name in os.listdir():
-            os.remove(name)
+        _empty(".")
         return self
 
     def __exit__(self, *_):
         os.chdir(self._back)
+
+
+def _empty(folder):
+    for name in os.listdir(folder):
+        path = folder + "/" + name
+        if os.stat(path)[0] & 0x4000:
+            _empty(path)
+            os.rmdir(path)
+        else:
+            os.remove(path)

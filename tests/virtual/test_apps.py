@@ -187,7 +187,7 @@ def test_app_that_raises_is_restarted():
         assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1
-        log = logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
+        log = logs(str(running.boards.directory / running.board(1) / "port"))["/logs/crash.log"]
         assert "app.py: ValueError(" in log and 'File "app.py", line 2, in main' in log
         assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
 
@@ -283,7 +283,8 @@ async def main(cluster):
             assert link.read(1, 10, STALE, WEAR).values  # this imports a module
         assert running.boots()[0] == 1
         assert (
-            "lost" in logs(str(running.boards.directory / running.board(1) / "port"))["/crash.log"]
+            "lost"
+            in logs(str(running.boards.directory / running.board(1) / "port"))["/logs/crash.log"]
         )
 
 

@@ -368,3 +368,14 @@ def test_app_that_exits_does_not_stop_the_node(boards):
     boards.start("board")
     boards.wait_for("board", "app.py has ended")
     assert boards.boots("board") == 1
+
+
+def test_node_runs_its_app_and_says_so_if_the_file_system_fails(boards):
+    source = (ROOT / "firmware/board/files.py").read_text()
+    failing = "def open(*arguments):\n    raise OSError(5)\n" + source
+    app = b"async def main(cluster):\n    await cluster.set('k', 1)\n    print('written')\n"
+    add(boards, {"firmware/board/files.py": failing}, {"app.py": app})
+    boards.start("board")
+    boards.wait_for("board", "the file system fails", WAIT_S)
+    boards.wait_for("board", "written", WAIT_S)
+    assert boards.boots("board") == 1

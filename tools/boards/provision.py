@@ -20,7 +20,7 @@ from raftnow.tools.cluster import apps, chips
 
 CONFIG = "/config.json"
 _APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"
-_LOGS = ("/boot.log", "/crash.old", "/crash.log")
+_LOGS = ("/boot.log", "/logs/crash.old", "/logs/crash.log")
 _UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
 
 _IDENTIFY = """
@@ -62,9 +62,11 @@ print(binascii.hexlify(end).decode())
 # The config is deleted first: without it, the firmware does not start after an interruption.
 _FORGET = """
 import os, esp32
-for name in os.listdir("/"):
-    if name == "config.json" or name.startswith("program."):
-        os.remove("/" + name)
+if "config.json" in os.listdir("/"):
+    os.remove("/config.json")
+if "programs" in os.listdir("/"):
+    for name in os.listdir("/programs"):
+        os.remove("/programs/" + name)
 block = bytearray(4096)
 for p in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft"):
     for n in range(p.ioctl(4, 0)):

@@ -186,8 +186,9 @@ class SimulatedPlatform:
 
     # Platform interface.
 
-    def log(self, error: BaseException, prefix: str) -> None:
-        pass  # a simulated node has no crash log
+    def log(self, error: BaseException, prefix: str):
+        lines = ['  File "%s", line %d\n' % frame for frame in self.traceback(error)]
+        return self._node.log(prefix + type(error).__name__, "".join(lines).encode())
 
     def log_line(self, text: str) -> None:
         pass

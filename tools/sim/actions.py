@@ -342,7 +342,7 @@ class Actions:
         for node in self.alive():
             for message.offset in range(0, len(bundle), APP_CHUNK_MAX):
                 message.data = bundle[message.offset : message.offset + APP_CHUNK_MAX]
-                node.apps.on_app_chunk(message)
+                node.receive_app_chunk(message)
             self._wake(node)
         self._run_app((message.digest, self.now_us + _REQUEST_TIMEOUT_US))
 

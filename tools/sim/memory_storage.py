@@ -3,7 +3,7 @@
 import errno
 import io
 
-from raftnow.firmware.storage.base import FULL, WearCounters
+from raftnow.firmware.storage.base import APP_FOLDER, FULL, WearCounters
 
 
 class MemorySpool:
@@ -101,14 +101,17 @@ class MemoryFiles:
         self._contents = {}
 
     def names(self):
-        return list(self._contents)
+        return [name for name in self._contents if name.startswith(APP_FOLDER)]
 
     def open(self, name, mode):
-        if mode == "wb":
-            return _New(self._contents, name)
+        if mode != "rb":
+            return _New(self._contents, name, self._contents.get(name, b"") * (mode == "ab"))
         if name not in self._contents:
             raise OSError(errno.ENOENT)
         return io.BytesIO(self._contents[name])
+
+    def size(self, name):
+        return len(self._contents.get(name, b""))
 
     def rename(self, name, new):
         self._contents[new] = self._contents.pop(name)
@@ -129,11 +132,11 @@ class MemoryFiles:
 class _New:
     """A file open for writing. Its contents become visible when it is closed."""
 
-    def __init__(self, contents, name):
+    def __init__(self, contents, name, data):
         self._contents = contents
         self._name = name
-        self._data = bytearray()
-        contents[name] = b""
+        self._data = bytearray(data)
+        contents[name] = data
 
     def tell(self):
         return len(self._data)

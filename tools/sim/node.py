@@ -10,6 +10,7 @@ from random import Random
 from typing import TypeVar
 
 from raftnow.firmware.assemble import assemble
+from raftnow.firmware.board import crashes
 from raftnow.firmware.board.housekeeping import Watchdog
 from raftnow.firmware.config import Config
 from raftnow.firmware.node.driver import Driver
@@ -25,6 +26,7 @@ from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, Message, identity
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
+from raftnow.tools.sim.timed_files import TimedFiles
 from raftnow.tools.sim.timing import FlashTime, Processor, erased_partition
 
 RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
@@ -249,7 +251,7 @@ class SimulatedNode:
         self.id = config.id
         self.mac = mac
         self.identity = MemoryIdentity(chip_of(mac))
-        self.files = MemoryFiles()
+        self.files = MemoryFiles() if world.timing is None else TimedFiles(self)
         self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs
         self.storage = MemoryStorage()
         self.durable = DurableView()
@@ -426,6 +428,17 @@ class SimulatedNode:
         """
         number = self.apps.running_app
         return read_modules(load(self.files, number)) if number else {}
+
+    def log(self, head: str, details: bytes):
+        """Return the steps that write an entry to the node's crash log."""
+        return crashes.write(self.files, head, lambda stream: stream.write(details))
+
+    def receive_app_chunk(self, message: Message) -> None:
+        """Hand the node an APP_CHUNK without the radio, and finish its file operations at once."""
+        self.apps.on_app_chunk(message)
+        jobs = self.running.replica.jobs
+        while jobs:
+            deque(jobs.pop(0), maxlen=0)
 
     def _soon(self, action, what):
         """Defer `action(id, what)` until after this step, because the driver itself requests it."""

@@ -28,6 +28,7 @@ FLASH_MHZ, FAST_FLASH_MHZ = 40, 80  # a plain ESP32's flash clock, without and w
 MISS_US = 4  # to fill a cache line of 32 bytes from flash, in DIO mode at FLASH_MHZ
 ERASE_US = 45_000  # for a flash sector
 PROGRAM_US, PROGRAM_BYTE_US = 300, 2  # for a flash write, and for each of its bytes
+READ_US = 23  # for a read of 32 bytes by the file system
 TICK_US = 10_000  # of FreeRTOS: a sleeping loop notices frames and timeouts only after a tick
 SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
 

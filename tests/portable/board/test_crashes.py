@@ -4,6 +4,7 @@ import os
 
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
+from raftnow.firmware.board.files import Files
 from raftnow.tools.sim.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
 
@@ -88,15 +89,20 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
             assert node.is_last_try() == (is_full and cause in (RESET, WATCHDOG)), cause
 
 
+def write(*arguments):
+    for _ in crashes.write(Files(), *arguments):
+        pass
+
+
 def test_the_log_keeps_the_last_entries_and_stays_small():
     with TemporaryFolder("crashes"):
-        crashes.write("first")
-        crashes.write("second", lambda stream: stream.write(b"why"))
+        write("first")
+        write("second", lambda stream: stream.write(b"why"))
         assert read() == "first\n\nsecond\nwhy\n"
         for n in range(100):
-            crashes.write("entry %d" % n, lambda stream: stream.write(b"x" * 300))
+            write("entry %d" % n, lambda stream: stream.write(b"x" * 300))
             for path in (LOG, OLD_LOG):
-                assert path not in os.listdir(".") or os.stat(path)[6] <= LOG_MAX
+                assert Files().size(path) <= LOG_MAX
         together = read(OLD_LOG) + read()
         assert "first" not in together
         for n in range(90, 100):
@@ -109,8 +115,8 @@ def test_long_entry_is_truncated():
             assert stream.write(b"deep recursion") == 14
 
     with TemporaryFolder("crashes"):
-        crashes.write("one", tell)
-        crashes.write("two")
+        write("one", tell)
+        write("two")
         assert len(read()) < LOG_MAX // 2 and read().endswith("\ntwo\n\n")
 
 
@@ -118,23 +124,23 @@ def test_on_a_full_flash_older_entries_are_deleted():
     append = crashes._append
     full = [2]
 
-    def fails(head, tell):
+    def fails(files, head, tell):
         if full[0]:
             full[0] -= 1
             raise OSError(28)
-        append(head, tell)
+        return append(files, head, tell)
 
     with TemporaryFolder("crashes"):
         for path in (LOG, OLD_LOG):
-            with open(path, "w") as file:
-                file.write("old")
+            with Files().open(path, "wb") as file:
+                file.write(b"old")
         try:
             crashes._append = fails
-            crashes.write("new")
-            assert read() == "new\n\n" and OLD_LOG not in os.listdir(".")
+            write("new")
+            assert read() == "new\n\n" and os.listdir(crashes.FOLDER) == ["crash.log"]
             full[0] = 3
             try:
-                crashes.write("newer")
+                write("newer")
                 raise AssertionError("there was no space")
             except OSError:
                 pass

@@ -1,0 +1,169 @@
+"""The benchmarks of the firmware's own housekeeping, which must not disturb the cluster."""
+
+import contextlib
+import io
+from itertools import pairwise
+from statistics import median
+
+from raftnow.firmware.api.lock import default_ttl_ms
+from raftnow.firmware.node.admin import ADMIN_RUN
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.apps import Push
+from raftnow.raft.message import APPEND, COMMITTED
+from raftnow.tools.cluster.apps import pack
+from rigs.bench.cluster import BenchCluster, spread
+from rigs.bench.viewer import POLL_US, Viewer
+from rigs.router_world import RouterWorld
+
+_APP_BYTES = 8000
+_PUSH_MS = 300_000
+_READERS = 8
+_AFTERMATH_MS = 500  # in which the nodes still write files
+_TRACEBACK = b"x" * 300
+_SLEEP_MS = 2000  # long enough for the leader to regard the node as silent
+
+
+class _Pusher:
+    """A host that pushes one new app after another to a cluster, as `raftnow app push` does."""
+
+    def __init__(self, cluster: BenchCluster) -> None:
+        self.is_done = True
+        self._cluster, self._world = cluster, cluster.world
+        self._count = 0
+
+    def begin(self) -> None:
+        """Begin the next push. It continues while the world runs, until `is_done`."""
+        self.is_done = False
+        self._count += 1
+        self._advance(self._push(Viewer(self._world)))
+
+    def _advance(self, steps) -> None:
+        self.is_done = next(steps, True)
+        if not self.is_done:
+            self._world.at(self._world.now_us + POLL_US, self._advance, steps)
+
+    def _push(self, viewer: Viewer):
+        world, client = self._world, viewer.client
+        app = pack("app.py", {"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
+        push = Push(client, app.number, app.bundle, list(world.nodes))
+        while not push.step(int(world.now_ms)):
+            yield False
+        if push.problem:
+            raise RuntimeError(push.problem)
+        request = None
+        while any(node.apps.running_app != app.number for node in world.alive()):
+            if world.leader() and (request is None or request.finished):
+                request = client.admin_request(
+                    self._cluster.leader(), ADMIN_RUN, app.number, int(world.now_ms)
+                )
+            yield False
+        viewer.close()
+
+
+def file_writes(times=64, nodes=5):
+    """The longest time in ms between two heartbeats, while an app of 8 KB is pushed and while the
+    leader logs an exception of its app. The store is full, and three apps write without a pause.
+
+    `longest_gap` is that of all `times`, and `median_gap` that of a typical one. There are enough
+    for littlefs to compact a folder in each kind of operation. Importing takes no time here.
+    """
+    cluster = BenchCluster(nodes)
+    world, pusher = cluster.world, _Pusher(cluster)
+    cluster.warm_up()
+    cluster.fill_up()
+    beats_us: list[int] = []
+    world.add_listener(lambda frame: frame[1] == APPEND and beats_us.append(world.now_us))
+
+    def log_exception() -> None:
+        node = world.nodes[cluster.leader()]
+        node.apps.write_files(node.log("app.py: ZeroDivisionError()", _TRACEBACK))
+
+    rows = []
+    for event, begin in (("app push", pusher.begin), ("exception", log_exception)):
+        terms, gaps_ms = len(world.checks.leaders), []
+        for _ in range(times):
+            del beats_us[:-1]
+            begin()
+            writers = [cluster.leader(), *cluster.followers()][:3]
+            cluster.keep_writing(writers, 1, 60, lambda: pusher.is_done)
+            cluster.keep_writing(writers, 1, _AFTERMATH_MS / 1000)
+            cluster.wait(lambda: pusher.is_done and world.leader())
+            gaps_ms.append(round(max(b - a for a, b in pairwise(beats_us)) / 1000))
+        row = {"event": event, "times": times, "median_gap": round(median(gaps_ms))}
+        elections = len(world.checks.leaders) - terms
+        rows.append(row | {"longest_gap": max(gaps_ms), "elections": elections})
+    return {"rows": rows}
+
+
+class _RouterCluster(BenchCluster):
+    world_class = RouterWorld
+    world: RouterWorld
+
+
+def router_off(minutes=60.0, nodes=3):
+    """How often a node loses its lock in `minutes` without a router for the MQTT gateway. Every
+    node holds a lock of its own, and has 8 tasks that read without a pause. An app is pushed at the
+    start and every five minutes, and the locks are held through that.
+    """
+    with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
+        cluster = _RouterCluster(nodes)
+        world, pusher = cluster.world, _Pusher(cluster)
+        ttl_ms = default_ttl_ms(world.nodes[1].raft.settings)
+        holders = [world.keep_own_lock(node_id, ttl_ms) for node_id in world.nodes]
+        cluster.wait(lambda: world.has_gateway() and all(holder.token for holder in holders))
+        world.set_router(0)
+        terms, reads = len(world.checks.leaders), [0]
+
+        def read(node) -> None:
+            def done(code: int) -> None:
+                reads[0] += code == COMMITTED
+                node.processor.resume_app(lambda: read(node))
+
+            node.calls.append(lambda driver: driver.replica.read(done))
+
+        for node in world.nodes.values():
+            for _ in range(_READERS):
+                read(node)
+        end_ms = world.now_ms + 60_000 * minutes
+        while world.now_ms < end_ms:
+            pusher.begin()
+            world.run(min(_PUSH_MS, end_ms - world.now_ms))
+            cluster.wait(lambda: pusher.is_done)
+    row = {
+        "minutes": minutes,
+        "nodes": nodes,
+        "scans": sum(node.router.tries for node in world.nodes.values()),
+        "reads": reads[0],
+        "locks_lost": world.checks.counts["locks lost"],
+        "elections": len(world.checks.leaders) - terms,
+    }
+    return {"rows": [row]}
+
+
+def wake_up(wakes=30, voters=5):
+    """The time in ms from the start of a sleeping node's firmware until its first write is
+    committed. The chip's own boot comes before that, and reading the journal takes no time here.
+
+    While the node slept, the others have made `missed` writes, and perhaps `moved` the cluster to
+    another channel.
+    """
+    rows, sleeper = [], voters + 1
+    for missed, moved in ((0, False), (20, False), (0, True)):
+        cluster = BenchCluster(sleeper, voters=voters, planned_voters=voters)
+        world, times_ms = cluster.world, []
+        world.configure(sleeper, ["vote=false"])
+        for number in range(wakes):
+            world.crash(sleeper)
+            if moved:
+                channels = world.nodes[cluster.leader()].channels
+                channel = (channels.home + number % 12) % 13 + 1
+                world.touch(cluster.leader(), lambda _, c=channels, to=channel: c.propose_move(to))
+            for _ in range(missed):
+                cluster.write(cluster.leader())
+            world.run(_SLEEP_MS + world.random.randrange(100))
+            world.restart(sleeper)
+            began_ms = world.now_ms
+            cluster.write(sleeper, set_command("temperature", number))
+            times_ms.append(world.now_ms - began_ms)
+        rows.append({"missed": missed, "moved": moved} | spread("commit", times_ms))
+    return {"rows": rows}
