@@ -149,7 +149,7 @@ class Relay:
         if kind == codes.RELAY_REQUEST:
             self._on_request(message.via, now_ms)
         if raft.id in self.relays and kind != codes.VOTE_REQUEST and kind != codes.VOTE:
-            self._send_copy(length)
+            self.send_copy(length)
         if kind == codes.APPEND:
             # Reports list only members. If a new node is not admitted, it is probably not heard.
             uptime_ms = now_ms - self._replica.started_ms
@@ -207,7 +207,8 @@ class Relay:
         if via != raft.id or can_help:
             self.relays[via] = until_ms
 
-    def _send_copy(self, length: int) -> None:
+    def send_copy(self, length: int) -> None:
+        """Repeat the frame in the radio's buffer. This is a part of `on_frame`."""
         radio, raft = self._radio, self._raft
         frame = radio.frame
         # Two relay nodes that cannot sense each other would otherwise transmit at the same instant.

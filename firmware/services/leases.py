@@ -302,9 +302,10 @@ class Leases:
         if not self._is_reading:
             # A lease counts from the beginning of the read: the response may be late.
             self._is_reading, self._read_code, self._read_ms = True, 0, now_ms
-            self.replica.read(self._on_renewed, codes.RENEWAL)
+            self.replica.read(self.on_renewed, codes.RENEWAL)
 
-    def _on_renewed(self, code: int) -> None:
+    def on_renewed(self, code: int) -> None:
+        """Handle the result `code` of the read that renews this node's leases."""
         self._is_reading, self._read_code = code == codes.COMMITTED, code
         self._count_renewal()
 

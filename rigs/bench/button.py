@@ -40,9 +40,9 @@ class _TimedNode(LiveNode):
         replica = self.running.replica
         propose = replica.propose
 
-        def call_and_propose(*arguments):
+        def call_and_propose(command, answer, fence=b""):
             self._charge("call")
-            return propose(*arguments)
+            return propose(command, answer, fence)
 
         replica.propose = call_and_propose
 

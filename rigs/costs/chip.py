@@ -37,8 +37,10 @@ _LIMIT_S = 900  # of CPU time
 _TRAP = 1 << 29
 _SHARED_AT = 0x20000000
 _WAITING, _LENGTH, _WRITERS, _IS_STEPPING, _MAC = range(_SHARED_AT, _SHARED_AT + 5)
+_WANTS_LOCK, _IS_INSIDE = _SHARED_AT + 16, _SHARED_AT + 17
 _INBOX, _OUTBOX, _CONFIG, _ERASED = (_SHARED_AT + at for at in (256, 512, 1024, SECTOR))
 _KINDS = [None, *sorted(probes.KINDS)]
+assert len(_KINDS) <= 32, "a mark has 5 bits for the kind"
 
 
 class Finished(Exception):
@@ -132,6 +134,10 @@ class MeasuredChip(OfficialInterpreter):
     def set_writers(self, count: int) -> None:
         """Make the app write in batches of `count` concurrent calls."""
         self.put(_WRITERS, bytes([count]))
+
+    def set_locking(self, wants_lock: bool) -> None:
+        """Make the app enter a lock and stay inside, or leave it."""
+        self.put(_WANTS_LOCK, bytes([wants_lock]))
 
     def enqueue_frame(self, frame: bytes) -> None:
         """Add a frame to the receive buffer, or drop it if the buffer is full."""
@@ -232,7 +238,7 @@ class MeasuredChip(OfficialInterpreter):
             self._finish(self._stack.pop())
             if len(self._stack) == 1 and self._cpu.mem_read(_IS_STEPPING, 1)[0]:
                 self.put(_IS_STEPPING, b"\0")
-                self._continue_loop("loop")
+                self._continue_loop("holding" if self._cpu.mem_read(_IS_INSIDE, 1)[0] else "loop")
 
     def _switch(self, work: _Work) -> None:
         self._finish(self._stack[-1])

@@ -39,6 +39,7 @@ _IS_STEPPING = const(3)
 
 shared = uctypes.bytearray_at(SHARED_AT, 4)
 mac = uctypes.bytes_at(SHARED_AT + 4, 6)
+locking = uctypes.bytearray_at(SHARED_AT + 16, 2)  # whether the app is to be inside, and is
 inbox = uctypes.bytearray_at(SHARED_AT + 256, _FRAME)
 outbox = uctypes.bytearray_at(SHARED_AT + 512, _FRAME)
 config = uctypes.bytearray_at(SHARED_AT + 1024, 1024)
@@ -108,11 +109,21 @@ async def main(cluster):
     starts = []
     while True:
         await asyncio.sleep_ms(173)
+        if locking[0]:
+            await hold(cluster)
         while len(starts) < shared[_WRITERS]:
             starts.append(asyncio.Event())
             asyncio.create_task(write(cluster, starts[-1]))
         for number in range(shared[_WRITERS]):
             starts[number].set()
+
+
+async def hold(cluster):
+    async with cluster.lock("pump"):
+        locking[1] = 1
+        while locking[0]:
+            await asyncio.sleep_ms(173)
+        locking[1] = 0
 
 
 async def write(cluster, start):
@@ -149,7 +160,8 @@ def attach(driver):
             trap(_ANSWERED)
             answer(*result)
 
-        return propose(command, noted, fence)
+        # No call of the app returns when the write of a lease is answered.
+        return propose(command, answer if locking[0] else noted, fence)
 
     driver.replica.propose = propose_and_note
 

@@ -7,7 +7,7 @@ from statistics import fmean
 
 from raftnow.tools.sim import probes, timing
 from rigs.costs.staleness import python_calls
-from rigs.costs.workload import Everyday, Snapshots
+from rigs.costs.workload import Everyday, LocksAndRelaying, Snapshots
 
 
 def generate(mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print) -> dict:
@@ -22,6 +22,9 @@ def generate(mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print
     samples = workload.chip.samples
     for name, more in Snapshots(mhz, on_progress).chip.samples.items():
         if name in timing.SNAPSHOT_KINDS or name not in samples:
+            samples[name] += more
+    for name, more in LocksAndRelaying(mhz, on_progress).chip.samples.items():
+        if name == "relay" or name not in samples:
             samples[name] += more
     missing = sorted(set(probes.KINDS) - {name.split()[0] for name in samples})
     if missing:

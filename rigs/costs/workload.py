@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import NODES_MAX
 from raftnow.tools.demo.world import Unchecked
-from raftnow.tools.sim.world import World
+from raftnow.tools.sim.world import OUTSIDER, World
 from rigs.costs.chip import Finished, MeasuredChip
 
 _CHIP = 1  # the id of the measured node
@@ -180,3 +180,26 @@ class Snapshots(_Workload):
         """Return a number of entries after which the log has been compacted."""
         settings = self._peer().config.settings
         return settings.snapshot_entries + settings.keep_entries + 1
+
+
+class LocksAndRelaying(Everyday):
+    """Holding a lock in each role, beside the ephemeral keys of a peer, and relaying for a peer."""
+
+    def _play(self) -> Script:
+        world, chip = self._world, self.chip
+        self._on_progress("as a relay node")
+        far = self._peer()
+        near = [node.mac for node in world.alive() if node is not far]
+        world.air.partition([[OUTSIDER, *near], [OUTSIDER, far.mac]])
+        yield lambda: "copy" in chip.samples
+        yield from self._write(5, batch=1)
+        yield from self._pause(1000)
+        world.heal()
+        self._on_progress("inside a lock")
+        chip.set_locking(True)
+        yield from self._pause(2000)
+        yield from self._lead()
+        for number in range(8):
+            peer = self._peer()
+            world.propose(peer.id, peer.leases.as_ephemeral(set_command("here/%d" % number, 1)))
+            yield from self._pause(400)

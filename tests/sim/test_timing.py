@@ -53,6 +53,9 @@ def test_every_kind_of_work_is_charged(monkeypatch):
         cluster.write(cluster.leader())
     cluster.world.restart(behind)
     cluster.settled()
+    cluster.world.cut_link(cluster.leader(), behind)
+    cluster.world.lock(behind)
+    cluster.world.run(2000)
     assert charged == set(probes.KINDS)
 
 

@@ -5,6 +5,8 @@ it there. Each instruction belongs to exactly one kind, so the total stays right
 This file runs on MicroPython too. The wrappers have fixed arguments, so that they do not allocate.
 """
 
+import sys
+
 # How a mark changes the stack of unfinished work.
 ENTER = 0  # nested work begins
 LEAVE = 1  # it ends, and the enclosing work continues
@@ -35,8 +37,12 @@ KINDS = {
     "spool_read": ("reading a snapshot in transit", "bytes"),
     "spool_write": ("writing a snapshot in transit, without the flash chip's time", "bytes"),
     "propose": ("proposing a command", ""),
+    "leases": ("the timers of locks and ephemeral keys, or counting a renewal", "leases"),
+    "relay": ("examining a frame for relaying, before or after it is decoded", "relay nodes"),
+    "copy": ("repeating a frame as a relay node", "bytes"),
     # These lie outside the driver, so `attach` does not mark them.
     "loop": ("the main loop, from a step until it waits", ""),
+    "holding": ("the same while the app is inside a lock, which the loop supervises", ""),
     "wake": ("the main loop and asyncio, from a wait until the next step", ""),
     "call": ("an app's call of `set`, without proposing", "concurrent calls"),
     "return": ("from the result of that call until it returns", "concurrent calls"),
@@ -53,6 +59,8 @@ def attach(driver, mark) -> None:
     _attach_state_machine(driver, mark)
     _attach_spool(driver.raft.spool, mark)
     _attach_proposals(driver.replica, mark)
+    _attach_leases(driver.replica, mark)
+    _attach_relay(driver.transport.relay, mark)
     raft, persistence, journal = driver.raft, driver.persistence, driver.persistence.journal
     step, run_core, tick, persist = driver.step, driver.run_core, driver.tick, persistence.save
     entry, sync, save = journal.entry, journal.sync, journal.snapshot
@@ -146,10 +154,64 @@ def _attach_spool(spool, mark) -> None:
     spool.read, spool.write = marked_read, marked_write
 
 
+def _attach_leases(replica, mark) -> None:
+    """Attach to the node's Leases, which may be added later. An import would load them."""
+    add = replica.add
+
+    def attach_to(leases):
+        if type(leases).__name__ != "Leases":
+            return
+        tick, on_renewed = leases.tick, leases.on_renewed
+
+        def marked_tick(now_ms):
+            mark(ENTER, "leases", 0, len(leases.held))
+            due_ms = tick(now_ms)
+            mark(LEAVE, None, 0, 0)
+            return due_ms
+
+        def marked_on_renewed(code):
+            mark(ENTER, "leases", 0, len(leases.held))
+            on_renewed(code)
+            mark(LEAVE, None, 0, 0)
+
+        leases.tick, leases.on_renewed = marked_tick, marked_on_renewed
+
+    def attach_and_add(service):
+        attach_to(service)
+        add(service)
+
+    module = sys.modules.get("raftnow.firmware.services.leases")
+    attach_to(module and replica.find(module.Leases))
+    replica.add = attach_and_add
+
+
+def _attach_relay(relay, mark) -> None:
+    inspect, on_frame, send_copy = relay.inspect, relay.on_frame, relay.send_copy
+
+    def marked_inspect(length, now_ms):
+        mark(ENTER, "relay", 0, len(relay.relays))
+        is_new = inspect(length, now_ms)
+        mark(LEAVE, None, 0, 0)
+        return is_new
+
+    def marked_on_frame(message, length, now_ms):
+        mark(ENTER, "relay", 0, len(relay.relays))
+        on_frame(message, length, now_ms)
+        mark(LEAVE, None, 0, 0)
+
+    def marked_send_copy(length):
+        mark(ENTER, "copy", 0, length)
+        send_copy(length)
+        mark(LEAVE, None, 0, 0)
+
+    relay.inspect, relay.on_frame = marked_inspect, marked_on_frame
+    relay.send_copy = marked_send_copy
+
+
 def _attach_frames(driver, mark) -> None:
     radio, codec = driver.transport.radio, driver.transport.codec
     # Taken from the class, because a simulated radio outlives its driver and is attached again.
-    receive, send = type(radio).receive, type(radio).send
+    receive, send, sleep_us = type(radio).receive, type(radio).send, type(radio).sleep_us
     decode, to_radio = codec.decode, driver.transport.send
 
     def marked_receive():
@@ -168,10 +230,17 @@ def _attach_frames(driver, mark) -> None:
         mark(LEAVE, None, 0, 0)
 
     def marked_send(frame):
-        mark(LABEL, "out", frame[1] & _TYPE, len(frame))
+        if frame[1] <= _TYPE:  # otherwise it is a copy
+            mark(LABEL, "out", frame[1], len(frame))
         return send(radio, frame)
 
-    radio.receive, radio.send = marked_receive, marked_send
+    def marked_sleep(us):
+        # A chip waits in a loop. That is no work: the simulator passes this time by itself.
+        mark(ENTER, None, 0, 0)
+        sleep_us(radio, us)
+        mark(LEAVE, None, 0, 0)
+
+    radio.receive, radio.send, radio.sleep_us = marked_receive, marked_send, marked_sleep
     codec.decode, driver.transport.send = marked_decode, marked_to_radio
 
 

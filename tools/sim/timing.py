@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raftnow.firmware.board.housekeeping import GARBAGE_MAX, IdleGc
+from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft.message import APPEND, LEADER
@@ -153,7 +154,7 @@ class Processor:
 
     def _mark(self, move: int, kind: str | None, frame_type: int, size: int) -> None:
         if kind is not None:
-            self._frames += kind in ("skip", "out")
+            self._frames += kind in ("skip", "out", "copy")
             self.charge(kind, size, frame_type)
 
     def charge(self, kind: str, size: int = 0, frame_type: int = 0) -> None:
@@ -187,8 +188,12 @@ class Processor:
         if self._results:
             self._return_results()
         else:
-            self.charge("loop")
+            self.charge("holding" if self._is_inside_a_lock() else "loop")
         self._garbage.collect_if_quiet(self._frames, self._can_collect)
+
+    def _is_inside_a_lock(self) -> bool:
+        leases = self._driver.replica.find(Leases)
+        return leases is not None and any(claim.token for claim in leases.claims)
 
     def _can_collect(self) -> bool:
         return self._driver.sleep_ms() > 0 and self._driver.is_quiet()

@@ -312,7 +312,7 @@ def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
     testbed = bootstrapped()
     testbed.step_ms = 25
     first, used = 4, set()
-    for node_id in [*range(first, MEMBERS_MAX + 4), first + 1]:
+    for node_id in list(range(first, MEMBERS_MAX + 4)) + [first + 1]:
         testbed.join(100 + node_id, node_id)
         testbed.run(500)
         node = testbed[100 + node_id]
