@@ -31,8 +31,20 @@ _STEP_MS = 10  # of the clock that the two nodes share
 _ENTER, _LEAVE, _SWITCH = range(3)  # as in tools.sim.probes
 
 
+class _NoSpool:
+    """The two nodes stay in step, so neither needs a snapshot."""
+
+    def read(self, offset, size):
+        raise OSError("a measured node needs a snapshot")
+
+    def write(self, offset, data):
+        raise OSError("a measured node needs a snapshot")
+
+
 class _Forgetful(WearCounters):
     """A journal storage that discards everything."""
+
+    spool = _NoSpool()
 
     def find(self):
         pass
