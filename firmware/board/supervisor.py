@@ -109,7 +109,7 @@ def log_app_error(error: BaseException, prefix: str):
     They run later, so they must neither call the app's code nor keep its memory alive.
     """
     stream = io.StringIO()
-    sys.print_exception(error, stream)
+    sys.print_exception(error, stream)  # type: ignore[unknown to the stubs]
     text = stream.getvalue()[: crashes.ENTRY_MAX]  # type: ignore[unknown to the stubs]
     print(text, end="")
     return _log_in_steps(prefix + repr(error)[:_REPR_MAX], lambda file: file.write(text.encode()))

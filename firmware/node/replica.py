@@ -319,6 +319,15 @@ class Replica:
         """As leader, begin to transfer the leadership to another voter, if one can be elected."""
         self._for_update().transfer_to_successor()
 
+    def postpone_election(self, until_ms: int) -> None:
+        """As follower, restart the election timer from `until_ms`: the leader may be unheard."""
+        if self.raft.role == codes.FOLLOWER:
+            self._for_update().postpone_election(until_ms)
+
+    def postpone_step_down(self, until_ms: int) -> None:
+        """As leader, stay in that role until `until_ms` even without acks from a majority."""
+        self._for_update().postpone_step_down(until_ms)
+
     def wake(self) -> None:
         """Make the next step run the core's timers, after firmware.node has changed the core."""
         self.is_dirty = True

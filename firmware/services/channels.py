@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from raftnow.raft.wire import Codec
 
 _MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new channel first
+_SKEW_MS = const(400)  # under load, nodes may learn it, and so switch, this far apart
 _LOST_MS = const(2000)  # start scanning after this long without a leader
 _VISIT_MS = const(40)  # long enough for a busy node to reply
 _VISIT_LONG_MS = const(100)  # long enough for a node that lets others reply first
@@ -120,6 +121,8 @@ class Channels:
             self._learn(raft, now_ms)
         elif now_ms < self._leader_seen_ms + _LOST_MS < self._visit_ms:
             self._visit_ms = self._leader_seen_ms + _LOST_MS
+        if self._next and now_ms >= self._move_ms - _SKEW_MS:
+            self._replica.postpone_election(self._move_ms + _SKEW_MS)  # a heartbeat undoes this
         if self._next and now_ms >= self._move_ms:
             self._change_home(self._next, now_ms)
         if self._asked is not None and now_ms >= self._answer_ms:
@@ -131,7 +134,7 @@ class Channels:
             self._next_visit(raft, now_ms)
         due_ms = self._visit_ms
         if self._next:
-            due_ms = min(due_ms, self._move_ms)
+            due_ms = min(due_ms, self._move_ms, now_ms + raft.settings.heartbeat_ms)
         if self._asked is not None:
             due_ms = min(due_ms, self._answer_ms)
         return min(due_ms, self._report_ms) if self._requested_channel else due_ms

@@ -259,3 +259,15 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
         collector.on_frame(discovers[0])
         world.run(4)
     assert 1 <= len(sent) <= 1 + 1000 // 40 + 1, "answers per second, plus one announcement"
+
+
+def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
+    world = led(1, nodes=3)
+    leader = world.leader()
+    for follower in sorted(set(world.nodes) - {leader}):
+        world.cut(follower, leader)  # they commit by overhearing each other
+    move(world, 6)
+    world.run(350)
+    world.heal()
+    world.run(2000)
+    assert channels(world) == {6} and len(world.checks.leaders) == 1

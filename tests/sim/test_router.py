@@ -47,6 +47,24 @@ def test_scan_of_a_voter_that_the_quorum_needs_does_not_cost_the_leader_its_lock
     assert holder.token == token > 0 and len(world.checks.leaders) == 1
 
 
+def test_leader_stays_if_a_voter_dies_while_another_scans():
+    world = with_a_gateway()
+    world.set_router(0)
+    assert world.run_until_true(lambda: scans(world) > 1, 15_000)
+    (scanner,) = [node.id for node in world.alive() if node.is_deaf()]
+    (third,) = set(world.nodes) - {scanner, world.leader()}
+    world.crash(third)
+    world.run(8000)
+    assert world.leader() and len(world.checks.leaders) == 1
+
+
+def test_leader_without_a_majority_steps_down_once_a_scan_must_have_ended():
+    world = with_a_gateway()
+    for node_id in sorted(set(world.nodes) - {world.leader()}):
+        world.crash(node_id)
+    assert world.run_until_true(lambda: not world.leader(), 7000)
+
+
 def test_lock_fails_over_before_the_gateway_that_has_died_with_it():
     world = with_a_gateway()
     gateway = world.nodes[1].running.replica.metadata()[GATEWAY] & 0xFF

@@ -54,6 +54,7 @@ _REVIEW_MS = const(100)
 SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
 _MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
 _JOIN_MS = const(10_000)  # time allowed for a new gateway's first report
+_SCAN_MS = const(6500)  # from a SCAN_REQUEST until its sender is back, at the latest
 _BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
 _PAUSES = const(5)  # the backoff between failed appointments grows 5 times: 0, 1, 3, 7, 15, 31 s
 
@@ -180,6 +181,7 @@ class Appointer:
             if leases_of(replica).is_failover_due():
                 return
         replica.set_metadata({EXTENSION: (replica.metadata()[EXTENSION] + 1) | 1})
+        replica.postpone_step_down(replica.now_ms() + _SCAN_MS)  # the quorum may need that node
 
     def status(self):
         """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""

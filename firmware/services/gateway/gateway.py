@@ -1,8 +1,8 @@
 """The MQTT gateway on a node that may be appointed (firmware.services.gateway.appointer).
 
 While a node joins a Wi-Fi network, it receives no frames for a few seconds. So a voter that is
-needed for the quorum aborts its scan before the leader would step down. If the router is on another
-channel, the cluster moves to that channel.
+needed for the quorum aborts its scan before the other nodes give up on their quorum. If the router
+is on another channel, the cluster moves to that channel.
 """
 
 from raftnow.firmware.node import admin
