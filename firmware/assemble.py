@@ -6,6 +6,7 @@ from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.node.join import Joining
 from raftnow.firmware.node.neighbours import Neighbours
+from raftnow.firmware.node.pacing import Pacing
 from raftnow.firmware.node.peers import Peers
 from raftnow.firmware.node.persistence import Persistence
 from raftnow.firmware.node.recovery import LaterGenerations
@@ -91,6 +92,7 @@ def assemble(
         joining=joining,
         relay=Relay(replica, raft, radio, peers, airtime, config.relay),
         airtime=airtime,
+        pacing=Pacing(replica, raft),
         neighbours=neighbours,
         status=status,
         corruption=corruption,
@@ -100,7 +102,7 @@ def assemble(
         ),
     )
     Requests(replica, raft, status, transport, journal.storage).inject = inject
-    for service in (transport, persistence, joining, corruption):
+    for service in (transport, transport.pacing, persistence, joining, corruption):
         replica.add(service)
 
     # The services. Those that are imported late use no memory in a cluster without them.

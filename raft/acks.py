@@ -45,10 +45,14 @@ class AckSchedule:
         self.members: list[tuple[int, Progress]] = []  # (configuration slot, progress)
         self.voter_mask = 0  # the ack mask that selects the voters among `members`
         self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
+        # How long acks may wait in the receive buffer of an overloaded leader. To request them
+        # again sooner would add to its load.
+        self.lag_ms = 0
 
     def begin(self, raft: "RaftState") -> None:
         """Start a term as leader. No AppendEntries of this term has been sent yet."""
         self.confirm_seq = raft.append_seq
+        self.lag_ms = 0
 
     def update_members(self, raft: "RaftState") -> None:
         """Rebuild `members` after the followers or the configuration have changed."""
@@ -113,9 +117,10 @@ def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
     schedule, now_ms, heartbeat_ms = raft.ack_schedule, raft.now_ms, raft.settings.heartbeat_ms
     voters = schedule.voter_mask
     mask = overdue = fresh = 0
-    overdue_ms = now_ms - raft.settings.response_ms
+    overdue_ms = now_ms - raft.settings.response_ms - schedule.lag_ms
     is_beat = now_ms >= schedule.beat_at_ms
-    is_late = not is_new and raft.commit_index < last_index  # sent before, and still uncommitted
+    # Sent before, and still uncommitted.
+    is_late = not is_new and raft.commit_index < last_index and not schedule.lag_ms
     schedule.beat += is_beat
     turn = schedule.beat
     for slot, follower in schedule.members:

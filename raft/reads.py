@@ -14,6 +14,8 @@ sent. So the leader's work depends on the number of nodes, not on the number of 
 
 A read of the level RENEWAL is a lease read on which a lock depends. It has a frame type of its own,
 and waits neither for a place in a queue nor for airtime (docs/design/protocol.md, "Priorities").
+Nor does it wait for clients' writes: it observes only the entries of earlier terms, and those that
+the leader has appended on its own, such as the expiry of a lock.
 """
 
 from raftnow.raft import acks
@@ -66,7 +68,7 @@ class _Read:
 class ReadQueue:
     """The pending reads of one node.
 
-    It holds at most CAPACITY local reads, as many requests of followers, and one renewal per node.
+    It holds at most CAPACITY local reads and one renewal, and one request per follower and level.
 
     Attributes:
         renewing_nodes: How many nodes of the cluster renew leases. Its user keeps this up to date.
@@ -84,7 +86,8 @@ class ReadQueue:
     ) -> None:
         """Start a linearizable read.
 
-        The read observes every write that was acknowledged to any client before this call.
+        The read observes every write that was acknowledged to any client before this call, unless
+        its level is RENEWAL.
 
         Args:
             done: Called once with a result code. COMMITTED: read the state machine now, inside the
@@ -97,33 +100,35 @@ class ReadQueue:
         """
         if key is not None and any(read.key == key for read in self._reads):
             return
-        if level != codes.RENEWAL and self._is_full(True):
+        if level != codes.RENEWAL and self._count_local() >= CAPACITY:
             done(codes.BUSY)
             return
         deadline_ms = self.raft.now_ms + self.raft.settings.proposal_ms
         self._reads.append(_Read(None, level, done, deadline_ms, key))
         self.tick()
 
-    def _is_full(self, is_local: bool) -> bool:
-        """Return True if there is no place for a local read, or else for a follower's request."""
+    def _count_local(self) -> int:
         count = 0
         for read in self._reads:
-            count += (read.requester is None) == is_local and read.level != codes.RENEWAL
-        return count >= CAPACITY
+            count += read.requester is None and read.level != codes.RENEWAL
+        return count
 
     def on_read(self, message: "Message") -> None:
-        """Handle a follower's Read or Renew. If it has no place, drop it: the follower retries."""
+        """Handle a follower's Read or Renew. It replaces an earlier one of the same level."""
         raft = self.raft
         if raft.role != codes.LEADER or message.sender not in raft.followers:
             return
-        level = codes.RENEWAL if message.type == codes.RENEW else message.level
-        if level != codes.RENEWAL and self._is_full(False):
-            return
+        level = codes.LEASE if message.level == codes.LEASE else codes.LINEARIZABLE
+        if message.type == codes.RENEW:
+            level = codes.RENEWAL
+        requester = (message.src, message.incarnation, message.epoch, message.request)
         for read in self._reads:
             if read.level == level and read.requester and read.requester[0] == message.src:
-                return
-        requester = (message.src, message.incarnation, message.epoch, message.request)
-        deadline_ms = raft.now_ms + raft.settings.election_max_ms
+                if read.requester == requester:
+                    return
+                self._reads.remove(read)
+                break
+        deadline_ms = raft.now_ms + raft.settings.absent_ms
         self._reads.append(_Read(requester, level, None, deadline_ms))
         self.tick()
 
@@ -186,6 +191,8 @@ class ReadQueue:
             # commit an entry of its own term (thesis 6.4, step 1). A sole voter may have committed
             # entries that it has not sent yet.
             read.noted_index = max(raft.sent_index, raft.commit_index)
+            if read.level == codes.RENEWAL:
+                read.noted_index = min(read.noted_index, raft.own_index)
             read.after_seq = raft.append_seq
             if read.level in _BY_LEASE and raft.has_lease():
                 read.index = read.noted_index

@@ -40,6 +40,12 @@ Prefix(entries, n) == SubSeq(entries, 1, n)
 IsPrefix(a, b) == Len(a) <= Len(b) /\ a = Prefix(b, Len(a))
 HasAcquired(c, index) == \E n \in 1..index : log[n].owner = c
 
+\* The last entry up to `index` that a leader has appended on its own: a no-op or an expiry.
+LastOwn(index) ==
+    LET own == {n \in 1..index : \/ n = 1 \/ (n > 1 /\ log[n].term # log[n-1].term)
+                                 \/ Unless("a renewal sees each expiry", log[n].isExpiry, FALSE)}
+    IN  CHOOSE n \in own : \A m \in own : m <= n
+
 \* The body is cancelled when the holder's clock shows CancelAt, which may be Drift ticks late.
 CancelAt == TTL - Unless("subtract the drift", Drift, 0) - Unless("subtract the margin", Margin, 0)
 RunOut   == CancelAt + Drift + Margin  \* the age at which the holder has certainly left
@@ -107,7 +113,7 @@ LeaseRead(c, term) ==
     /\ Guard("no leader lease beside a later leader", term = Term)
     /\ Guard("no read while an expiry is unsent", \A n \in sent+1..Len(log) : ~log[n].isExpiry)
     /\ LET index == Cardinality({n \in 1..sent : log[n].term <= term})  \* the last that it sent
-       IN  read' = [read EXCEPT ![c] = [age |-> 0, term |-> term, index |-> index]]
+       IN  read' = [read EXCEPT ![c] = [age |-> 0, term |-> term, index |-> LastOwn(index)]]
     /\ silence' = IF term = Term /\ log[commit].owner = c THEN 0 ELSE silence
     /\ UNCHANGED <<log, sent, commit, deposed, phase, age>>
 
@@ -148,10 +154,10 @@ MutualExclusion == \A a, b \in Holders : a = b
 \* This implies MutualExclusion, also with contenders beyond those of the search.
 LeaseOutlivesBody == \A c \in Holders : log[commit].owner = c
 
-\* States are equivalent if they differ only in committed entries that no pending read can see.
+\* States are equivalent if they differ only in committed entries that no read can see.
 View ==
     LET readers == {c \in Contender : read[c] # NoRead}
-        visible == {commit} \cup {read[c].index : c \in readers}
+        visible == {LastOwn(commit)} \cup {read[c].index : c \in readers}
         first == CHOOSE n \in visible : \A m \in visible : n <= m
         Rest(entries) == SubSeq(entries, first, Len(entries))
     IN  <<Rest(log), sent - first, commit - first, silence, {Rest(old) : old \in deposed},

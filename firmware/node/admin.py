@@ -29,6 +29,7 @@ FIRST_FOR_ANY_NODE = const(9)  # from this number on, an operation needs no lead
 ADMIN_RESTART = const(9)
 ADMIN_DIVERGED = const(10)
 ADMIN_REPAIR = const(11)
+ADMIN_PACE = const(12)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message.

@@ -114,7 +114,8 @@ class Driver:
     def tick(self, now_ms: int) -> None:
         """Run the timers of the services, then those of the core. This is a part of `run_core`."""
         raft, replica = self.raft, self.replica
-        raft.throttle(now_ms + self.transport.airtime.wait_ms(now_ms))
+        transport = self.transport
+        raft.throttle(max(now_ms + transport.airtime.wait_ms(now_ms), transport.pacing.next_ms))
         if now_ms >= replica.due_ms:
             replica.tick_services(now_ms)
             if self._has_stalled(now_ms):

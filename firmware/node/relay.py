@@ -93,6 +93,7 @@ class Relay:
         self._retry_ms = 0  # earliest time of the next choice
         self._ask_ms = self._need_until_ms = 0
         self._score = 0
+        self._term = self._ignored_ms = 0  # see `_is_ignored`
         self._report_ms = 0  # when the last report that we have examined arrived
         self._unheard = 0  # consecutive reports in which the leader misses our acks
         self._nearby_until_ms = 0  # some node of the cluster is being relayed until then
@@ -151,10 +152,7 @@ class Relay:
         if raft.id in self.relays and kind != codes.VOTE_REQUEST and kind != codes.VOTE:
             self.send_copy(length)
         if kind == codes.APPEND:
-            # Reports list only members. If a new node is not admitted, it is probably not heard.
-            uptime_ms = now_ms - self._replica.started_ms
-            is_ignored = raft.identity == raft.id and uptime_ms > raft.settings.bootstrap_ms
-            if self._unheard < _REPORTS and not is_ignored:
+            if self._unheard < _REPORTS and not self._is_ignored(message, now_ms):
                 self._choose_ms = None
             self._score = max(0, self._score - 1 + (_COPY_SCORE + 1) * self.is_copy)
             if self._score >= _SCORE_MAX:
@@ -236,6 +234,19 @@ class Relay:
             elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
                 unheard = self._unheard + 1
         self._unheard = unheard
+
+    def _is_ignored(self, append: "Message", now_ms: int) -> bool:
+        """Return True if this node has no identity, and the leader seems not to hear it.
+
+        Reports list only members. A leader that is new, or is admitting other nodes, needs time.
+        """
+        raft = self._raft
+        if raft.identity != raft.id:
+            return False
+        is_admitting = any(kind == codes.CONFIGURATION for _, kind, _ in append.entries)
+        if is_admitting or append.term != self._term:
+            self._term, self._ignored_ms = append.term, now_ms + 2 * raft.settings.quorum_ms
+        return now_ms > max(self._ignored_ms, self._replica.started_ms + raft.settings.bootstrap_ms)
 
     def _on_leaders_hello(self, hello: "Message") -> None:
         """Ask for no relay if the leader echoes a frame of ours: it is in range, and only busy.

@@ -290,7 +290,7 @@ class Replica:
             done: `done(code)` is called exactly once. If `code` is COMMITTED, the state machine is
                 at least as recent as this call, but only during `done`
                 (raft.reads.ReadQueue.begin).
-            level: The consistency level, LINEARIZABLE, LEASE or RENEWAL.
+            level: The consistency level, LINEARIZABLE or LEASE. RENEWAL is only for key leases.
         """
         # A lease may have expired since the last step.
         self._for_update().set_time(self.now_ms())

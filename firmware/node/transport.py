@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.corruption import CorruptionCheck
     from raftnow.firmware.node.join import Joining
     from raftnow.firmware.node.neighbours import Neighbours
+    from raftnow.firmware.node.pacing import Pacing
     from raftnow.firmware.node.peers import Peers
     from raftnow.firmware.node.persistence import Persistence
     from raftnow.firmware.node.recovery import LaterGenerations
@@ -48,7 +49,9 @@ _FRAMES_PER_STEP = const(32)  # bounds how long incoming frames can delay a jour
 _TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
 # An overloaded node drops these frames unread, because their senders repeat them: the less urgent,
 # the sooner (docs/design/protocol.md, "Priorities"). The lags are in half heartbeat periods.
-_LAG_MAX = {codes.HELLO: 1, codes.VOTE_REQUEST: 2, codes.FORWARD: 4, codes.READ: 4}
+_LAG_MAX = {codes.VOTE_REQUEST: 1, codes.HELLO: 3, codes.FORWARD: 4, codes.READ: 4}
+_PACED = (codes.FORWARD, codes.READ)
+_LAG_PACED = const(2)
 _DISCOVERY = (codes.DISCOVER, codes.ANNOUNCE)
 _FOR_THE_CORE = (
     codes.APPEND,
@@ -91,6 +94,7 @@ class Transport:
         joining: "Joining",
         relay: "Relay",
         airtime: "Airtime",
+        pacing: "Pacing",
         neighbours: "Neighbours",
         status: "Status",
         corruption: "CorruptionCheck",
@@ -102,6 +106,7 @@ class Transport:
         self.peers = peers
         self.relay = relay
         self.airtime = airtime
+        self.pacing = pacing
         self.drops = {reason: 0 for reason in counts.TRANSPORT_DROP_REASONS}
         self.polled_ms = self.awake_until_ms = 0
         self._replica = replica
@@ -165,9 +170,7 @@ class Transport:
         if length < HEADER_SIZE:
             return False
         kind = frame[TYPE_AT]
-        if kind in _LAG_MAX and now_ms - self._caught_up_ms > _LAG_MAX[kind] * self._stall_ms:
-            # Overload: frames arrive faster than this node reads them. If it fell further behind,
-            # it would drop all frames as too old.
+        if kind in _LAG_MAX and self._sheds(kind, now_ms):
             self.drops["late"] += 1
             return True
         if self._neighbours.is_listening or self.relay.is_needed or not self.airtime.has_headroom():
@@ -182,6 +185,22 @@ class Transport:
         if raft.commit_index == raft.log.last_index and raft.ack_state.due_ms is None:
             return True
         return sender_of(frame) not in raft.configuration.voters
+
+    def _sheds(self, kind: int, now_ms: int) -> bool:
+        """Return True if this node is too overloaded for a frame of a type in _LAG_MAX.
+
+        Frames then arrive faster than it reads them. If it fell further behind, it would drop all
+        frames as too old.
+        """
+        lag = (now_ms - self._caught_up_ms) // self._stall_ms
+        if lag and kind == codes.HELLO:
+            # A follower that acks needs no handshake with us: its Hello is for other nodes.
+            follower = self._raft.followers.get(sender_of(self.radio.frame))
+            if follower and now_ms - follower.last_ack_ms < self._raft.settings.absent_ms:
+                return True
+        elif lag >= _LAG_PACED and kind in _PACED and self._raft.role == codes.LEADER:
+            self.pacing.note_late_request(now_ms)
+        return lag >= _LAG_MAX[kind]
 
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
@@ -312,6 +331,8 @@ class Transport:
             message.flags |= self.relay.ack_flags
         elif kind == codes.APPEND:
             message.time_ms = self._replica.cluster_clock.at(now_ms)
+        elif kind in _PACED:
+            self.pacing.note_request(now_ms)
         elif kind == codes.SNAPSHOT and self._replica.is_diverged:
             return  # it would spread the damage
         length = self.codec.encode(message, self._out)

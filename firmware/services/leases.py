@@ -1,6 +1,6 @@
 """Key leases: locks and ephemeral keys, which exist only while their node reaches the leader.
 
-    the owner   puts a lease into the store, and renews it with linearizable reads
+    the owner   puts a lease into the store, and renews it with reads (raft.reads, RENEWAL)
     the leader  deletes the lease with a log entry when no read of its owner has arrived for one TTL
 
 Invariant: if a read that began at time t finds a lease, the lease stays until t + TTL, unless its

@@ -15,6 +15,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_RESTART: "restart the node",
     admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
     admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",
+    admin.ADMIN_PACE: "tell all followers to send fewer requests",
 }
 
 # The meaning of the `argument` field for each operation.
@@ -30,6 +31,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_RESTART: "the epoch of the node: in another one, it ignores the request",
     admin.ADMIN_DIVERGED: "applied index of the checkpoint",
     admin.ADMIN_REPAIR: "node id",
+    admin.ADMIN_PACE: "mean gap between two requests of a node, ms",
 }
 
 PART_TEXTS = {

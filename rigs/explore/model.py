@@ -58,7 +58,7 @@ _WITH_ENTRIES = (APPEND, CATCH_UP)
 
 # The core's attributes that are part of a state. The others are constant, are times, or are derived
 # from these. A test checks that none is missing.
-_OF_CORE = ("term", "vote", "role", "leader", "commit_index", "sent_index")
+_OF_CORE = ("term", "vote", "role", "leader", "commit_index", "sent_index", "earlier_sent_index")
 _OF_PROGRESS = ("match_index", "catch_up_index")
 _OF_ACK_STATE = ("matched_index", "leader", "leader_commit")
 
@@ -336,14 +336,14 @@ def unpack(core, packed, durable):
     core.ack_state.acks.update(acks)
     core.ack_schedule.update_members(core)
     core.configuration_index = 1 if entries else 0
-    core.append_seq = core.first_seq = 0
+    core.append_seq = core.first_seq = core.retransmitted_until_ms = 0
     core.now_ms = 0
     core.leader_contact_ms = core.lease_granted_until_ms = core.no_vote_until_ms = -_LONG
     core.election_at_ms = core.heartbeat_at_ms = core.transfer_until_ms = _LONG
 
 
 _NO_ACK_STATE = ((0, NOBODY, 0), ())
-_BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, (), (), (), _NO_ACK_STATE)
+_BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, 0, (), (), (), _NO_ACK_STATE)
 _BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 
 
@@ -379,10 +379,10 @@ class _StepChecker(SafetyChecks):
         self.entries = {}
         for other in NODES:
             if other != node_id:
-                self.entries.update(_numbered(nodes[other - 1][0][6]))
+                self.entries.update(_numbered(nodes[other - 1][0][7]))
         seen = Seen()
         if before is not None:
-            seen = Seen(before[0], before[2], before[4], before[6])
+            seen = Seen(before[0], before[2], before[4], before[7])
         self.check_step(node_id, self._cores[node_id], seen, nodes[node_id - 1][1][0])
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))

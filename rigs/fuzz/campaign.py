@@ -75,7 +75,7 @@ def prepare(
     profile = choose_profile(seed, seconds, only, profile)
     options = options_for_seed(seed, nodes, profile)
     if mhz := PROFILES[profile].mhz:
-        options["timing"] = Timing(mhz, has_partition=False)
+        options["timing"] = Timing(mhz, PROFILES[profile].has_partition)
     values = (seed, profile, options["nodes"], seconds, only and " ONLY=" + only)
     replay = "make sim SEED=%d PROFILE=%s NODES=%d SECONDS=%g%s" % values
     world = PROFILES[profile].new_world(seed, **options, replay=replay)

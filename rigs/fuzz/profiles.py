@@ -10,7 +10,7 @@ from typing import Any
 from raftnow.tools.sim.faults import RandomFaults
 from raftnow.tools.sim.timing import MHZ
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, app_runs, endurance, output_runs, router_runs
+from rigs.fuzz import api_runs, app_runs, endurance, output_runs, overload_runs, router_runs
 
 
 @dataclass(frozen=True)
@@ -25,6 +25,7 @@ class Profile:
         sizes: The cluster sizes, which consecutive seeds take in turn.
         has_small_limits: False for the default settings of the log, the store and the timers.
         mhz: The processor frequency of the nodes, or 0 if their work takes no time.
+        has_partition: With `mhz`: see Timing.
         last_phase: Called with the world and the seconds of faults. The context encloses the run,
             and yields an object with `play` and `expired`, like Endurance.
         timers: The long timers that expire in some of its runs.
@@ -37,13 +38,14 @@ class Profile:
     sizes: tuple[int, ...] = (3, 5, 7)
     has_small_limits: bool = True
     mhz: int = 0
+    has_partition: bool = False
     last_phase: Callable[..., AbstractContextManager] = partial(endurance.last_phase, 0)
     timers: tuple[str, ...] = ()
 
 
 PROFILES = {
     "basic": Profile(28, "Only the faults. The nodes' work takes no time"),
-    "timed": Profile(46, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
+    "timed": Profile(44, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
     "endurance": Profile(
         27,
         "A short endurance phase follows",
@@ -89,6 +91,16 @@ PROFILES = {
         has_small_limits=False,
         mhz=MHZ,
         last_phase=router_runs.last_phase,
+    ),
+    "large": Profile(1, "Like `timed`, with 12 to 20 nodes", sizes=(12, 16, 20), mhz=MHZ),
+    "overload": Profile(
+        1,
+        "12 to 20 nodes write and read without a pause, while groups of them lose power",
+        new_faults=overload_runs.Overload,
+        sizes=(12, 16, 20),
+        has_small_limits=False,
+        mhz=MHZ,
+        has_partition=True,
     ),
 }
 

@@ -316,6 +316,7 @@ NECESSARY = {
     "timers restart in each term": LockBounds(terms=2),
     "no leader lease beside a later leader": LockBounds(terms=2),
     "no read while an expiry is unsent": LockBounds(),
+    "a renewal sees each expiry": LockBounds(),
     "a renewal needs an entry of its term": LockBounds(terms=3),
     "a renewal finds its own lease": LockBounds(),
     "a lease starts when the read begins": LockBounds(),

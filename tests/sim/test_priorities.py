@@ -2,23 +2,24 @@
 
 import pytest
 
-from raftnow.raft.message import COMMITTED
+from raftnow.raft.message import ADMIN_REQUEST, COMMITTED
 from raftnow.tools.sim.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
 
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
-    """Let tasks on a node read without a pause. Return the list that receives their results."""
+    """Let tasks on a node read without a pause for 5 s. Return the list of their results."""
     world, codes = cluster.world, []
-    replica = world.nodes[node_id].running.replica
+    replica, end_ms = world.nodes[node_id].running.replica, world.now_ms + 5000
 
     def done(code):
         codes.append(code)
         world.at(world.now_us, begin, None)
 
     def begin(_):
-        world._call(world.nodes[node_id], lambda driver: replica.read(done))
+        if world.now_ms < end_ms:
+            world._call(world.nodes[node_id], lambda driver: replica.read(done))
 
     for _ in range(tasks):
         begin(None)
@@ -51,3 +52,15 @@ def test_ten_returning_nodes_cost_a_healthy_voter_no_write():
 def test_follower_catches_up_under_the_highest_load():
     (row,) = catching_up.loaded_catch_up(repeats=1, tasks=16)["rows"]
     assert row["failed"] == 0 and row["seconds"] < 5
+
+
+def test_overloaded_leader_paces_its_followers_until_the_load_has_passed():
+    cluster = BenchCluster(16, voters=7)
+    world = cluster.world
+    results = [keep_reading(cluster, node_id, 2) for node_id in world.nodes]
+    first = len(world.proposals)
+    cluster.keep_writing(list(world.nodes), 2, 5)
+    assert {write.code for write in world.proposals[first:]} <= {COMMITTED, None}
+    assert set().union(*results) == {COMMITTED} and len(world.checks.leaders) == 1
+    world.run(6000)
+    assert not any(frame[1] == ADMIN_REQUEST for frame in list(world.sent)[-100:])

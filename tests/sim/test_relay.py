@@ -142,6 +142,19 @@ def test_new_node_that_the_leader_does_not_hear_joins():
     assert writes(world, 4)
 
 
+def test_new_nodes_that_have_long_waited_for_a_leader_ask_for_no_relay():
+    world = led_by(1, 3)
+    for node_id in (1, 2, 3):
+        world.crash(node_id)
+    for node_id in range(4, 12):
+        world.join(node_id)
+    world.run(11_000)
+    for node_id in (1, 2, 3):
+        world.restart(node_id)
+    assert world.run_until_true(lambda: world.leader() and world.checks.all_equal(), 15_000)
+    assert not any(frame[1] == RELAY_REQUEST for frame in world.sent)
+
+
 def test_node_that_no_relay_can_help_backs_off():
     world = led_by(1, 7)
     deaf = world.nodes[7]

@@ -143,7 +143,9 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
     network.cut = {(2, 1), (3, 1), (1, 3)}
     while network[1].log.size <= 1024 - 16:
         network[1].propose(bytes(16))
-    network.run_heartbeats(1, 4)
+    for _ in range(4):
+        network[1].earlier_sent_index = 0  # as after a change of leader
+        network.run_heartbeats(1, 1)
     assert (
         network[1].log.last_index - network[1].log.base_index > 60
         and network[2].log.last_index == network[1].log.last_index

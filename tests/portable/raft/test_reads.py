@@ -4,18 +4,22 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
     ACK,
     BUSY,
+    COMMAND,
     COMMITTED,
     FOLLOWER,
     LEADER,
     LEASE,
     LINEARIZABLE,
+    METADATA,
     NO_LEADER,
     READ,
     READ_INDEX,
+    RENEW,
     RENEWAL,
+    SESSION_COMMAND,
 )
 from raftnow.raft.reads import CAPACITY, RESEND_MS
-from tests.portable.network import make_message, with_leader
+from tests.portable.network import LONG_MS, make_message, with_leader
 
 
 def start_read(network, node_id):
@@ -134,6 +138,30 @@ def test_renewal_needs_neither_a_place_nor_airtime():
         network.flush(node_id)
     network.settle()
     assert answers == [COMMITTED] * 2
+
+
+def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
+    for kind, expected in ((SESSION_COMMAND, [COMMITTED]), (COMMAND, []), (METADATA, [])):
+        network = written()
+        network.isolate(3)
+        network[1].propose(b"an entry that node 3 lacks", kind)
+        network.replicate(1)
+        network.cut, answers = set(), []
+        network.members[3].reads.begin(answers.append, RENEWAL)
+        network.flush(3)
+        network.settle()
+        assert answers == expected
+
+
+def test_repeated_request_does_not_hold_up_the_next_one():
+    network = written()
+    network.wait(LONG_MS)  # the leader lease has expired
+    for request in (7, 7, 8):
+        network.members[1].reads.on_read(make_message(RENEW, 3, 1, dst=1, request=request))
+    answered, answer = [], network.members[3].reads
+    answer.on_read_index = lambda message: answered.append(message.request)
+    network.run_heartbeats(1, 1)
+    assert answered == [8]
 
 
 def test_lease_read_is_repeated_sooner_than_a_linearizable_one():

@@ -15,6 +15,7 @@ from raftnow.raft.message import (
     SUCCESS,
 )
 from raftnow.raft.replication import advance_commit, on_append
+from raftnow.raft.settings import Settings
 from tests.portable.network import LONG_MS, Network, make_message, name, raises, with_leader
 
 
@@ -232,3 +233,27 @@ def test_stale_rejection_does_not_lower_the_match_index():
     rejection.dst = 1
     raft.step(rejection, network.now_ms)
     assert follower.match_index == match_index == 2 and not follower.is_behind()
+
+
+def test_at_most_two_bursts_of_entries_are_uncommitted():
+    network = with_leader()
+    network.isolate(1)
+    for value in range(4):
+        network[1].propose(set_command(0, value))
+        network.run_heartbeats(1, 1)
+    assert network[1].sent_index == network[1].commit_index + 2
+    network.cut = set()
+    network.run_heartbeats(1)
+    assert network[1].commit_index == network[1].log.last_index
+
+
+def test_retransmissions_for_a_minority_have_a_limit_and_end():
+    network = with_leader(3, Settings(snapshot_entries=1000, log_bytes=20_000))
+    network.isolate(3)
+    for value in range(40):
+        network.write(1, set_command(0, "%0120d" % value))  # one entry per frame
+    network.cut = set()
+    network.run_heartbeats(1, 10)
+    assert 20 <= network[3].log.last_index <= 30
+    network.run_heartbeats(1, 16)
+    assert network[3].log.last_index == network[1].log.last_index

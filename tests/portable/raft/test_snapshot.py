@@ -327,10 +327,10 @@ def test_leader_pauses_until_a_follower_has_caught_up():
     network.write(1, set_command(0, 0))
 
 
-def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_fifth_of_the_time():
+def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_of_the_time():
     network, _ = paused()
     is_busy = []
-    for _ in range(200):
+    for _ in range(240):
         network.run_heartbeats(1, 1)
         try:
             network.write(1, set_command(0, 0))
@@ -338,7 +338,7 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_fifth_of
         except Busy:
             is_busy.append(True)
         assert network[1].log.last_index - network[1].log.base_index < 30
-    assert is_busy.index(False) == 19 and sum(is_busy) <= 40
+    assert is_busy.index(False) == 29 and sum(is_busy) <= 61
 
 
 def test_leader_does_not_pause_under_light_load():

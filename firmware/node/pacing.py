@@ -1,0 +1,75 @@
+"""Flow control: an overloaded leader tells its followers how far apart their requests must be.
+
+A leader can serve about 50 Forwards and Reads per second, but 19 followers can send hundreds.
+Those would fill its receive buffer, and crowd out acks and renewals. So while it lags, it lengthens
+the gap by half four times a second, and otherwise shortens it by an eighth. A follower batches the
+commands and reads that wait meanwhile (docs/design/protocol.md, "Priorities").
+"""
+
+from raftnow.firmware.node.admin import ADMIN_PACE
+from raftnow.firmware.node.replica import IDLE_MS
+from raftnow.raft.message import EVERYONE, LEADER, const, id_of
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.core import Raft
+
+_PERIOD_MS = const(250)
+_VALID_MS = const(750)  # a follower obeys a gap for this long
+_LATE_MAX = const(3)  # in one period; if there are fewer, requests are not what keeps it busy
+_GAP_MIN_MS = const(50)
+_GAP_MAX_MS = const(300)  # leaves time for a write and a read to be retried before they time out
+
+
+class Pacing:
+    """One node's part in flow control.
+
+    Attributes:
+        next_ms: The earliest time for this follower's next Forward or Read.
+    """
+
+    due_ms = wakes_on = 0
+
+    def __init__(self, replica: "Replica", raft: "Raft") -> None:
+        self.next_ms = 0
+        self._replica = replica
+        self._raft = raft
+        # As the leader.
+        self._demanded_ms = 0
+        self._late = 0  # requests that have waited too long in this period
+        # As a follower.
+        self._gap_ms = self._until_ms = 0
+        replica.on_admin(ADMIN_PACE, self._on_pace)
+
+    def note_late_request(self, now_ms: int) -> None:
+        """Record that a request has waited too long in the leader's receive buffer."""
+        self._late += 1
+        is_first_overload = self._late >= _LATE_MAX and not self._demanded_ms
+        self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
+
+    def tick(self, now_ms: int) -> int:
+        """As the leader, adjust the gap and announce it, until the overload has passed."""
+        gap_ms = self._demanded_ms * 7 // 8
+        if self._late >= _LATE_MAX:
+            gap_ms = min(max(_GAP_MIN_MS, self._demanded_ms * 3 // 2), _GAP_MAX_MS)
+        if gap_ms < _GAP_MIN_MS or self._raft.role != LEADER:
+            gap_ms = 0
+        self._late, self._demanded_ms = 0, gap_ms
+        self._raft.expect_late_acks(gap_ms)
+        if not gap_ms:
+            return now_ms + IDLE_MS
+        self._replica.tell(EVERYONE, ADMIN_PACE, gap_ms)
+        return now_ms + _PERIOD_MS
+
+    def _on_pace(self, sender: int, gap_ms: int) -> None:
+        raft = self._raft
+        if id_of(sender) == raft.leader:
+            self._gap_ms, self._until_ms = min(gap_ms, _GAP_MAX_MS), raft.now_ms + _VALID_MS
+
+    def note_request(self, now_ms: int) -> None:
+        """Record that this follower has sent a Forward or a Read."""
+        if now_ms < self._until_ms:
+            # The jitter keeps the followers from sending together.
+            gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
+            self.next_ms = max(self.next_ms, now_ms) + gap_ms

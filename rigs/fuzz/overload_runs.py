@@ -1,0 +1,158 @@
+"""The fuzz runs in which a large cluster is overloaded, while groups of nodes lose power.
+
+The leader, a majority and all links stay healthy. So only a wrong order of work can keep the
+cluster from serving (docs/design/protocol.md, "Priorities"):
+
+    lock retention   See tools.sim.holders.require_lock_retention.
+    service          The leader stays. No write or read fails on a node that has caught up, unless
+                     the load is in excess of what the leader can serve.
+    liveness         A node that returns catches up, even with erased flash, whatever the load.
+"""
+
+from random import Random
+
+from raftnow.firmware.api.lock import default_ttl_ms
+from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import BUSY, COMMITTED, id_of
+from raftnow.raft.results import RESULT_TEXTS
+from raftnow.tools.sim.faults import LIVENESS_MS
+from raftnow.tools.sim.holders import Holder, require_lock_retention
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.world import World
+
+SERVICE = "service"
+
+_KINDS = ("writers", "readers", "long_values", "excess", "outages", "wipes")
+# The most tasks that write, and that read, in the whole cluster. With long values, half as many.
+_TASKS_MAX = 8
+_EXCESS_TASKS_MAX = 40
+_LONG_KEYS = 30  # with the longest values, they nearly fill the store
+_LOAD_S = (2, 10)  # the range of the time between two changes of the load
+_OUTAGE_S = (1, 6)  # and of an outage, and of the pause after its nodes have caught up
+_CONTENDERS = 3
+_POLL_MS = 50
+
+
+class Overload:
+    """The load and the faults of one run. The arguments are those of RandomFaults.
+
+    They begin once all nodes have joined, and end `seconds` after the start of the run.
+
+    Raises:
+        ValueError: `only` names an unknown kind.
+    """
+
+    def __init__(self, world: World, seconds: float, only: str = "") -> None:
+        self._world = world
+        self._random = random = Random("%d/overload" % world.seed)
+        self._end_us = int(1e6 * seconds)
+        self._term = 0  # in which the load began
+        self._load = 0  # the number of the present load: the tasks of earlier ones end
+        self._writes = 0
+        self._away: set[int] = set()  # the nodes that are off, or have yet to catch up
+        self.kinds = only.split(",") if only else [k for k in _KINDS if random.random() < 0.7]
+        if not set(self.kinds) <= set(_KINDS):
+            raise ValueError("unknown kind of fault; choose from: " + ",".join(_KINDS))
+        world.radio()
+        self._later(0, self._begin)
+
+    def _later(self, ms: float, function, *arguments) -> None:
+        at_us = self._world.now_us + int(1000 * ms)
+        if at_us < self._end_us:
+            self._world.at(at_us, lambda _: function(*arguments), None)
+
+    def _begin(self) -> None:
+        world = self._world
+        if not (world.leader() and world.checks.all_equal()):
+            self._later(100, self._begin)
+            return
+        self._term = max(world.checks.leaders)
+        require_lock_retention(world)
+        for node in self._random.sample(world.alive(), _CONTENDERS):
+            world.holders.append(Holder(world, node, (default_ttl_ms(node.raft.settings),)))
+        self._change_load()
+        if "outages" in self.kinds:
+            self._later(1000 * self._random.uniform(*_OUTAGE_S), self._begin_outage)
+
+    # The load: tasks that repeat a call without a pause, as long as their node is healthy.
+
+    def _change_load(self) -> None:
+        random = self._random
+        self._load += 1
+        tasks_max = _EXCESS_TASKS_MAX if "excess" in self.kinds else _TASKS_MAX
+        tasks_max //= 2 if "long_values" in self.kinds else 1
+        for kind, call in (("writers", self._write), ("readers", self._read)):
+            nodes = random.sample(self._world.alive(), random.randint(1, len(self._world.alive())))
+            tasks = random.choice((1, 2, 8)) * (kind in self.kinds)
+            for node in (nodes * tasks)[:tasks_max]:
+                self._repeat(call, node, self._load)
+        self._later(1000 * random.uniform(*_LOAD_S), self._change_load)
+
+    def _repeat(self, call, node: SimulatedNode, load: int) -> None:
+        if load != self._load or node.id in self._away:
+            return
+        self._later(_POLL_MS // 5, self._await, call(node), call, node, load, node.boots)
+
+    def _write(self, node: SimulatedNode):
+        self._writes += 1
+        if "long_values" in self.kinds:
+            key, value = self._writes % _LONG_KEYS, str(self._writes).zfill(VALUE_MAX_BYTES)
+            return self._world.propose(node.id, set_command(key, value))
+        return self._world.propose(node.id, set_command(self._writes % 250, self._writes))
+
+    def _read(self, node: SimulatedNode):
+        return self._world.read(node.id)
+
+    def _await(self, request, call, node: SimulatedNode, load: int, boots: int) -> None:
+        world = self._world
+        if max(world.checks.leaders) != self._term:
+            world.checks.broken(SERVICE, "the leader of term %d is replaced", self._term)
+        if not node.alive or node.boots != boots:
+            return
+        if not request.code:
+            self._later(_POLL_MS // 5, self._await, request, call, node, load, boots)
+        elif request.code == COMMITTED or "excess" in self.kinds:
+            self._repeat(call, node, load)
+        elif request.code == BUSY and call == self._read:  # the app's API would repeat it
+            self._repeat(call, node, load)
+        else:
+            what = "a write" if call == self._write else "a read"
+            text = RESULT_TEXTS[request.code]
+            world.checks.broken(SERVICE, "%s of node %d fails: %s", what, node.id, text)
+
+    # Outages.
+
+    def _begin_outage(self) -> None:
+        world, random = self._world, self._random
+        leader = world.nodes[id_of(world.checks.leaders[self._term])]
+        configuration = leader.raft.configuration
+        others = [peer for peer in configuration.voters if peer != leader.raft.identity]
+        spare = random.sample(others, len(configuration.voters) - configuration.majority)
+        victims = [id_of(peer) for peer in (*spare, *configuration.learners)]
+        self._away = set(random.sample(victims, random.randint(1, len(victims))))
+        for node_id in sorted(self._away):
+            world.crash(node_id)
+            is_learner = world.nodes[node_id].durable.identity in configuration.learners
+            if "wipes" in self.kinds and is_learner and random.random() < 0.2:
+                world.wipe(node_id)
+        self._later(1000 * random.uniform(*_OUTAGE_S), self._end_outage, leader)
+
+    def _end_outage(self, leader: SimulatedNode) -> None:
+        for node_id in sorted(self._away):
+            self._world.restart(node_id)
+        self._await_return(leader, self._world.now_ms + LIVENESS_MS)
+
+    def _await_return(self, leader: SimulatedNode, until_ms: float) -> None:
+        world = self._world
+        for node_id in sorted(self._away):
+            node = world.nodes[node_id]
+            if node.alive and node.raft.applied_index >= leader.raft.commit_index - 2:
+                self._away.remove(node_id)
+        if not self._away:
+            self._later(1000 * self._random.uniform(*_OUTAGE_S), self._begin_outage)
+        elif world.now_ms < until_ms:
+            self._later(_POLL_MS, self._await_return, leader, until_ms)
+        else:
+            template = "nodes %s have not caught up %d ms after their return"
+            world.checks.broken("liveness", template, sorted(self._away), LIVENESS_MS)
