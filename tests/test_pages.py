@@ -56,6 +56,8 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name in ("app.py", "file", "weather", *python_files(ROOT / page)):
         (tmp_path / name).touch()
+    (tmp_path / "build" / "weather").mkdir(parents=True)
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
     within = re.findall(r"`((?:make|raftnow) [^`]+)`", (ROOT / page).read_text())
     commands = [*blocks(page), *map(shlex.split, within)]
     for words in commands:
