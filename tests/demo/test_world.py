@@ -4,6 +4,7 @@ from collections import deque
 
 import pytest
 
+from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
 from raftnow.host_ui.model.scene import caption_of
@@ -159,3 +160,12 @@ def test_parts_are_named_after_the_variables_of_the_app():
     world.run(500)
     captions = [caption_of(part) for part in world.parts()[1]]
     assert captions == ["button", "lamp", "heater", "fan", "pin 12", "knob"] and not world.example
+
+
+def test_first_values_do_not_return_if_the_user_deletes_them_at_once():
+    world, _ = lives()
+    assert world.run_until_true(lambda: any(world.stores().values()), LEADER_MS)
+    leader = world.leader()
+    world.propose(leader, update_command(dict.fromkeys(EXAMPLES[NO_APP].values)))
+    world.run(2000)
+    assert not any(world.stores().values())

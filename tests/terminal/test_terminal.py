@@ -26,7 +26,7 @@ from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from tests.demo_cluster import DemoCluster
-from tests.waiting import REAL_WAIT_S, WAIT_S, wait_until
+from tests.waiting import REAL_WAIT_S, WAIT_S
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
@@ -57,7 +57,7 @@ def seen(nodes, script, output=None, **settings):
 async def until(pilot, condition):
     end_s = time.monotonic() + WAIT_S
     while not condition():
-        assert time.monotonic() < end_s, "timed out"
+        assert time.monotonic() < end_s, "timed out:\n" + "\n".join(lines(pilot.app))
         await pilot.pause(0.05)
 
 
@@ -102,8 +102,6 @@ def test_everything_fits_in_80_by_24_characters():
 def put(cluster, **values):
     """Replace the store's contents with `values`, so that all columns fit on a line."""
     with cluster.link() as link:
-        # The demo creates five keys after its first election, which must not undo the deletes.
-        wait_until(lambda: len(link.read(link.wait_leader(WAIT_S), WAIT_S).values) == 5)
         for key in range(5):
             assert link.ask("delete", 1, key, (), 10).state == "committed"
         for name, value in values.items():

@@ -7,7 +7,8 @@ It also runs in a browser, so it uses no threads or sockets.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from io import BytesIO
 from random import Random
 
@@ -16,6 +17,7 @@ from raftnow.firmware.board.housekeeping import HEALTHY_MS
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
+from raftnow.raft.message import COMMITTED
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.apps import STEP_MS, SimulatedPlatform
 from raftnow.tools.demo.fake_chip import RTC_BYTES
@@ -306,21 +308,29 @@ class LiveWorld(AppWorld):
                 self._propose(leader, update_command({key: None}))
         self._write_first_values(name)
 
-    def _write_first_values(self, name: str) -> None:
-        """Write the example's values, unless a user has been quicker to set one of them."""
+    def _write_first_values(self, name: str, codes: Sequence[int] = ()) -> None:
+        """Write the example's values, unless a user has been quicker to set one of them.
+
+        `codes` has the result of the last attempt, because a user may have deleted its keys since.
+        """
         values, leader = EXAMPLES[name].values, self.leader()
         is_written = not values or any(values.keys() & store for store in self.stores().values())
-        if is_written or name != self._example[0] or self.own_app != self._example[1]:
+        if is_written or COMMITTED in codes:
             return
-        wait_ms = STEP_MS
+        if name != self._example[0] or self.own_app != self._example[1]:
+            return
+        wait_ms, codes = STEP_MS, []
         if leader is not None:
-            self._propose(leader, update_command(values, expect=dict.fromkeys(values)))
+            codes = self._propose(leader, update_command(values, expect=dict.fromkeys(values)))
             wait_ms = _RETRY_MS
-        self.at(self.now_us + 1000 * wait_ms, self._write_first_values, name)
+        self.at(self.now_us + 1000 * wait_ms, partial(self._write_first_values, codes=codes), name)
 
-    def _propose(self, node_id: int, command: bytes) -> None:
-        self.nodes[node_id].running.replica.propose(command, lambda *result: None)
+    def _propose(self, node_id: int, command: bytes) -> list[int]:
+        """Propose `command`, and return a list that later receives its result code."""
+        codes: list[int] = []
+        self.nodes[node_id].running.replica.propose(command, lambda code, *_: codes.append(code))
         self._wake(self.nodes[node_id])
+        return codes
 
     def node_class(self, number):
         return self._special.get(number, (LiveNode, {}))[0]
