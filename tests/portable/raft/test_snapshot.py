@@ -157,6 +157,18 @@ def test_next_follower_is_served_if_the_receiver_goes_silent():
     assert network[9 - receiver].applied_index == network[1].applied_index
 
 
+def test_next_follower_is_served_if_the_receiver_answers_but_makes_no_progress():
+    """On a weak link, heartbeats and acks may arrive, but no frame as long as a chunk."""
+    network = lagging(300, 5, (4, 5))
+    begin_transfer(network)
+    receiver, deliver = id_of(network[1].outgoing.receiver), network.deliver
+    network.deliver = lambda dst, frame: (
+        (frame[1] == SNAPSHOT and dst == receiver) or deliver(dst, frame)
+    )
+    network.run_heartbeats(1, 10)
+    assert network[9 - receiver].applied_index == network[1].applied_index
+
+
 def test_transfer_ends_although_only_addressed_chunks_arrive():
     network = lagging(300)
     deliver = network.deliver
