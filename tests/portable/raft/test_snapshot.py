@@ -72,6 +72,21 @@ def test_the_log_is_bounded_in_bytes_too():
     assert network[1].log.size <= 1024 and network[1].commit_index == 101
 
 
+def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
+    """It applies entries before it has sent them, so no snapshot is due afterwards."""
+    network = with_leader(1, Settings(log_bytes=1024))
+    command = set_command(0, "x" * 120)
+
+    def flood():
+        for _ in range(100):
+            network[1].propose(command)
+            network.flush(1)
+
+    raises(Busy, flood)
+    network.run_heartbeats(1)
+    assert network.write(1, command) == network[1].commit_index
+
+
 def test_restarted_node_catches_up_under_sustained_large_writes():
     """The logs are full of pending entries.
 
