@@ -2,7 +2,7 @@
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Busy, NotLeader
-from raftnow.raft.membership import may_change
+from raftnow.raft.membership import change, may_change
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -10,6 +10,7 @@ from raftnow.raft.message import (
     COUNTER_LIMIT,
     FOLLOWER,
     LEADER,
+    LEARNER,
     LEASE_GRANTED,
     NOOP,
     SUCCESS,
@@ -245,6 +246,31 @@ def test_at_most_two_bursts_of_entries_are_uncommitted():
     network.cut = set()
     network.run_heartbeats(1)
     assert network[1].commit_index == network[1].log.last_index
+
+
+def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
+    """Ack masks already refer to its slots. Without it, a voter cannot tell that it is asked."""
+    network = Network(0)
+    network.first = network.voters = [5, 6, 7]
+    for node_id in network.voters:
+        network._start_member(node_id, None)
+    network.elect(5)
+    network.scheduled_acks = True
+    network.isolate(7)
+    network.cut.add((6, 5))
+
+    def run(ms):
+        for _ in range(ms // 5):
+            network.tick(5, [5, 6])
+            network.settle()
+
+    for value in range(2):
+        network[5].propose(set_command(0, value))
+        run(100)
+    index = change(network[5], 1, 1, LEARNER, 1)  # moves all voters to the next slot
+    network.isolate(7)
+    run(200)
+    assert network[5].commit_index == index
 
 
 def test_retransmissions_for_a_minority_have_a_limit_and_end():
