@@ -89,6 +89,7 @@ class RingStorage(WearCounters):
         self._length_at_rewrite = 1  # length of the chain after the last compaction
         self._newest = -1  # the sector that is being written
         self._number = 0  # number of that sector
+        self._lent = -1  # the sector that was last lent to the spool
         self._highest = 0  # the highest number that any sector has had
         self._opened = 0  # sectors opened since boot
         self._at = SECTOR  # offset of the next record
@@ -407,7 +408,8 @@ class RingStorage(WearCounters):
                 self.forced += 1
                 self.background_erase()
                 continue
-            sector = self._next(_READY)
+            # Move on even if the journal does not: a stuck bit may have spoiled the last transfer.
+            sector = self._lent = self._next(_READY, self._lent)
             try:
                 self._program(sector, 0, _INVALID_HEADER[:_OPENED])
             except OSError:
@@ -438,9 +440,12 @@ class RingStorage(WearCounters):
         while self.ready < _AHEAD_AT_BOOT and self.dirty:
             self.background_erase()
 
-    def _next(self, use: int) -> int:
-        """Return the next sector in state `use`, which must exist. Ring order levels the wear."""
-        sector = self._newest
+    def _next(self, use: int, after: int = -1) -> int:
+        """Return the next sector in state `use`, which must exist. Ring order levels the wear.
+
+        The search begins behind the sector `after`, or by default behind the newest one.
+        """
+        sector = self._newest if after < 0 else after
         for _ in range(self.sectors):
             sector = (sector + 1) % self.sectors
             if self._uses[sector] == use:

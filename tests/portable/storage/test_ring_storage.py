@@ -438,6 +438,25 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
     assert opened(chip)[1].term == 99 and not journal.storage.bad
 
 
+def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
+    """While a node waits for a snapshot, its journal stays in the same sector."""
+    flash()
+    chip = Stuck(8, Rng(1), IMAGE)
+    journal, _ = opened(chip)
+    fill(journal, [1])
+    storage, data = journal.storage, bytes(100)
+    chip.at = (storage._newest + 1) * SECTOR + 50
+    is_intact = []
+    for _ in range(2):
+        while storage.dirty:
+            storage.background_erase()
+        storage.spool.reset(len(data))
+        storage.spool.write(0, data)
+        is_intact.append(storage.spool.read(0, len(data)) == data)
+        storage.spool.reset(0)
+    assert is_intact == [False, True]
+
+
 def test_journal_takes_precedence_over_the_spool():
     _, journal = begun()
     journal.sync()
