@@ -219,6 +219,16 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
                 assert_equal(network)
 
 
+def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_it():
+    network = lagging()
+    begin_transfer(network)
+    network.frames.clear()
+    assert network[1].spool.size <= SNAPSHOT_DATA_MAX
+    network[1].spool.write(0, bytes(20))
+    network.run_heartbeats(1, 10)
+    assert_equal(network)
+
+
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
     network = lagging(size=300)
     dropped = set()
