@@ -273,6 +273,19 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
     assert network[5].commit_index == index
 
 
+def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
+    network = with_leader(3, Settings(snapshot_entries=1000, log_bytes=20_000))
+    network.isolate(3)
+    for value in range(40):
+        network.write(1, set_command(0, "%0120d" % value))  # one entry per frame
+    network.isolate(1)
+    network.run_heartbeats(1, network.settings.absent_ms // 50)
+    network.isolate(2)
+    index = network[1].propose(set_command(0, 0))
+    network.run_heartbeats(1, 16)
+    assert network[1].commit_index == index
+
+
 def test_retransmissions_for_a_minority_have_a_limit_and_end():
     network = with_leader(3, Settings(snapshot_entries=1000, log_bytes=20_000))
     network.isolate(3)
