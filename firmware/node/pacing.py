@@ -72,4 +72,4 @@ class Pacing:
         if now_ms < self._until_ms:
             # The jitter keeps the followers from sending together.
             gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
-            self.next_ms = max(self.next_ms, now_ms) + gap_ms
+            self.next_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS) + gap_ms

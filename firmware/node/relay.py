@@ -44,6 +44,8 @@ _BACKOFF_MAX = const(6)  # doublings of the wait before another relay node is tr
 # for each original. So it stays high while over a quarter of the originals are lost.
 _COPY_SCORE = const(3)
 _SCORE_MAX = const(15)
+_HELLOS_MAX = const(28)  # in `_hellos`: about 40 per second, more than a few far nodes cause
+_PATIENCE_BEATS = const(200)  # a node that hears the leader waits this long for a crowd to pass
 
 
 class Relay:
@@ -93,6 +95,8 @@ class Relay:
         self._retry_ms = 0  # earliest time of the next choice
         self._ask_ms = self._need_until_ms = 0
         self._score = 0
+        self._hellos = 0  # originals in about the last eight reviews
+        self._near_ms = self._calm_ms = 0  # see `_is_crowded`
         self._term = self._ignored_ms = 0  # see `_is_ignored`
         self._report_ms = 0  # when the last report that we have examined arrived
         self._unheard = 0  # consecutive reports in which the leader misses our acks
@@ -103,8 +107,8 @@ class Relay:
     def inspect(self, length: int, now_ms: int) -> bool:
         """Examine the header of the frame in the radio's buffer, and clear its bit COPY.
 
-        Anybody can forge a header. That only makes this node verify a tag, or shifts the time at
-        which a node without a leader chooses its relay node, by at most `quorum_ms`.
+        Anybody can forge a header. That only makes this node verify a tag, or delays its request
+        for a relay.
 
         Returns:
             False if the frame is a copy of one that this node has already sent or accepted.
@@ -124,8 +128,10 @@ class Relay:
                 return False
         elif self.alert_ms > now_ms:
             return True
-        elif now_ms < self._nearby_until_ms:
-            self.is_needed = self._census_bit(sender_of(frame)) > 0
+        else:
+            self._note_original(frame[TYPE_AT], now_ms)
+            if now_ms < self._nearby_until_ms:
+                self.is_needed = self._census_bit(sender_of(frame)) > 0
         if raft.id in self.relays:
             self.is_needed = True
         elif frame[TYPE_AT] == codes.ACK and frame[DST_AT] != raft.id and self._is_enabled:
@@ -180,7 +186,10 @@ class Relay:
             if now_ms >= self.relays[node_id] or is_leader and node_id == raft.id:
                 del self.relays[node_id]
         self._airtime.copies = len(self.relays)
-        if is_leader or self.via == raft.leader or now_ms >= self._need_until_ms:
+        if self._is_crowded(now_ms):
+            self.via = codes.NOBODY
+            self._retry_ms = max(self._retry_ms, now_ms + raft.settings.quorum_ms)
+        elif is_leader or self.via == raft.leader or now_ms >= self._need_until_ms:
             self.via = codes.NOBODY
         elif self.via != codes.NOBODY and now_ms >= self._ask_ms:
             self._ask(now_ms)
@@ -217,6 +226,23 @@ class Relay:
         frame[TYPE_AT] -= COPY
 
     # The far node's side.
+
+    def _note_original(self, kind: int, now_ms: int) -> None:
+        if kind == codes.HELLO:
+            self._hellos += 1
+        elif kind == codes.APPEND:
+            self._near_ms = now_ms
+
+    def _is_crowded(self, now_ms: int) -> bool:
+        """Return True while we hear the leader ourselves, and many nodes are in handshakes.
+
+        The leader is then probably too busy to hear us, and copies would make that worse.
+        """
+        settings = self._raft.settings
+        self._hellos = self._hellos * 7 // 8
+        if self._hellos < _HELLOS_MAX or now_ms - self._near_ms > settings.election_max_ms:
+            self._calm_ms = now_ms
+        return 0 < now_ms - self._calm_ms < _PATIENCE_BEATS * settings.heartbeat_ms
 
     def _read_report(self, now_ms: int) -> None:
         """Learn from the leader's report whether it receives our acks, and how."""

@@ -194,13 +194,20 @@ class Transport:
         """
         lag = (now_ms - self._caught_up_ms) // self._stall_ms
         if lag and kind == codes.HELLO:
-            # A follower that acks needs no handshake with us: its Hello is for other nodes.
-            follower = self._raft.followers.get(sender_of(self.radio.frame))
-            if follower and now_ms - follower.last_ack_ms < self._raft.settings.absent_ms:
+            if self._is_bystander(sender_of(self.radio.frame), now_ms):
                 return True
         elif lag >= _LAG_PACED and kind in _PACED and self._raft.role == codes.LEADER:
             self.pacing.note_late_request(now_ms)
         return lag >= _LAG_MAX[kind]
+
+    def _is_bystander(self, sender: int, now_ms: int) -> bool:
+        """Return True if replication does not wait for our handshake with identity `sender`."""
+        raft = self._raft
+        if raft.role == codes.LEADER:
+            follower = raft.followers.get(sender)
+            return follower is not None and now_ms - follower.last_ack_ms < raft.settings.absent_ms
+        is_led = now_ms - raft.leader_contact_ms < raft.settings.election_max_ms
+        return is_led and codes.id_of(sender) != raft.leader
 
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
