@@ -209,6 +209,7 @@ class AckState:
         self.last_leader = self.leader or self.last_leader
         self.leader = NOBODY
         self.matched_index = 0  # our log matches the leader's up to this index
+        self.quiet_until_ms = 0  # until then, a gap is reported only on request
         self.leader_commit = 0  # the highest commit index that the leader has sent
         # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
         self.epoch = self.seq = 0
@@ -288,7 +289,7 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
         term: The term of our entry at `index`.
     """
     if not _is_requested(raft, message):
-        if raft.now_ms < raft.incoming.quiet_until_ms:
+        if raft.now_ms < raft.ack_state.quiet_until_ms:
             return
         is_learner = raft.identity in raft.configuration.learners
         if is_learner and not _is_learners_turn(raft, message.count + raft.id):

@@ -42,9 +42,9 @@ class Pacing:
         self._gap_ms = self._until_ms = 0
         replica.on_admin(ADMIN_PACE, self._on_pace)
 
-    def note_late_request(self, now_ms: int) -> None:
+    def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
         """Record that a request has waited too long in the leader's receive buffer."""
-        self._late += 1
+        self._late += _LATE_MAX if is_dropped else 1
         is_first_overload = self._late >= _LATE_MAX and not self._demanded_ms
         self._replica.schedule(self, now_ms if is_first_overload else now_ms + _PERIOD_MS)
 
@@ -73,3 +73,8 @@ class Pacing:
             # The jitter keeps the followers from sending together.
             gap_ms = self._gap_ms // 2 + self._raft.random_below(self._gap_ms + 1)
             self.next_ms = min(max(self.next_ms, now_ms), now_ms + _GAP_MAX_MS) + gap_ms
+
+    def note_gap_report(self, now_ms: int) -> None:
+        """Record that this follower has rejected an AppendEntries, which asks for bulk work."""
+        if now_ms < self._until_ms:
+            self._raft.postpone_gap_reports(2 * self._gap_ms)

@@ -197,7 +197,7 @@ class Transport:
             if self._is_bystander(sender_of(self.radio.frame), now_ms):
                 return True
         elif lag >= _LAG_PACED and kind in _PACED and self._raft.role == codes.LEADER:
-            self.pacing.note_late_request(now_ms)
+            self.pacing.note_late_request(now_ms, lag >= _LAG_MAX[kind])
         return lag >= _LAG_MAX[kind]
 
     def _is_bystander(self, sender: int, now_ms: int) -> bool:
@@ -336,6 +336,8 @@ class Transport:
             message.heap = self._status.heap_units()
             message.rssi = self._leader_rssi
             message.flags |= self.relay.ack_flags
+            if not message.flags & codes.SUCCESS:
+                self.pacing.note_gap_report(now_ms)
         elif kind == codes.APPEND:
             message.time_ms = self._replica.cluster_clock.at(now_ms)
         elif kind in _PACED:
