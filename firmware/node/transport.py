@@ -206,7 +206,7 @@ class Transport:
         if raft.role == codes.LEADER:
             follower = raft.followers.get(sender)
             return follower is not None and now_ms - follower.last_ack_ms < raft.settings.absent_ms
-        is_led = now_ms - raft.leader_contact_ms < raft.settings.election_max_ms
+        is_led = now_ms - raft.leader_contact_ms < raft.settings.absent_ms
         return is_led and codes.id_of(sender) != raft.leader
 
     def _receive(self, length: int, now_ms: int) -> bool:

@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import original_of
-from raftnow.raft.message import COMMITTED, RELAY_REQUEST, VOTE, VOTE_REQUEST
+from raftnow.raft.message import COMMITTED, HELLO, RELAY_REQUEST, VOTE, VOTE_REQUEST
 from raftnow.raft.wire import COPY
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
@@ -153,6 +153,17 @@ def test_new_nodes_that_have_long_waited_for_a_leader_ask_for_no_relay():
         world.restart(node_id)
     assert world.run_until_true(lambda: world.leader() and world.checks.all_equal(), 15_000)
     assert not any(frame[1] == RELAY_REQUEST for frame in world.sent)
+
+
+def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
+    world = led_by(1, 3)
+    hello = next(frame for frame in world.sent if frame[1] == HELLO)
+    world.cut(3, 1)
+    for _ in range(400):
+        world.deliver(3, hello)
+        world.run(15)
+    assert not any(frame[1] == RELAY_REQUEST for frame in world.sent)
+    assert world.run_until_true(world.relays, 6000)
 
 
 def test_node_that_no_relay_can_help_backs_off():
