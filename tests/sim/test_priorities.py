@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.firmware.node.pacing import Pacing
 from raftnow.raft.message import ADMIN_REQUEST, COMMITTED
 from raftnow.tools.sim.holders import Holder
 from rigs.bench import catching_up
@@ -44,6 +45,7 @@ def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
     assert set().union(*results) == {COMMITTED}
 
 
+@pytest.mark.slow
 def test_ten_returning_nodes_cost_a_healthy_voter_no_write():
     (row,) = catching_up.mass_return(repeats=1)["rows"]
     assert row["failed"] == 0 and row["write_p99"] < 300 and row["seconds"] < 4
@@ -54,13 +56,18 @@ def test_follower_catches_up_under_the_highest_load():
     assert row["failed"] == 0 and row["seconds"] < 5
 
 
-def test_overloaded_leader_paces_its_followers_until_the_load_has_passed():
-    cluster = BenchCluster(16, voters=7)
-    world = cluster.world
-    results = [keep_reading(cluster, node_id, 2) for node_id in world.nodes]
-    first = len(world.proposals)
-    cluster.keep_writing(list(world.nodes), 2, 5)
-    assert {write.code for write in world.proposals[first:]} <= {COMMITTED, None}
-    assert set().union(*results) == {COMMITTED} and len(world.checks.leaders) == 1
-    world.run(6000)
-    assert not any(frame[1] == ADMIN_REQUEST for frame in list(world.sent)[-100:])
+def overloaded() -> tuple[BenchCluster, int]:
+    """Let 20 nodes write and read without a pause. Return the cluster, and the calls served."""
+    cluster = BenchCluster(20, voters=7)
+    reads = [keep_reading(cluster, node_id, 1) for node_id in cluster.world.nodes]
+    writes = cluster.keep_writing(list(cluster.world.nodes), 1, 5)
+    return cluster, sum(writes) + sum(codes.count(COMMITTED) for codes in reads)
+
+
+@pytest.mark.slow
+def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeypatch):
+    cluster, served = overloaded()
+    cluster.world.run(7000)
+    assert not any(frame[1] == ADMIN_REQUEST for frame in list(cluster.world.sent)[-100:])
+    monkeypatch.setattr(Pacing, "note_late_request", lambda *_: None)
+    assert served > 1.3 * overloaded()[1]

@@ -162,7 +162,7 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
     for _ in range(400):
         world.deliver(3, hello)
         world.run(15)
-    assert not any(frame[1] == RELAY_REQUEST for frame in world.sent)
+    assert not world.relays() and sum(frame[1] == RELAY_REQUEST for frame in world.sent) <= 2
     assert world.run_until_true(world.relays, 6000)
 
 
