@@ -120,6 +120,8 @@ def demo(
     modules = sources(app) if app else {}
     viewer = None if plain else import_viewer()
     gateway = gateway_settings_at(broker) if broker else {}
+    # Before the nodes' thread starts: Python 3.11 cannot parse source code in two threads at once.
+    forecast = list(Footprint(app).forecast(bool(gateway))) if app else []
     count, names = _parse_nodes(nodes)
     links = [_parse_link(text, count, names) for text in cut or ()]
     running = make(
@@ -148,7 +150,7 @@ def demo(
             command += " --cluster %s" % cluster.path
         # The terminal UI covers what was printed before, so it must show these lines too.
         say = progress if viewer else tell
-        for text in Footprint(app).forecast(bool(gateway)) if app else ():
+        for text in forecast:
             say(text)
         say("try in another terminal: " + command)
         if isinstance(running, BrokenDemo):
