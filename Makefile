@@ -113,8 +113,8 @@ bench: $(VENV)/test.installed ## measure airtime, latency and failover in the si
 costs: $(VENV)/test.installed images ## measure the simulator's cost table on the official MicroPython
 	@$(RIGS) costs $(ARGS)
 
-ram: $(VENV)/test.installed images ## measure how much of a board's memory raftnow needs
-	@$(RIGS) ram $(ARGS)
+ram: $(VENV)/test.installed images libraries ## measure how much of a board's memory is left for an app; NAME=one case
+	@$(RIGS) ram $(NAME:%=--name %) $(ARGS)
 
 platforms: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi
 	@$(BIN)/python .ci/platforms

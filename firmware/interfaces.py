@@ -300,8 +300,8 @@ class Hardware(Protocol):
 
     def random_bytes(self, n: int, /) -> bytes: ...
 
-    def free_heap(self) -> int:
-        """Return the free heap in bytes."""
+    def free_heap(self) -> tuple[int, int] | None:
+        """Return the bytes that are free for the app, and their lowest value. None: unknown."""
         ...
 
     def sleep_ms(self, ms: int, /) -> None:
@@ -335,8 +335,12 @@ class Platform(Protocol):
         """
         ...
 
-    def close(self) -> bool:
-        """Drop the event loop and the app's modules. Return False if memory was not reclaimed."""
+    def close(self) -> None:
+        """Drop the event loop and the app's modules."""
+        ...
+
+    def free_memory(self) -> int:
+        """Return the bytes that the app may still allocate; below 0 if it has taken too many."""
         ...
 
     def create_task(self, coroutine: Any) -> Any:

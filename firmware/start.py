@@ -98,13 +98,15 @@ def start_node(config: "Config"):
         ConfigError: The LED's GPIO does not exist.
         JournalDamaged: The journal cannot be used.
     """
-    from raftnow.firmware.assemble import assemble
     from raftnow.firmware.board.hardware import Board, new_led
     from raftnow.firmware.board.loop import MainLoop
 
     led = new_led(config.led, config.led_low)
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     board = Board(config)
+    # Only now: its modules would make the heap grow before `Board` has chosen the size.
+    from raftnow.firmware.assemble import assemble
+
     watchdog.feed()
     driver = assemble(config, board)
     watchdog.feed()

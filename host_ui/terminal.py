@@ -19,10 +19,11 @@ from raftnow.raft.message import NOBODY
 
 POLL_S = 0.05
 SHOW_S = 0.2
-FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply")
-WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6)
+FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply", "KB free/low")
+WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6, 12)
 NARROW = 70  # characters per line: a narrower terminal, such as on a phone, hides DETAILS
 DETAILS = range(2, 7)  # column indices
+MEMORY = 8  # that column is also hidden while no node reports it, as in the demo
 VALUE_WIDTH = 5
 LETTERS_MAX = 12  # maximum displayed length of a key or value
 EVENT_FIELDS = ("type", "node")
@@ -111,7 +112,9 @@ class Terminal(App):
         ]
         first = max([WIDTHS[0], *(len(_heading("●", node)) + 1 for node in model.nodes.values())])
         widths = [first, *WIDTHS[1:], *widths]
-        hidden = DETAILS if self.size.width < NARROW else ()
+        hidden = [*DETAILS, MEMORY] if self.size.width < NARROW else []
+        if all(node.free_kb is None for node in model.nodes.values()):
+            hidden.append(MEMORY)
         if (nodes, keys, widths, hidden) != self._columns:
             self._columns = nodes, keys, widths, hidden
             self._lay_out(nodes, [*FACTS, *names], widths, hidden)
@@ -187,6 +190,12 @@ def _heading(sign, node):
     return f"{sign} {node.node_id} {node.name and node.label}".rstrip()
 
 
+def _memory(node):
+    if node.free_kb is None:
+        return None
+    return "%d/%d%s" % (node.free_kb, node.lowest_free_kb, " ⚠" * node.is_low_on_memory)
+
+
 def _row(model, node_id, keys):
     node = model.nodes[node_id]
     role = "silent" if node.silent else node.role_name
@@ -197,7 +206,7 @@ def _row(model, node_id, keys):
     vote = "–" if node.vote == NOBODY else node.vote
     short = {"pre-candidate": "pre-cand."}.get(role, role)
     facts = [_heading(sign, node), short, node.term, vote, node.last_index, node.durable_index]
-    facts += [node.commit_index, node.applied_index]
+    facts += [node.commit_index, node.applied_index, _memory(node)]
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)
     for key in keys:

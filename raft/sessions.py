@@ -4,8 +4,9 @@
     commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
     fence      field u8, value u32; present if bit 0x80 of `waiting` is set
     metadata   five fields of u32 below 2**30, initially 0
-    snapshot   metadata, then per session, oldest first: id u32, client name, oldest u32, used u32,
-               count u8, then that many results from number `oldest` on
+    snapshot   metadata, then per session, oldest first: count u8, session
+    session    client name, id u32, oldest u32, used u32, then `count` results from number
+               `oldest` on
     result     code u8 (0: not applied yet), index u32, output i32
 
 A log entry opens a session, and that entry's index is the session id. So ids are never reused, and
@@ -47,7 +48,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from raftnow.raft.interfaces import Buffer, StateMachine
+    from raftnow.raft.interfaces import Buffer, Readable, StateMachine
 
 SESSIONS_MAX = const(24)
 WINDOW = const(16)
@@ -58,8 +59,11 @@ _FENCE_SIZE = const(5)
 _RESULT = const(9)
 _NOT_APPLIED = bytes(_RESULT)
 _METADATA_SIZE = const(20)
-_RECORD_FORMAT = "<I11sIIB"  # a session in a snapshot, excluding its results
-_RECORD = const(24)
+# Offsets in a session.
+_ID_AT = const(11)
+_OLDEST_AT = const(15)  # results of lower sequence numbers have been discarded
+_USED_AT = const(19)  # the log index of its latest entry, for LRU eviction
+_RESULTS_AT = const(23)
 _PART_BYTES = const(256)
 
 
@@ -119,37 +123,38 @@ def commands_entry(
     return data
 
 
-class _Session:
-    """One client's session, with its cached results.
+# A session is a bytearray, which takes half the heap of an object. Invariants: `id <= used`,
+# `oldest` never decreases, and there are at most WINDOW results: only as many as the client has
+# commands outstanding at once.
 
-    Invariants: `id <= used`, and `oldest` never decreases. `results` holds at most WINDOW results,
-    from number `oldest` on. It grows only as far as the client has commands outstanding at once.
-    """
 
-    def __init__(self, number: int, client: bytes) -> None:
-        self.id = number
-        self.client = client
-        self.oldest = 1  # results of lower sequence numbers have been discarded
-        self.used = number  # the log index of its latest entry, for LRU eviction
-        self.results = bytearray()
+def _used(session: bytearray) -> int:
+    return unpack_from("<I", session, _USED_AT)[0]
 
-    def result(self, sequence: int) -> tuple[int, int, int]:
-        """Return a command's (result code, log index, output). See `Sessions.result`."""
-        if sequence < self.oldest:
-            return INDETERMINATE, 0, 0
-        at = (sequence - self.oldest) * _RESULT
-        return unpack_from("<BIi", self.results, at) if at < len(self.results) else (0, 0, 0)
 
-    def remember(self, sequence: int, code: int, index: int, output: int) -> None:
-        at = (sequence - self.oldest) * _RESULT
-        while len(self.results) <= at:
-            self.results.extend(_NOT_APPLIED)
-        pack_into("<BIi", self.results, at, code, index, output)
+def _result_at(session: bytearray, sequence: int) -> int:
+    """Return the offset of a command's result. It is below _RESULTS_AT if that was discarded."""
+    return _RESULTS_AT + (sequence - unpack_from("<I", session, _OLDEST_AT)[0]) * _RESULT
 
-    def forget_below(self, oldest: int) -> None:
-        if oldest > self.oldest:
-            self.results[: min(oldest - self.oldest, WINDOW) * _RESULT] = b""
-            self.oldest = oldest
+
+def _forget_below(session: bytearray, oldest: int) -> None:
+    end = _result_at(session, oldest)
+    if end > _RESULTS_AT:
+        session[_RESULTS_AT : min(end, len(session))] = b""
+        pack_into("<I", session, _OLDEST_AT, oldest)
+
+
+def _result(session: bytearray, at: int) -> tuple[int, int, int]:
+    """Return the (result code, log index, output) at offset `at`. See `Sessions.result`."""
+    if at < _RESULTS_AT:
+        return INDETERMINATE, 0, 0
+    return unpack_from("<BIi", session, at) if at < len(session) else (0, 0, 0)
+
+
+def _remember(session: bytearray, at: int, code: int, index: int, output: int) -> None:
+    while len(session) <= at:
+        session.extend(_NOT_APPLIED)
+    pack_into("<BIi", session, at, code, index, output)
 
 
 class Sessions:
@@ -162,7 +167,7 @@ class Sessions:
 
     def __init__(self, state_machine: "StateMachine") -> None:
         self.state_machine = state_machine
-        self._open: list[_Session] = []  # in the order of opening; at most SESSIONS_MAX
+        self._open: dict[int, bytearray] = {}  # {id: session}; at most SESSIONS_MAX
         self.metadata: tuple[int, ...] = (0, 0, 0, 0, 0)
 
     def apply(self, index: int, kind: int, data: bytes) -> int | None:
@@ -191,22 +196,23 @@ class Sessions:
             waiting ^= _HAS_FENCE
             field, value = unpack_from("<BI", data, HEAD_SIZE)
             is_fenced = field >= len(self.metadata) or self.metadata[field] != value
-        session = self._find(number)
+        session = self._open.get(number)
         if session is None:
             return NO_SESSION
         if waiting >= WINDOW or not waiting < sequence < COUNTER_LIMIT - WINDOW:
             return BAD_COMMAND
-        session.used = index
-        session.forget_below(sequence - waiting)
+        pack_into("<I", session, _USED_AT, index)
+        _forget_below(session, sequence - waiting)
         last = sequence - waiting + WINDOW
         while at < size and sequence < last:
             begin = at + 1
             at = begin + data[at]
-            code = session.result(sequence)[0]
+            result_at = _result_at(session, sequence)
+            code = _result(session, result_at)[0]
             if code == 0:
                 code = FENCED if is_fenced else self.state_machine.apply(data[begin:at])
                 output = self.state_machine.output if code == COMMITTED else 0
-                session.remember(sequence, code, index, output)
+                _remember(session, result_at, code, index, output)
             sequence += 1
         return code
 
@@ -224,79 +230,69 @@ class Sessions:
             NO_SESSION if the session is not open. With NO_SESSION, the output is a log index after
             which the session has applied nothing.
         """
-        session = self._find(number)
+        session = self._open.get(number)
         if session is None:
-            return NO_SESSION, 0, min([each.used for each in self._open] or [0])
-        return session.result(sequence)
+            return NO_SESSION, 0, min(map(_used, self._open.values()), default=0)
+        return _result(session, _result_at(session, sequence))
 
     def session_of(self, client: bytes) -> int:
         """Return the id of the open session of `client` (see `client_name`), or 0 if none."""
-        for session in self._open:
-            if session.client == client:
-                return session.id
+        for number in self._open:
+            if self._open[number].startswith(client):
+                return number
         return 0
 
     def ids(self) -> list[int]:
         """Return the ids of the open sessions, oldest first."""
-        return [session.id for session in self._open]
-
-    def _find(self, number: int) -> _Session | None:
-        for session in self._open:
-            if session.id == number:
-                return session
-        return None
+        return sorted(self._open)
 
     def _begin(self, index: int, client: bytes) -> int:
         if len(client) != CLIENT_SIZE:
             return BAD_COMMAND
-        for session in self._open:
-            if session.client == client:
-                session.used = index  # already open
-                return COMMITTED
+        number = self.session_of(client)
+        if number:
+            pack_into("<I", self._open[number], _USED_AT, index)  # already open
+            return COMMITTED
         if len(self._open) == SESSIONS_MAX:
-            self._open.remove(min(self._open, key=lambda session: session.used))
-        self._open.append(_Session(index, client))
+            del self._open[min(self.ids(), key=lambda number: _used(self._open[number]))]
+        self._open[index] = bytearray(client + pack("<III", index, 1, index))
         return COMMITTED
 
     def snapshot_parts(self) -> list[bytearray]:
         """Serialize the cluster metadata and the session table, in parts of under 512 bytes."""
-        parts = [bytearray(metadata_entry(self.metadata))]
-        for each in self._open:
-            if len(parts[-1]) > _PART_BYTES:
-                parts.append(bytearray())
-            count = len(each.results) // _RESULT
-            head = pack(_RECORD_FORMAT, each.id, each.client, each.oldest, each.used, count)
-            parts[-1].extend(head)
-            parts[-1].extend(each.results)
+        part = bytearray(metadata_entry(self.metadata))
+        parts = [part]
+        for number in self.ids():
+            if len(part) > _PART_BYTES:
+                part = bytearray()
+                parts.append(part)
+            session = self._open[number]
+            part.append((len(session) - _RESULTS_AT) // _RESULT)
+            part += session
         return parts
 
-    def restore(self, data: "Buffer", state: "Iterable[Buffer]") -> None:
+    def restore(self, table: "Readable", state: "Iterable[Buffer]") -> None:
         """Replace the session table, the cluster metadata and the state machine's state.
 
         Args:
-            data: The concatenated result of `snapshot_parts`.
+            table: The concatenated result of `snapshot_parts`. It is read session by session,
+                because a crowded heap has no block for all of it.
             state: The state machine's snapshot at the same index, in parts.
 
         Raises:
             ValueError: Either argument is malformed. Nothing is changed.
         """
-        if not _is_metadata(data):
+        metadata = table.read(0, _METADATA_SIZE)
+        if not _is_metadata(metadata):
             raise ValueError("invalid session table: too short, or invalid cluster metadata")
-        starts, at = [], _METADATA_SIZE
-        while at < len(data):
-            count = data[at + _RECORD - 1] if at + _RECORD <= len(data) else 0
-            end = at + _RECORD + count * _RESULT
-            if end > len(data) or count > WINDOW or len(starts) == SESSIONS_MAX:
+        sessions, at = {}, _METADATA_SIZE
+        while at < table.size:
+            data = table.read(at, 1 + _RESULTS_AT + WINDOW * _RESULT)
+            size = 1 + _RESULTS_AT + data[0] * _RESULT
+            if size > len(data) or len(sessions) == SESSIONS_MAX:
                 raise ValueError("invalid session table at byte %d" % at)
-            starts.append(at)
-            at = end
+            sessions[unpack_from("<I", data, 1 + _ID_AT)[0]] = bytearray(data[1:size])
+            at += size
         self.state_machine.restore(state)
-        self.metadata = unpack_from("<5I", data)
-        # Reuse the objects: new ones would lie behind the snapshot's parts, and split the heap.
-        self._open += [_Session(0, b"") for _ in starts[len(self._open) :]]
-        del self._open[len(starts) :]
-        for position, at in enumerate(starts):
-            each = self._open[position]
-            each.id, client, each.oldest, each.used, count = unpack_from(_RECORD_FORMAT, data, at)
-            each.client = each.client if each.client == client else client
-            each.results[:] = data[at + _RECORD : at + _RECORD + count * _RESULT]
+        self.metadata = unpack("<5I", metadata)
+        self._open = sessions

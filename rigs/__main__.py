@@ -197,15 +197,19 @@ def costs(
 
 
 @group.command()
-def ram():
-    """Measure how much of a board's memory raftnow needs, with the official MicroPython.
+def ram(
+    name: Annotated[
+        str,
+        typer.Option(help="Only this measurement, like 'gateway', 'overload' or 'basics'."),
+    ] = "",
+):
+    """Measure how much of a board's memory is left for an app, with the official MicroPython.
 
-    It prints a line for each module. The last line is a JSON object; `ok` is
-    false if something needs too much.
+    The last line is a JSON object; `ok` is false if something needs too much.
     """
     from rigs.ram import measure
 
-    report(measure.measure(progress))
+    report(measure.measure(progress, [name] if name else measure.NAMES))
 
 
 @group.command()

@@ -15,7 +15,7 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Coroutine, Mapping
     from typing import Any
 
     from raftnow.firmware.api.lock import Lock
@@ -68,32 +68,29 @@ class Node:
         return self._replica.is_online(self._id)
 
 
-class _Call:
-    """A write of `command`, or a linearizable read if that is None."""
+class _Call(asyncio.Event):
+    """A write or a linearizable read. The replica calls it with the result, which sets the event.
 
-    code = 0  # the result code; 0 while there is none
-    output = 0
+    Being its own event and its own callback saves 48 bytes for each task that waits.
+    """
+
+    result: tuple[int, int] | None = None  # (code, output)
     pending = None  # the raft.proposals.PendingCommand of a write
 
-    def __init__(self, command: bytes | None, deadline_ms: int) -> None:
-        self.command = command
-        self.deadline_ms = deadline_ms
-        self.finished = asyncio.Event()
-
-    def begin(self, replica: "Replica") -> bool:
-        """Pass the call to the replica. Return False if that is busy, and it is to be retried."""
-        if self.command is None:
-            replica.read(self.finish)
+    def begin(self, replica: "Replica", command: bytes | None, deadline_ms: int) -> bool:
+        """Pass `command`, or None for a read, to the replica. Return False to be called again."""
+        if command is None:
+            replica.read(self)
         else:
-            self.pending = replica.propose(self.command, self.finish)
-        if self.code == codes.BUSY and replica.now_ms() < self.deadline_ms:
-            self.code = 0
+            self.pending = replica.propose(command, self)
+        if self.result and self.result[0] == codes.BUSY and replica.now_ms() < deadline_ms:
+            self.result = None
             return False
         return True
 
-    def finish(self, code: int, index: int = 0, term: int = 0, output: int = 0) -> None:
-        self.code, self.output = code, output
-        self.finished.set()
+    def __call__(self, code: int, index: int = 0, term: int = 0, output: int = 0) -> None:
+        self.result = code, output
+        self.set()
 
 
 class Cluster(StoreApi):
@@ -103,14 +100,19 @@ class Cluster(StoreApi):
     progress at a time. Further calls first wait for their turn, for up to 3 s.
     """
 
-    def __init__(self, replica: "Replica") -> None:
+    def __init__(
+        self, replica: "Replica", before_call: "Callable[[], object]" = lambda: None
+    ) -> None:
         self._replica = replica
+        self._before_call = before_call  # it may raise, to stop an app that is out of memory
+        self._calls = 0  # in progress, or in the backlog
         self._raft = replica.raft
         self._leases: Leases | None = None  # once the app uses a lock or an ephemeral key
         self._store: KeyValueStore = replica.state_machine
         self._nodes: dict[int, Node] = {}
         self._clock_ms = 0
-        self._backlog: list[_Call] = []  # calls that wait for their turn, oldest first
+        # The calls that wait for their turn, oldest first: (call, command, deadline in ms).
+        self._backlog: list[tuple[_Call, bytes | None, int]] = []
         self._changed = asyncio.Event()
         self._watched_revision = 0  # a watcher waits for the store to leave it; 0 if none does
         self._locks: list[Lock] = []  # those that are awaited or held
@@ -266,28 +268,39 @@ class Cluster(StoreApi):
         return self._nodes[node_id]
 
     async def _call(self, command: bytes | None) -> tuple[int, int]:
-        """Make a _Call, and return its (result code, output)."""
-        replica = self._replica
-        call = _Call(command, replica.now_ms() + self._raft.settings.proposal_ms)
-        if self._backlog or not call.begin(replica):
-            self._backlog.append(call)
+        """Write `command`, or read if it is None. Return the (result code, output)."""
+        call = self._begin(command)
         try:
-            if call.code:
+            if call.result:
                 await asyncio.sleep(0)
-            while not call.code:
-                call.finished.clear()  # an attempt that was answered with BUSY has set it
-                await call.finished.wait()
+            while not call.result:
+                call.clear()  # an attempt that was answered with BUSY has set it
+                await call.wait()
         except asyncio.CancelledError:
-            if call in self._backlog:
-                self._backlog.remove(call)
-            elif call.pending is not None:
-                call.pending.cancel()
+            self._cancel(call)
             raise
-        return call.code, call.output
+        self._calls -= 1
+        return call.result
 
-    async def _write(self, command: bytes) -> tuple[int, int]:
+    def _begin(self, command: bytes | None) -> _Call:
+        self._before_call()
+        call = _Call()
+        deadline_ms = self._replica.now_ms() + self._raft.settings.proposal_ms
+        if self._backlog or not call.begin(self._replica, command, deadline_ms):
+            self._backlog.append((call, command, deadline_ms))
+        self._calls += 1
+        return call
+
+    def _cancel(self, call: _Call) -> None:
+        self._calls -= 1
+        self._backlog = [waiting for waiting in self._backlog if waiting[0] is not call]
+        if call.pending is not None:
+            call.pending.cancel()
+
+    def _write(self, command: bytes) -> "Coroutine[Any, Any, tuple[int, int]]":
+        # Not a coroutine itself, which saves 64 bytes for each task that waits.
         leases = self._leases
-        return await self._call(command if leases is None else leases.as_owner(command))
+        return self._call(command if leases is None else leases.as_owner(command))
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> "KeyValueStore":
         if stale:
@@ -312,6 +325,11 @@ def needs_polling(cluster: Cluster) -> bool:
     return bool(cluster._locks or cluster._backlog or cluster._leases)
 
 
+def count_calls(cluster: Cluster) -> int:
+    """Return how many writes and reads await their result."""
+    return cluster._calls
+
+
 def wake_tasks(cluster: Cluster) -> None:
     """Wake the app's tasks that wait for a change or their turn, or have lost a lock.
 
@@ -324,7 +342,10 @@ def wake_tasks(cluster: Cluster) -> None:
         cluster._watched_revision = 0
         cluster._changed.set()
         cluster._changed.clear()
-    while cluster._backlog and cluster._backlog[0].begin(cluster._replica):
+    while cluster._backlog:
+        call, command, deadline_ms = cluster._backlog[0]
+        if not call.begin(cluster._replica, command, deadline_ms):
+            break
         cluster._backlog.pop(0)
 
 

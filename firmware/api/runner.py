@@ -1,10 +1,10 @@
 """The life cycle of an app, shared by boards and simulated nodes.
 
-The node keeps running whatever the app does. If any of its tasks raises, the app is restarted, with
-exponential backoff unless an outage was the cause. If it blocks the node for a second, or uses the
-memory that Wi-Fi needs, it is stopped and not restarted. If the node crashes repeatedly, it boots
-without the app, so that a new one can be deployed by radio. Each error of the app is printed,
-logged, and sent to clients.
+The node keeps running whatever the app does. If any of its tasks raises, or it runs out of memory,
+the app is restarted, with exponential backoff unless an outage was the cause. If it blocks the node
+for a second, it is stopped and not restarted. If the node crashes repeatedly, it boots without the
+app, so that a new one can be deployed by radio. Each error of the app is printed, logged, and sent
+to clients.
 
 A lock's body must have left before another node can enter. If it has not, or was interrupted, the
 node restarts in a way that releases its pins. However the firmware ends, the app is stopped first.
@@ -30,6 +30,7 @@ from raftnow.firmware.api.cluster import (
     Cluster,
     abandoned_lock,
     begin_stopping,
+    count_calls,
     end_leases,
     held_lock,
     needs_polling,
@@ -50,17 +51,14 @@ if TYPE_CHECKING:
 
 # The violations for which a platform stops an app.
 BLOCKED = "blocked this node for a second"
-MEMORY_EXCEEDED = "took the memory that Wi-Fi needs"
+OUT_OF_MEMORY = "ran out of memory"
 LOCK_OVERDUE = "did not leave the lock %r in time: look for a bare `except:` or a slow `finally`"
 WATCH_MS = const(100)  # between two calls of `watch_locks`; two fit into half of a lock's margin
 INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
-# The heap that an app may hold. `make ram` checks that on a busy node with a full store.
-APP_KB = 8
-GATEWAY_APP_KB = 2  # on a node that can be the MQTT gateway
-_ADVICE = {BLOCKED: "use await asyncio.sleep", MEMORY_EXCEEDED: "it may use %d KB" % APP_KB}
+_CALL_BYTES = const(512)  # at most this much heap for a new task, or for a call that waits
 # These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
 _OUTAGES = (Unavailable, Indeterminate, LockLost)
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
@@ -86,6 +84,10 @@ class _ResetRequest(BaseException):
     """Raised to terminate an app that calls machine.reset."""
 
 
+class _OutOfMemory(BaseException):
+    """Raised to terminate an app that has begun to use the memory that its node needs."""
+
+
 class Run:
     """One run of an app, from its import until its last task has finished.
 
@@ -95,16 +97,20 @@ class Run:
         violation: The violation for which the platform raised that exception, otherwise None.
         interrupt: The first exception that the platform raised to stop the app, or None.
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
+        is_out_of_memory: True once the node lacks memory until this run has ended.
     """
 
     def __init__(self, replica: "Replica", platform: "Platform"):
-        self.cluster = Cluster(replica)
+        self.cluster = Cluster(replica, self._before_growing)
         self.error: BaseException | None = None
         self.violation: str | None = None
         self.interrupt: BaseException | None = None
         self.interrupted: tuple[Lock, str, int] | None = None
+        self.is_out_of_memory = False
         self._platform = platform
         self._tasks = []
+        self._no_memory = _OutOfMemory()  # made while there is memory for it
+        self._load_max = 1  # with more tasks and calls than this, the free memory is measured
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
         self._forced_turns = 0
 
@@ -120,8 +126,30 @@ class Run:
         if not hasattr(coroutine, "send"):
             raise TypeError("coroutine expected")
         self._tasks = [task for task in self._tasks if not task.done()]
+        self._before_growing()
         self._tasks.append(self._platform.create_task(self._guard(coroutine)))
         return self._tasks[-1]
+
+    def _before_growing(self) -> None:
+        """Terminate the app unless there is memory for one more task or call.
+
+        In one time slice, they could otherwise take more than the platform can ever reclaim.
+        """
+        if self.is_out_of_memory:
+            raise asyncio.CancelledError
+        if len(self._tasks) + count_calls(self.cluster) >= self._load_max:
+            self.check_memory()
+            if self.is_out_of_memory:
+                raise self._no_memory  # its traceback shows where
+
+    def check_memory(self) -> None:
+        """Fail the app if it has left the node too little memory. This collects the garbage."""
+        if self.is_out_of_memory:
+            return
+        free_bytes = self._platform.free_memory()
+        self._load_max = len(self._tasks) + count_calls(self.cluster) + free_bytes // _CALL_BYTES
+        if free_bytes < 0:
+            self.fail(self._no_memory, OUT_OF_MEMORY)
 
     async def _guard(self, coroutine: "Any"):
         """Convert an interrupt or sys.exit() into a cancellation.
@@ -131,9 +159,10 @@ class Run:
         """
         try:
             return await coroutine
-        except (Exception, asyncio.CancelledError, GeneratorExit):
-            raise
         except BaseException as error:
+            coroutine = None  # on MicroPython, a finished task would keep all its variables alive
+            if isinstance(error, (Exception, asyncio.CancelledError, GeneratorExit)):
+                raise
             self.fail(error, self._platform.classify(error))
         raise asyncio.CancelledError
 
@@ -151,10 +180,14 @@ class Run:
 
     def fail(self, error: BaseException, violation: str | None = None) -> None:
         """Fail the entire app with `error`: its other tasks may depend on the one that raised."""
+        if isinstance(error, MemoryError):
+            violation = OUT_OF_MEMORY
         if self.error is None:
             self.error, self.violation = error, violation
         if violation is not None and self.interrupt is None:
             self.interrupt = error
+        if violation == OUT_OF_MEMORY:
+            self.is_out_of_memory = True
 
     def on_interrupt(self, violation: str, now_ms: int) -> None:
         """Call this before interrupting the app: that may cut a lock's `finally` block short."""
@@ -187,7 +220,7 @@ class Run:
             if not begin_stopping(self.cluster):
                 return True
             # The node cannot send until a greedy app has freed its memory.
-            self._deadline_ms = now_ms + (0 if self.violation == MEMORY_EXCEEDED else _GRACE_MS)
+            self._deadline_ms = now_ms + (0 if self.is_out_of_memory else _GRACE_MS)
             self._cancel()
         elif held_lock(self.cluster) is not None:
             return True
@@ -200,12 +233,12 @@ class Run:
         for task in self._tasks:
             task.cancel()
 
-    def close(self) -> bool:
-        """Drop what is left of the app. Return False if its memory could not be reclaimed."""
+    def close(self) -> None:
+        """Drop what is left of the app."""
         self._cancel()  # detach the tasks from events that the node's loop may still set
         self._tasks = []
         end_leases(self.cluster)
-        return self._platform.close()
+        self._platform.close()
 
 
 class Runner:
@@ -240,6 +273,7 @@ class Runner:
         self._start_ms: int | None = replica.now_ms()  # of the current or next run; None: never
         self._backoff_ms = _BACKOFF_MIN_MS
         self._is_stable = False
+        self._free_bytes = 0  # for the app, when its current run began
         self._is_retired = False
         self._is_suspended = False  # until the node is repaired, which restarts it
         self._is_halting = False
@@ -292,6 +326,7 @@ class Runner:
             return None
         self._start_ms = now_ms
         self._is_stable = False
+        self._free_bytes = self._platform.free_memory()
         self.run = Run(self._replica, self._platform)
         self._platform.open(self.run)
         self.run.create_task(self.run.main(self._modules[0]))
@@ -357,11 +392,9 @@ class Runner:
     def finish(self) -> None:
         """Unload the app, report why it terminated, and decide whether to restart it."""
         error, violation = self.run.error, self.run.violation
-        is_reclaimed = self.run.close()
+        self.run.close()
         self.run = self._start_ms = None
-        if not is_reclaimed:
-            self.restart_without_app(MEMORY_EXCEEDED)
-        elif isinstance(error, SystemExit):
+        if isinstance(error, SystemExit):
             self._platform.print_line("%s has ended" % self.file)
         elif isinstance(error, _SleepRequest):
             self._prepare_sleep(error)
@@ -372,11 +405,14 @@ class Runner:
                 self._log(error)
             if self.is_replaced():
                 return  # do not report it: clients would blame the next app
+            where = self._locate(error)
             if violation is None:
-                self._retry(error)
+                self._retry("%s: %s" % (where, _describe(error)), isinstance(error, _OUTAGES))
+            elif violation == OUT_OF_MEMORY:
+                text = "%s %s and was stopped: %d KB were free for its code, data and tasks"
+                self._retry(text % (where, violation, max(0, self._free_bytes) // 1024))
             else:
-                details = self._locate(error), violation, _ADVICE[violation]
-                self._give_up("%s %s and was stopped: %s" % details)
+                self._give_up("%s %s and was stopped: use await asyncio.sleep" % (where, violation))
 
     def restart_without_app(self, violation: str) -> None:
         """Restart the node without the app, which could not be stopped."""
@@ -441,9 +477,8 @@ class Runner:
             return text % self.file
         return None
 
-    def _retry(self, error: BaseException) -> None:
-        text = "%s: %s" % (self._locate(error), _describe(error))
-        if isinstance(error, _OUTAGES):
+    def _retry(self, text: str, is_outage: bool = False) -> None:
+        if is_outage:
             self._platform.print_line(text)
             delay_ms = _BACKOFF_MIN_MS
         else:

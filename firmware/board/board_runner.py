@@ -16,9 +16,10 @@ import micropython
 import vfs
 
 from raftnow.firmware.api.cluster import wake_tasks
-from raftnow.firmware.api.runner import MEMORY_EXCEEDED, POWER_FUNCTIONS, Run, Runner
+from raftnow.firmware.api.runner import OUT_OF_MEMORY, POWER_FUNCTIONS, Run, Runner
 from raftnow.firmware.board import stopper, supervisor
-from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS, measure_heap
+from raftnow.firmware.board.housekeeping import RESERVE_BYTES
+from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
 
 _SLOW_MS = const(100)  # two heartbeats: warn if the app runs longer than this without `await`
 _PAUSE_MS = const(250)  # an idle app is supervised this often
+_MEASURE_MS = const(1000)  # between two measurements of the heap
+_MEASURE_LOW_MS = const(250)  # the same while little of it is free
 _WARN_MS = const(10000)  # minimum interval between warnings
 _FOLDER = "/program"  # where the modules of a deployed app are mounted
 _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
@@ -65,6 +68,8 @@ class BoardPlatform:
         self._stopper: stopper.Stopper | None = None
         self._ctrl_c: BaseException | None = None  # the user's, if it has hit the app
         self._is_halting = False
+        self._measure_ms = time.ticks_ms()  # when the next measurement is due
+        node.garbage.forget_lowest()
         self._runner = Runner(replica, apps, self, supervisor.get_crashes(), is_boot)
 
     def run_until_replaced(self) -> None:
@@ -72,19 +77,22 @@ class BoardPlatform:
         runner = self._runner
         self._keep_reserve()
         while not runner.is_replaced():
-            run = runner.start_if_due()
-            if run is not None:
+            if runner.start_if_due() is not None:
                 self._node.has_run_app = True
                 self._node.driver.send_heartbeat()  # importing the app blocks
-                self._run_tasks(run)
-                self._node.driver.send_heartbeat()  # and so do unloading it and printing its error
+                self._run_tasks()
+                if not stopper.is_wifi_short():
+                    self._node.driver.send_heartbeat()  # so do unloading it and logging its error
                 runner.finish()
+                self._return_memory_to_wifi()
             else:
                 self._node.step()
         unmount(self._path)
 
-    def _run_tasks(self, run: Run) -> None:
+    def _run_tasks(self) -> None:
         """Run the app until it terminates. If the firmware ends first, stop the app."""
+        run = self._runner.run  # no caller may hold it: see `_return_memory_to_wifi`
+        assert run is not None
         watch = self._stopper = stopper.Stopper(self._runner)
         try:
             self._run_loop(run, watch)
@@ -131,8 +139,9 @@ class BoardPlatform:
             if violation is None and began_ms is not None:
                 warning.check(began_ms)
             # Sending needs the memory that a greedy app holds.
-            if not self._is_halting and run.violation != MEMORY_EXCEEDED:
+            if not self._is_halting and not run.is_out_of_memory:
                 self._run_node(_longest_pause_ms(run))
+                self._check_memory(run)
             if not self._runner.supervise():
                 return
             began_ms = time.ticks_ms()
@@ -152,6 +161,28 @@ class BoardPlatform:
             if wait_ms <= 0 or raft.applied_index != applied_index or raft.leader != leader:
                 return
 
+    def _check_memory(self, run: Run) -> None:
+        """Find an app that grows slowly, before the node's own objects spill out of the heap."""
+        if time.ticks_diff(time.ticks_ms(), self._measure_ms) >= 0:
+            run.check_memory()
+
+    def _return_memory_to_wifi(self) -> None:
+        """Free the area that the ended app has added to the heap, if any. Restart if that fails.
+
+        MicroPython frees only an area in which no object is left. Until then, the node cannot send.
+        """
+        if not stopper.is_wifi_short():
+            return
+        asyncio.new_event_loop()  # the last one was made while the heap was full
+        self._node.driver.replica.drop_cancelled()
+        # Without memory, MicroPython reuses one static exception, which keeps its last traceback.
+        micropython.heap_lock()
+        MemoryError()  # this resets it
+        micropython.heap_unlock()
+        gc.collect()
+        if stopper.is_wifi_short():
+            self._runner.restart_without_app(OUT_OF_MEMORY)
+
     def _keep_reserve(self) -> None:
         """Reserve flash for the next app, as this one may fill the rest."""
         self._node.apps.write_files(self._files.keep_reserve())
@@ -161,19 +192,27 @@ class BoardPlatform:
     def load(self, number: int) -> list[str]:
         if not number and "app.py" in os.listdir("/"):
             return ["app"]
-        return mount(self._files, number, measure_heap())
+        return mount(self._files, number, max(0, self.free_memory()))
 
     def open(self, run: Run) -> None:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
         _replace(run.create_task, _reject_nested_loop, run.power_functions())
 
-    def close(self) -> bool:
-        asyncio.new_event_loop()
+    def close(self) -> None:
+        # asyncio keeps these references to the run, and to its last task.
+        core: Any = asyncio.core  # type: ignore[not in the stubs]
+        core.new_event_loop().set_exception_handler(None)
+        core._exc_context["exception"] = core._exc_context["future"] = None
         for name in _app_modules() - self._modules:
             del sys.modules[name]
         gc.collect()
-        return not stopper.is_wifi_short()
+
+    def free_memory(self) -> int:
+        free_bytes = self._node.measure_heap()
+        pause_ms = _MEASURE_MS if free_bytes > RESERVE_BYTES else _MEASURE_LOW_MS
+        self._measure_ms = time.ticks_add(time.ticks_ms(), pause_ms)
+        return free_bytes
 
     def create_task(self, coroutine: "Any") -> "asyncio.Task":
         return _create_task(coroutine)

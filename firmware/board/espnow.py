@@ -20,6 +20,7 @@ This module works around the following pitfalls of `espnow` (measured on v1.27.0
   which `is_silent` signals.
 """
 
+import gc
 import random
 import time
 
@@ -144,6 +145,8 @@ class EspNowRadio:
         self._start()
 
     def _start(self):
+        # So that no collection gives a part of the old receive buffer away: the new one needs it.
+        gc.collect()
         self.espnow.active(False)
         self._complete = 0
         self._is_odd = False

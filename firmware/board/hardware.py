@@ -1,6 +1,7 @@
 """An ESP32 as the hardware of a node."""
 
 import gc
+import io
 import os
 import time
 
@@ -12,15 +13,22 @@ from raftnow.firmware.board.espnow import EspNowRadio, random_below
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.board.housekeeping import IdleGc
 from raftnow.firmware.board.identity import ChipIdentity
-from raftnow.firmware.board.loop import measure_heap
+from raftnow.firmware.board.loop import free_for_app
 from raftnow.firmware.config import ConfigError
 from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.board.led import Led
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Router
+
+# Of ESP-IDF's memory, Wi-Fi keeps a third. On an ESP32 that is 32 KB, of which a full send queue
+# needs 10. With a router, it keeps at least what MicroPython itself would leave it there.
+_ROUTER_BYTES = const(42_500)
+_AREA_MAX = const(256_000)  # with PSRAM: the collection of megabytes would disturb elections
+_ANCHOR_BYTES = const(32)  # MicroPython 1.27 frees an area in which only the first block is in use
 
 
 class Board:
@@ -35,8 +43,10 @@ class Board:
         self.identity = ChipIdentity()
         channel = self.identity.channel() or config.channel
         self.radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
+        anchor = grow_heap(config.app_wifi or config.gateway is not None)
         self.files = Files()
-        self.garbage = IdleGc(gc.collect, measure_heap)  # before the journal leaves its garbage
+        self.garbage = IdleGc(gc.collect, free_for_app)  # before the journal leaves its garbage
+        self.garbage.anchor = anchor
         self.clock_ms = supervisor.clock.now_ms
         self.random_below = random_below
         self.random_bytes = os.urandom
@@ -53,6 +63,24 @@ class Board:
         from raftnow.firmware.board.wifi import Router
 
         return Router(self.radio, self._gateway.wifi, self._gateway.wifi_password)
+
+
+def grow_heap(uses_router: bool) -> bytes:
+    """Give MicroPython's heap its second area: all that Wi-Fi, which has started, can spare.
+
+    MicroPython makes a new area as large as the allocation that needs it, and at least as large as
+    the heap so far. So one large allocation chooses the size, unless the heap has already grown.
+
+    Returns:
+        An object in that area. It must be kept, or the area is freed whenever it is empty.
+    """
+    regions = esp32.idf_heap_info(esp32.HEAP_DATA)
+    free_bytes = sum([region[1] for region in regions])
+    kept_bytes = max(free_bytes // 3, _ROUTER_BYTES if uses_router else 0)
+    size = min(free_bytes - kept_bytes, max([region[2] for region in regions]), _AREA_MAX)
+    # `read` allocates what is asked for, and keeps only what it gets. The area needs 4 % more.
+    source = io.BytesIO(bytes(_ANCHOR_BYTES))
+    return source.read(max(0, size - size // 25))  # type: ignore[unknown to the stubs]
 
 
 def set_cpu_mhz(mhz: int) -> None:

@@ -12,9 +12,12 @@ _CLUSTER_FRAMES = 1000  # a cluster sends this many in minutes, an unrelated sen
 # The threshold for automatic collection, in bytes. MicroPython allocates at the lowest free
 # address, so the free heap beyond this much stays in one block, which `make ram` measures.
 GARBAGE_MAX = 18_000
-# With more heap in use than this, as on the active gateway, an ESP32 needs a lower threshold.
-_CROWDED_BYTES = 84_000
-_CROWDED_GARBAGE_MAX = 8000
+# With little free heap the threshold is lower: it spares this much, or at least half. That costs
+# time, but objects that live long would otherwise be scattered until no gap holds 500 bytes.
+_BLOCK_BYTES = 10_000
+# An app must leave this much heap free: for gaps that are too small to use, and for what the node
+# allocates until the next measurement. With 4 KB, the heap of a busy gateway overflowed.
+RESERVE_BYTES = 6144
 _GARBAGE_FRAMES = 16  # their garbage and that of one write stay below GARBAGE_MAX
 _MEASURE_FRAMES = 512  # between two measurements of the heap
 _OVERDUE_FRAMES = 64  # a measurement waits this long for a quiet moment
@@ -85,9 +88,9 @@ class RadioCheck:
         return None
 
 
-def garbage_max(used_bytes: int) -> int:
-    """Return the threshold for automatic collection, given the heap in use after a collection."""
-    return GARBAGE_MAX if used_bytes < _CROWDED_BYTES else _CROWDED_GARBAGE_MAX
+def garbage_max(free_bytes: int) -> int:
+    """Return the threshold for automatic collection, given the free heap after a collection."""
+    return min(GARBAGE_MAX, max(free_bytes - _BLOCK_BYTES, free_bytes // 2, RESERVE_BYTES // 2))
 
 
 class IdleGc:
@@ -97,29 +100,43 @@ class IdleGc:
 
     Args:
         collect: Runs a garbage collection.
-        measure: Returns the free heap in bytes. This scans the heap, and takes milliseconds.
+        measure: Returns the bytes that are free for the app. It takes milliseconds.
+
+    Attributes:
+        anchor: The result of firmware.board.hardware.grow_heap, which must stay alive.
     """
+
+    anchor = b""
 
     def __init__(self, collect: "Callable[[], object]", measure: "Callable[[], int]"):
         self._collect = collect
         self._measure = measure
-        self._measure_at = 0
-        self._collect_now(0)
+        self._free: tuple[int, int] | None = None
+        self.measure(0)
 
-    def free(self) -> int:
-        """Return the free heap in bytes after a recent collection."""
+    def free(self) -> tuple[int, int] | None:
+        """Return the result of the latest measurement, and the lowest since `forget_lowest`."""
         return self._free
+
+    def forget_lowest(self) -> None:
+        """Forget the measurements so far, because another app begins."""
+        self._free = None
 
     def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
         """Collect if that is due after `frames` since boot and `is_quiet()`; return True if so."""
         if frames < self._due or frames < self._measure_at + _OVERDUE_FRAMES and not is_quiet():
             return False
-        self._collect_now(frames)
+        if frames >= self._measure_at:
+            self.measure(frames)
+        else:
+            self._collect()
+            self._due = frames + _GARBAGE_FRAMES
         return True
 
-    def _collect_now(self, frames: int):
+    def measure(self, frames: int) -> int:
+        """Collect now, after `frames` since boot. Return the bytes that are free for the app."""
         self._collect()
-        self._due = frames + _GARBAGE_FRAMES
-        if frames >= self._measure_at:
-            self._free = self._measure()
-            self._measure_at = frames + _MEASURE_FRAMES
+        self._due, self._measure_at = frames + _GARBAGE_FRAMES, frames + _MEASURE_FRAMES
+        free_bytes = self._measure()
+        self._free = free_bytes, min(free_bytes, self._free[1]) if self._free else free_bytes
+        return free_bytes

@@ -4,8 +4,10 @@ import gc
 import select
 from time import sleep_ms, ticks_add, ticks_diff, ticks_ms
 
+import esp32
+
 from raftnow.firmware.board import supervisor
-from raftnow.firmware.board.housekeeping import RadioCheck, garbage_max
+from raftnow.firmware.board.housekeeping import RESERVE_BYTES, RadioCheck, garbage_max
 from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
@@ -53,7 +55,7 @@ class MainLoop:
         self._led = led
         self._poller = select.poll()
         self._poller.register(radio.espnow, select.POLLIN)
-        self._garbage = garbage
+        self.garbage = garbage
         self._check_ms = 0
         self._is_quiet = driver.is_quiet
         self._radio_check = RadioCheck(radio)
@@ -96,12 +98,16 @@ class MainLoop:
         radio = self._radio
         timeout_ms = self.driver.sleep_ms()
         if timeout_ms:
-            if not self._garbage.collect_if_quiet(radio.received + radio.sent, self._is_quiet):
+            if not self.garbage.collect_if_quiet(radio.received + radio.sent, self._is_quiet):
                 self._poller.ipoll(min(wait_ms, timeout_ms))  # unlike poll(), it allocates no list
             return
         end = ticks_add(ticks_ms(), min(wait_ms, self.driver.idle_ms()))
         while not radio.espnow.any() and ticks_diff(end, ticks_ms()) > 0:
             sleep_ms(1)  # a busy wait on a chip, as it is shorter than a tick
+
+    def measure_heap(self) -> int:
+        """Collect the garbage, and return the bytes that are free for the app. Takes over 10 ms."""
+        return self.garbage.measure(self._radio.received + self._radio.sent)
 
     def _check(self, due_ms: int, now_ms: int) -> None:
         self._check_ms = now_ms + _CHECK_MS
@@ -116,7 +122,13 @@ class MainLoop:
             supervisor.restart(failure, is_crash=self.has_run_app)
 
 
-def measure_heap() -> int:
-    """Adapt the collector's threshold to the heap in use, and return the free heap in bytes."""
-    gc.threshold(garbage_max(gc.mem_alloc()))  # mem_free also counts memory that Wi-Fi needs
-    return gc.mem_free()
+def free_for_app() -> int:
+    """Return the bytes that the app may still allocate, and adapt the collector's threshold.
+
+    Call it after a collection. The result is negative if the node's reserve is in use.
+    """
+    # mem_free also counts ESP-IDF's largest free block, which Wi-Fi needs.
+    largest = max([region[2] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])
+    free_bytes = gc.mem_free() - largest
+    gc.threshold(garbage_max(free_bytes))
+    return free_bytes - RESERVE_BYTES

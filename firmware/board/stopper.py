@@ -1,10 +1,11 @@
-"""Interruption of an app that blocks the board for a second, or uses memory that Wi-Fi needs.
+"""Stopping an app that blocks the board for a second, or has taken memory that Wi-Fi needs.
 
 A timer checks the app, even while it sleeps or computes, and sends it a Ctrl-C, so the traceback
 shows where the app was. The Ctrl-C comes from a second console that is attached only for that
 moment. If the app catches it, another one is sent. The same timer watches the app's locks.
 """
 
+import gc
 import io
 import os
 import time
@@ -16,7 +17,7 @@ from raftnow.firmware.api.runner import (
     BLOCKED,
     INTERRUPTS_MAX,
     LOCK_OVERDUE,
-    MEMORY_EXCEEDED,
+    OUT_OF_MEMORY,
     WATCH_MS,
     Runner,
 )
@@ -27,8 +28,8 @@ _BLOCKED_MS = const(800)  # leaves time for the next check, so an app is stopped
 _LOADING_MS = const(5000)  # a large app takes seconds to compile
 _ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
 _WAITS_MAX = const(7)  # consecutive checks during which the node does not let the app run
-# In bytes. MicroPython's heap grows into ESP-IDF's memory in large steps: one leaves 40 KB, the
-# next only 1.5 KB. Of the 40 KB, queued frames may use 10, and an active gateway on Wi-Fi 13.
+# In bytes. An allocation that does not fit into the heap makes MicroPython add an area, which takes
+# almost all that `hardware.grow_heap` has left. Queued frames need 10 KB, an active gateway 13.
 _WIFI_NEEDS = const(12_000)
 _COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
 
@@ -152,8 +153,8 @@ class Stopper:
             self._why = self._why or BLOCKED
         elif is_overdue and time.ticks_diff(ticks, self._began_ms) >= WATCH_MS // 2:
             self._why = self._why or LOCK_OVERDUE
-        elif self._why is None or self._interrupts:
-            return
+        else:
+            return  # lack of memory can wait for `end_slice`: an interrupt could hit a lock
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
             self._runner.restart_without_app(self._why)
@@ -165,7 +166,9 @@ class Stopper:
     def _check_memory(self):
         # Memory is freed only after the app terminates, so an app being stopped may still hold it.
         if self._earlier_why is None and is_wifi_short():
-            self._why = MEMORY_EXCEEDED
+            gc.collect()  # the new area may have been needed for a moment only
+            if is_wifi_short():
+                self._why = OUT_OF_MEMORY
 
 
 def is_wifi_short():

@@ -45,6 +45,7 @@ class Config:
         collector: A firmware.config.collector.CollectorSettings.
         faults: True if clients may inject faults.
         relay: False if the node must neither relay frames nor ask for that.
+        app_wifi: True if the app joins a Wi-Fi network, for which the node must leave memory.
         id: The node id (1..223).
         name: The node's name, or "" if it has none.
         cluster: The cluster's name.
@@ -87,6 +88,7 @@ class Config:
             return
         self.faults = pop_choice(values, "faults", (False, True))
         self.relay = pop_choice(values, "relay", (True, False))
+        self.app_wifi = pop_choice(values, "app_wifi", (False, True))
         self.id = pop_int(values, "id", 1, FIRST_CLIENT_ID - 1)
         self.name = check_node_name(values.pop("name"), self.id) if "name" in values else ""
         self.cluster = values.pop("cluster", None)

@@ -283,6 +283,11 @@ class Replica:
         self._for_update().set_time(self.now_ms())
         return self.proposals.propose(command, answer, fence)
 
+    def drop_cancelled(self) -> None:
+        """Forget the proposals that were cancelled now, instead of in the next step."""
+        self._for_update()
+        self.proposals.tick()
+
     def read(self, done: "Callable[[int], object]", level: int = LINEARIZABLE) -> None:
         """Start a read of the state machine.
 

@@ -12,18 +12,21 @@ if TYPE_CHECKING:
 
 
 class Status:
-    """The status reporter for `replica`. `free_heap()` returns the free heap in bytes."""
+    """The status reporter for `replica`. `free_heap` is that of its Hardware."""
 
-    def __init__(self, replica: "Replica", raft: "Raft", free_heap: "Callable[[], int]") -> None:
+    def __init__(
+        self, replica: "Replica", raft: "Raft", free_heap: "Callable[[], tuple[int, int] | None]"
+    ) -> None:
         self._replica = replica
         self._raft = raft
         self._free_heap = free_heap
         self._digest = replica.state_machine.digest()
         self._digest_index = 0
 
-    def heap_units(self) -> int:
-        """Return the free heap in units of 64 bytes, as frames carry it."""
-        return min(self._free_heap() >> 6, 0xFFFF)
+    def heap_field(self) -> int:
+        """Return the field `heap` of a frame (raft.message)."""
+        free = self._free_heap()
+        return 0 if free is None else _heap_byte(free[0]) | _heap_byte(free[1]) << 8
 
     def digest(self) -> int:
         """Return the digest of the state machine at the applied index."""
@@ -72,8 +75,12 @@ class Status:
         status.applied_index = raft.applied_index
         status.digest = self.digest()
         status.uptime_s = self.uptime_s(now_ms)
-        status.heap = self.heap_units()
+        status.heap = self.heap_field()
         status.part = part
         status.total = len(data)
         status.offset = min(offset, len(data))
         status.data = data[status.offset : status.offset + size]
+
+
+def _heap_byte(free_bytes: int) -> int:
+    return 1 + min(max(0, free_bytes >> 10), 254)

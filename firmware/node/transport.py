@@ -333,7 +333,7 @@ class Transport:
             message.digest = self._status.digest()
             message.check_index = self._corruption.index
             message.check_digest = self._corruption.digest
-            message.heap = self._status.heap_units()
+            message.heap = self._status.heap_field()
             message.rssi = self._leader_rssi
             message.flags |= self.relay.ack_flags
             if not message.flags & codes.SUCCESS:

@@ -64,6 +64,10 @@ SETTINGS = Section(
         "cpu_mhz": (int, "The CPU frequency, as far as the chip supports it."),
         "watchdog_s": (int, "How long a board may hang before the watchdog resets it."),
         "relay": (bool, "Whether nodes relay frames for those out of the leader's range."),
+        "app_wifi": (
+            bool,
+            "Whether the app joins a Wi-Fi network, which costs it some memory.",
+        ),
         "bytes_max": (int, "The capacity of the store. It is fixed when the cluster is created."),
         "ephemeral_s": (int, "How long ephemeral keys outlive their node's last contact."),
         "planned_voters": (int, "The target number of voters: 1, 3, 5 or 7."),

@@ -9,7 +9,7 @@ COMMIT = "commit"
 REBOOT = "reboot"
 SILENT = "silent"
 BACK = "back"
-FAILURE = "app"  # an error in a node's app
+FAILURE = "app"  # an error in a node's app, or a warning that its memory is low
 ALARM = "alarm"
 NOTE = "note"  # added by this host: a command's result, or an injected fault
 

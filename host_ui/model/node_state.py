@@ -13,6 +13,10 @@ ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "foll
 ROLE_SIGNS |= {"learner": "○", None: "·"}
 DISTANT = "far from collector"  # shown instead of the role of a node that `is_distant`
 
+# A burst of writes can take this much more than a quiet cluster needs, and the app is then stopped.
+LOW_MEMORY_KB = 3
+LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
+
 
 @dataclass(slots=True)
 class NodeState:
@@ -38,7 +42,8 @@ class NodeState:
     lock_holders: dict[str, int] = field(default_factory=dict)  # lock: node id, as of `store`
     ephemeral_owners: dict[Key, int] = field(default_factory=dict)  # key: node id, as of `store`
     changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
-    heap: int | None = None  # bytes free
+    free_kb: int | None = None  # the heap that its app may still allocate; unknown if simulated
+    lowest_free_kb: int | None = None  # since that app was first started
     uptime_s: int | None = None
     rssi: int | None = None  # dBm, at the collector
     leader_rssi: int | None = None  # dBm, of the leader's frames at this node
@@ -66,6 +71,10 @@ class NodeState:
         if self.role == FOLLOWER and not self.votes:
             return "learner"
         return None if self.role is None else ROLE_NAMES[self.role]
+
+    @property
+    def is_low_on_memory(self) -> bool:
+        return self.lowest_free_kb is not None and self.lowest_free_kb < LOW_MEMORY_KB
 
     @property
     def outdated(self) -> bool:

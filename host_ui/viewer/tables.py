@@ -193,6 +193,10 @@ def _up(node: NodeState) -> str | None:
     return f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
 
 
+def _lowest_free(node):
+    return "⚠ %d" % node.lowest_free_kb if node.is_low_on_memory else node.lowest_free_kb
+
+
 def _app(node: NodeState) -> str | None:
     if node.percent is not None:
         return f"next: {node.percent} %"
@@ -235,7 +239,16 @@ FACTS = (
         lambda b: b.leader_rssi,
     ),
     ("lost, %", "The share of the node's frames that did not reach this host.", _loss),
-    ("memory, KiB", "The node's free memory.", lambda b: b.heap and b.heap // 1024),
+    (
+        "free, KB",
+        "The memory that the node's app may still allocate. Simulated nodes cannot tell.",
+        lambda b: b.free_kb,
+    ),
+    (
+        "lowest, KB",
+        "Its lowest value with this app. An app that needs more than is free is stopped.",
+        _lowest_free,
+    ),
     ("flash, years", "Estimated flash lifetime at the current write rate.", _flash),
     ("uptime", "Time since the node started, h:mm:ss.", _up),
     (

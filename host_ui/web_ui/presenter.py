@@ -12,6 +12,7 @@ from raftnow.host_ui.model.lessons import LESSONS, Lesson
 from raftnow.host_ui.model.log_table import log_table
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_actions import NodeActions
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.scene import (
     GONE,
@@ -122,6 +123,7 @@ class Presenter:
             "term": seen.term,
             "parts": [_part(part) for part in seen.parts],
             "app_error": node.app_error or "",
+            "memory": _memory(node),
             "offers": [offer for name, offer in offers.items() if name == "power" or not is_gone],
         }
 
@@ -264,6 +266,13 @@ def _accepts(method: Callable, args: list) -> bool:
         and (kind is str or abs(arg) < NUMBER_MAX)  # False for NaN, too
         for arg, kind in zip(args, kinds, strict=True)
     )
+
+
+def _memory(node: NodeState) -> str:
+    if node.free_kb is None:
+        return ""
+    text = "%d KB free for the app, lowest %d KB" % (node.free_kb, node.lowest_free_kb or 0)
+    return "⚠ " * node.is_low_on_memory + text
 
 
 def _part(part: dict) -> dict:

@@ -36,8 +36,9 @@ def latency(writes=60, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLASH_
     return {"rows": rows}
 
 
-def throughput(tasks=(1, 8, 32), seconds=10, nodes=5, mhz=MHZ, flash_mhz=FLASH_MHZ):
+def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, mhz=MHZ, flash_mhz=FLASH_MHZ):
     """Committed writes per second, when each node's app has `tasks` that write without a pause.
+    `make ram` shows that eight such tasks fit into the heap of a node that is no gateway.
 
     `fairness` is the slowest node's writes divided by the fastest node's.
     """

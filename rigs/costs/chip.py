@@ -84,6 +84,8 @@ class MeasuredChip(OfficialInterpreter):
         busy_us: The time that was not spent waiting.
     """
 
+    scripts: tuple[pathlib.Path, ...] = (_ON_CHIP,)  # these are frozen in, and the last one is run
+
     def __init__(
         self,
         node: SimulatedNode,
@@ -110,7 +112,7 @@ class MeasuredChip(OfficialInterpreter):
             *(self._receive, self._send, self._poll, self._watch, self._program, self._erase),
             *(self._answered, self._returned, self._calibrated),
         )
-        super().__init__(_application(), heap_bytes)
+        super().__init__(self._application(), heap_bytes)
         self._hooks, self._counter = count_instructions(self._cpu)
         journal = timing.erased_partition()
         node.initialize_journal(RingStorage(journal))
@@ -119,10 +121,18 @@ class MeasuredChip(OfficialInterpreter):
         self.put(_CONFIG, json.dumps(node.world.config_of(node.id)).encode().ljust(1024))
         self.put(_ERASED, ERASED)
 
+    def sources(self) -> dict[str, bytes]:
+        """Return {name: source} of what runs on the chip besides the firmware."""
+        paths = *self.scripts, STUB_HARDWARE, pathlib.Path(probes.__file__)
+        return {path.name: path.read_bytes() for path in paths}
+
+    def _application(self) -> bytes:
+        return _with_sources(tuple(self.sources().items()))
+
     def boot(self) -> None:
         """Run the firmware until `on_time` raises Finished. Raises ProgramError if it fails."""
         try:
-            self.run(_ON_CHIP.stem, _LIMIT_S)
+            self.run(self.scripts[-1].stem, _LIMIT_S)
         except Finished:
             pass
 
@@ -303,9 +313,8 @@ def _size(argument: int) -> int:
 
 
 @functools.cache
-def _application() -> bytes:
-    paths = _ON_CHIP, STUB_HARDWARE, pathlib.Path(probes.__file__)
-    return with_firmware({path.name: path.read_bytes() for path in paths})
+def _with_sources(sources: tuple[tuple[str, bytes], ...]) -> bytes:
+    return with_firmware(dict(sources))
 
 
 def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:

@@ -99,6 +99,10 @@ class ESPNow(StubESPNow):
         return self.sent, self.sent, 0, self.received + shared[_WAITING], 0
 
 
+def ipoll(ms):
+    trap(_POLL | ms)
+
+
 def mark(move, kind, frame_type, size):
     is_leader = raft.role == _LEADER
     trap(TRAP | move << 25 | kinds[kind] | frame_type << 15 | is_leader << 14 | size)
@@ -166,15 +170,20 @@ def attach(driver):
     driver.replica.propose = propose_and_note
 
 
-put_files(Partition(1), {"config.json": config, "app.py": "from measured_app import main"})
-put_modules(mac, Partition(0), ESPNow, lambda ms: trap(_POLL | ms))
-sys.modules["measured_app"] = Fake(main=main)
+def boot():
+    put_files(Partition(1), {"config.json": config, "app.py": "from measured_app import main"})
+    put_modules(mac, Partition(0), ESPNow, ipoll)
+    sys.modules["measured_app"] = Fake(main=main)
 
-from raftnow.firmware import start  # noqa: E402
-from raftnow.firmware.node import driver  # noqa: E402
+    from raftnow.firmware import start
+    from raftnow.firmware.node import driver
 
-start_driver = driver.Driver.start
-driver.Driver.start = lambda self: (attach(self), start_driver(self))
-run, problem = start.start(None)
-assert run, problem
-run()
+    start_driver = driver.Driver.start
+    driver.Driver.start = lambda self: (attach(self), start_driver(self))
+    run, problem = start.start(None)
+    assert run, problem
+    run()
+
+
+if __name__ == "__main__":  # rigs/ram imports the hardware
+    boot()

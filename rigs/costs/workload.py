@@ -12,7 +12,7 @@ from raftnow.tools.demo.world import Unchecked
 from raftnow.tools.sim.world import OUTSIDER, World
 from rigs.costs.chip import Finished, MeasuredChip
 
-_CHIP = 1  # the id of the measured node
+CHIP = 1  # the id of the measured node
 _NODES, _MOST_NODES = 5, NODES_MAX
 _KEYS = 250
 _LIMIT_US = 30_000_000
@@ -24,32 +24,41 @@ class _NoChecks(Unchecked):
     answers = deque(maxlen=0)
 
 
-class _Peers(World):
+class Peers(World):
     checks_class = _NoChecks  # they would miss the measured node's votes and log
 
     def _boot(self, node):
-        if node.id != _CHIP:
+        if node.id != CHIP:
             super()._boot(node)
 
 
-class _Workload:
+class Workload:
     """A run of the script `_play` on a chip at `mhz`. `chip` has the measurements."""
 
     heap_bytes: int
 
     def __init__(self, mhz: int, on_progress: Callable[[str], object]) -> None:
         self._on_progress = on_progress
-        self._world = world = _Peers(1, _NODES, boot_spread_ms=0)
+        self._world = world = self._new_world()
         self._is_connected = True
         self._written = 0
         self._script = self._boot_and_play()
         self._condition: Callable[[], object] = lambda: True
         self._limit_us = _LIMIT_US
-        self.chip = MeasuredChip(
-            world.nodes[_CHIP], mhz, self.heap_bytes, self._advance, self._from_chip
-        )
-        world.add_listener(lambda frame: self._is_connected and self.chip.enqueue_frame(frame))
+        self.chip = self._new_chip(mhz)
+        world.add_listener(self._to_chip)
         self.chip.boot()
+
+    def _new_world(self) -> Peers:
+        return Peers(1, _NODES, boot_spread_ms=0)
+
+    def _new_chip(self, mhz: int) -> MeasuredChip:
+        node = self._world.nodes[CHIP]
+        return MeasuredChip(node, mhz, self.heap_bytes, self._advance, self._from_chip)
+
+    def _to_chip(self, frame: bytes) -> None:
+        if self._is_connected:
+            self.chip.enqueue_frame(frame)
 
     def _from_chip(self, frame: bytes) -> None:
         if self._is_connected:
@@ -58,7 +67,7 @@ class _Workload:
     def _advance(self, now_us: int) -> None:
         self._world.run_until(max(now_us, self._world.now_us) / 1000)
         if now_us > self._limit_us:
-            raise RuntimeError("the measured node makes no progress:\n" + self.chip.output())
+            raise RuntimeError(self.chip.output() + "the measured node makes no progress")
         if self._condition():
             self._limit_us = now_us + _LIMIT_US
             self._condition = next(self._script)
@@ -82,9 +91,9 @@ class _Workload:
 
     def _lead(self) -> Script:
         for _ in range(20):
-            if self._peer().raft.leader == _CHIP:
+            if self._peer().raft.leader == CHIP:
                 return
-            self._world.transfer(_CHIP)
+            self._world.transfer(CHIP)
             yield from self._pause(500)
         raise RuntimeError("the measured node does not become the leader")
 
@@ -109,7 +118,7 @@ class _Workload:
             yield from self._pause(10 + 5 * batch)
 
 
-class Everyday(_Workload):
+class Everyday(Workload):
     """Idling, writes and reads with an almost empty store, and then a growing cluster.
 
     Attributes:
@@ -117,7 +126,7 @@ class Everyday(_Workload):
         policy: MeasuredChip.policy, with five nodes.
     """
 
-    heap_bytes = 112 * 1024  # an ESP32's heap starts at 56 KB, and doubles while a node boots
+    heap_bytes = 128 * 1024  # an ESP32's heap, and room for the fake hardware
 
     def _play(self) -> Script:
         self.observed: dict[str, float] = {}
@@ -154,7 +163,7 @@ class Everyday(_Workload):
             yield from self._pause(60)
 
 
-class Snapshots(_Workload):
+class Snapshots(Workload):
     """Packing, saving, sending and installing snapshots, while the store fills up."""
 
     heap_bytes = 320 * 1024  # for large objects, a board's heap would grow

@@ -114,12 +114,30 @@ def app_environment_parts():
     models = {name: model for name, model in chips.MODELS.items() if model.app_kb()}
     models["any chip" + chips.WITH_PSRAM] = chips.PSRAM
     rows = [
-        (name, model.app_kb(), model.app_kb(True), "yes" if model.has_tls else "no")
+        (
+            name,
+            model.app_kb(),
+            model.app_kb(app_wifi=True),
+            model.app_kb(True),
+            "yes" if model.has_tls else "no",
+        )
         for name, model in models.items()
     ]
-    head = "chip", "heap for an app, KB", "on a node that may be the gateway", "memory for TLS"
+    head = (
+        "chip",
+        "heap for an app, KB",
+        "with `app_wifi`",
+        "on a node that may be the gateway",
+        "memory for TLS",
+    )
+    fewer_kb = chips.APP_KB - chips.LARGE_APP_KB
+    tasks = "A task takes %d bytes, or %d while it waits in `set`. The figure for a gateway is for"
+    tasks += " %d writing tasks instead of eight.\nWith only one, an app may hold %d KB more."
+    tasks += " In a cluster of 15 nodes, it may hold %d KB less.\n"
+    task_bytes = [_ram_results()["basics"][name] for name in ("task_bytes", "waiting_task_bytes")]
     return {
         "size": table(head, [[str(cell) for cell in row] for row in rows]),
+        "tasks": tasks % (*task_bytes, chips.GATEWAY_TASKS, chips.FEW_TASKS_KB, fewer_kb),
         "bundle": "An app has at most %d KB of compiled code, libraries included.\n"
         % (apps.SIZE_MAX // 1024),
     }
@@ -132,20 +150,33 @@ def fuzz_tables():
     return {"fuzz profiles": table(("profile", "runs of %d" % block, "what is special"), rows)}
 
 
+def _ram_results() -> dict:
+    return json.loads((ROOT / "rigs" / "ram" / "results.json").read_text())
+
+
 def internals_tables():
     """Return {name: Markdown} for docs/design/internals.md, from the last `make ram`."""
-    results = json.loads((ROOT / "rigs" / "ram" / "results.json").read_text())
+    results = _ram_results()
+
+    def row(case: str, text: str) -> tuple:
+        found = results[case]
+        held = "%d KB" % (found["app_bytes"] // 1024) if found["app_bytes"] else "its own"
+        heap = "%.0f KB" % (found["heap_bytes"] / 1000)
+        block = "%.1f KB" % (found["largest_block_bytes"] / 1024)
+        allocation = "%d bytes" % found["largest_allocation_bytes"]
+        return "`%s`" % case, text, heap, held, "%d KB" % found["spare_kb"], block, allocation
+
     heap = [
-        (text, *("%.1f" % (results[prefix + name] / 1024) for prefix in ("", "gateway_")))
-        for name, text in (
-            ("free_bytes", "least free heap, with a minimal app"),
-            ("largest_block_bytes", "largest free block, before the burst"),
-            ("end_block_bytes", "largest free block, after the burst"),
-            ("app_bytes", "held by an app throughout, in a further run"),
-        )
+        row("node", "a node that uses no router"),
+        row("wifi", "with `app_wifi`"),
+        row("gateway", "the active gateway, with %d tasks" % chips.GATEWAY_TASKS),
+        row("large", "one of 15 nodes, whose tasks pause"),
+        row("weather", "the weather station, on an active gateway that does not lead"),
+        row("web", "its two drivers and microdot, with `app_wifi`"),
     ]
+    head = "case", "node", "heap", "held by the app", "lowest free memory reported"
     times = [
-        (text, results[name + "_ms"])
+        (text, results["basics"][name + "_ms"])
         for name, text in (
             ("get", "`get`"),
             ("items", "`items`, before its pairs are decoded"),
@@ -159,7 +190,7 @@ def internals_tables():
         )
     ]
     return {
-        "heap": table(("KB, the worse of leader and follower", "node", "active gateway"), heap),
+        "heap": table((*head, "largest block", "largest allocation"), heap),
         "store times": table(("with a full store", "ms"), times),
     }
 

@@ -39,7 +39,7 @@ _STACK, _STACK_SIZE = 0x10010000, 0x4000
 _STACK_RESERVE = 0x400  # for MicroPython's own functions
 _PATH = 0x10010000
 _HEAP = 0x10011000
-_SECOND_AREA = 0x10200000
+_AREAS = 0x10200000  # further areas of the heap follow here, one in each _BLOCK
 _RETURN = 0x40080000  # Functions that we call return to this address.
 _COLLECTED = 0x40080100  # A garbage collection that we watch returns to this one.
 _PERIPHERALS = 0x60000000  # This is ordinary memory here.
@@ -113,22 +113,33 @@ class OfficialInterpreter:
             raise ProgramError(self.output())
         return self.output()
 
-    def offer_second_area(self, size: int) -> None:
-        """Let MicroPython grow its heap by one area of at most `size` bytes, as ESP-IDF would.
+    def offer_memory(
+        self, largest_block: Callable[[], int], on_change: Callable[[int], object]
+    ) -> None:
+        """Let MicroPython add areas to its heap, as ESP-IDF would.
 
         It does so when an allocation fails after a garbage collection, and returns an empty area.
+
+        Args:
+            largest_block: Returns how many bytes it can get.
+            on_change: Called with the bytes that it has taken, or with minus those it has returned.
         """
-        left = size
+        sizes: dict[int, int] = {}
 
-        def lend(is_lent: bool) -> int:
-            nonlocal left
-            left = 0 if is_lent else size
-            return _SECOND_AREA
+        def allocate(size: int) -> int:
+            address = next(at for at in itertools.count(_AREAS, _BLOCK) if at not in sizes)
+            self._map(address, size)
+            sizes[address] = size
+            on_change(size)
+            return address
 
-        self._map(_SECOND_AREA, size)
-        self._replace(functions.LARGEST_FREE_BLOCK, "I>I", lambda capabilities: left)
-        self._replace(functions.MALLOC, "I>I", lambda wanted: lend(True))
-        self._replace(functions.FREE, "I>I", lambda address: lend(False))
+        def free(address: int) -> int:
+            on_change(-sizes.pop(address))
+            return 0
+
+        self._replace(functions.LARGEST_FREE_BLOCK, "I>I", lambda capabilities: largest_block())
+        self._replace(functions.MALLOC, "I>I", allocate)
+        self._replace(functions.FREE, "I>I", free)
 
     def watch_heap(self, on_collection: Callable[[int, int], object]) -> None:
         """Call `on_collection(free bytes, bytes of the largest free block)` after every garbage
@@ -148,6 +159,17 @@ class OfficialInterpreter:
         self._write(_COLLECTED, _RET)
         for address, hook in ((functions.COLLECT, on_begin), (_COLLECTED, on_end)):
             self._cpu.hook_add(unicorn.UC_HOOK_CODE, hook, begin=address, end=address)
+
+    def watch_allocations(self, on_allocation: Callable[[int], object]) -> None:
+        """Call `on_allocation(bytes)` for every allocation on the heap."""
+
+        def on_write(cpu, access, address, size, blocks, _):
+            added = blocks - int.from_bytes(cpu.mem_read(address, size), "little")
+            if added > 0:  # a collection resets the count
+                on_allocation(_HEAP_BLOCK * added)
+
+        at = functions.ALLOCATED_BLOCKS
+        self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_write, begin=at, end=at)
 
     def _heap_map(self) -> str:
         """Return "." for each free block of the heap, and "#" for a used one or an area's end."""
@@ -315,13 +337,13 @@ class OfficialInterpreter:
         return there.update(bytes(self._cpu.mem_read(data, size)))
 
 
-def with_firmware(sources: dict[str, bytes]) -> bytes:
-    """Return the official ESP32-C3 application with our firmware and `sources` ({name: source})
-    frozen in.
+def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None = None) -> bytes:
+    """Return the official ESP32-C3 application with our firmware, `sources` ({name: source}) and
+    `compiled` ({name: .mpy data}) frozen in.
     """
     more = {name: build.compiled(name, source) for name, source in sources.items()}
     official = images.get(images.KINDS["ESP32-C3"]).application[1]
-    return freeze(official, build.modules() | more)
+    return freeze(official, build.modules() | more | (compiled or {}))
 
 
 def _stop_after(limit_s: float, cpu: Uc, returned: threading.Event) -> None:

@@ -1,75 +1,69 @@
 """Measure raftnow's heap usage on a board: `make ram`.
 
-A cluster of five runs in the simulator, which records all inputs of the leader and of one follower.
-Both are then replayed on the official MicroPython image. Short runs measure the heap around every
-iteration of the main loop. A long life runs in an ESP32's heap, with the firmware's own policy for
-garbage collection, and shows what is left for an app.
+Each of CASES runs an emulated board with an app in a busy cluster, and takes about half a minute.
+For the figures of an idle node and of a single write, a cluster of five runs in the simulator,
+which records all inputs of the leader and of one follower. Both are then replayed on the official
+image, and the heap is measured around every iteration of the main loop.
 """
 
 import functools
 import json
 import operator
 import pathlib
-import re
-from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from raftnow.firmware.api.runner import APP_KB, GATEWAY_APP_KB
 from raftnow.firmware.storage.ring_storage import RingStorage
-from raftnow.firmware.store.encoding import LOCK
-from raftnow.firmware.store.kvstore import BYTES_MAX, set_command
-from raftnow.raft.proposals import CAPACITY
-from raftnow.raft.sessions import SESSIONS_MAX
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
+from raftnow.tools.cluster import chips
 from raftnow.tools.sim.memory_flash import ERASED, MemoryFlash
 from raftnow.tools.sim.timing import SECTORS
 from raftnow.tools.sim.world import World
 from rigs.costs.store_times import store_times
 from rigs.ram.interpreter import STUB_HARDWARE, OfficialInterpreter, ProgramError, with_firmware
+from rigs.ram.life import BusyLife, Case, Overload
 from rigs.ram.trace import TraceRecorder
+from rigs.workers import workers
 
 RESULTS = pathlib.Path(__file__).with_name("results.json")  # the docs quote it
 CODE = pathlib.Path(__file__).with_name("replay.py")
-ACTIVE_GATEWAY = pathlib.Path(__file__).with_name("active_gateway.py")
-BROKER = pathlib.Path(__file__).with_name("stub_broker.py")
+WAITING_TASKS = pathlib.Path(__file__).with_name("waiting_tasks.py")
 FLASH = ROOT / "tools" / "sim" / "memory_flash.py"  # replay.py imports it
 MEMORY_AT = 0x20000000  # as in replay.py
 NODES = 5
 _APART_MS = 200  # between two writes
 _SEED = 8
 _WHOSE = ("leader", "follower")
-_FAKES_BYTES = 28_000  # added to the first area, for the fake hardware
 _LIMIT_MS = 60_000
 _LIMIT_S = 600  # of CPU time, for a trace
 
-# An ESP32's heap, as observed on the official image with Wi-Fi started: one area at boot, and a
-# second one from ESP-IDF's memory when that is full. A third would leave Wi-Fi only 1.5 KB, so here
-# the allocation that would need it fails.
-AREA_BYTES = 56_000
-WIFI_LEFT_BYTES = 40_000  # with two areas
-_USABLE = 128 / 131  # each block of 16 bytes has three bits in the collector's tables
-_LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
 _KEYS = 300  # more than fit
-_LOCK_MS = 2000
-_LOSS = 0.1  # of the frames, so that a snapshot transfer takes a while
-_LIFE_WRITES = 300
-_LIFE_APART_MS = 20
-_LIFE = ("sessions", "writes", "relay", "snapshot", "after", "burst", "end")
+_STATION = ROOT / "examples" / "weather" / "station.py"
 
-# Upper and lower limits. An idle heartbeat's garbage is the tuples of its unpacked frames.
-LIMITS = {"idle_alloc_bytes": 128, "gateway_bytes": 3000, "active_gateway_bytes": 8000}
+CASES = {
+    "node": Case(chips.APP_KB * 1024),
+    "wifi": Case(chips.WIFI_APP_KB * 1024, app_wifi=True),
+    "gateway": Case(chips.GATEWAY_APP_KB * 1024, is_gateway=True, tasks=chips.GATEWAY_TASKS),
+    # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
+    "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
+    # If it leads too, this node is overloaded, and its app is stopped in the end.
+    "weather": Case(0, is_gateway=True, tasks=1, leads=False, also_runs=_STATION),
+    "web": Case(0, app_wifi=True, tasks=1, also_runs=CODE.with_name("web_app.py")),
+}
+NAMES = (*CASES, "overload", "basics")  # each can be measured alone
+
+# Upper limits. An idle heartbeat's garbage is the tuples of its unpacked frames.
+LIMITS = {"idle_alloc_bytes": 128, "waiting_task_bytes": 608}
 # About 5 ms. An empty flash cache alone costs a write 4 ms, of which a running node pays 3.
 LIMITS |= {name + "_ms": 6.5 for name in "get next_key items records set add delete pack".split()}
 LIMITS |= {"restore_ms": 40}  # a follower is silent for less than a heartbeat interval
-MINIMA = {"largest_block_bytes": _LARGE_BLOCK, "app_bytes": APP_KB * 1024}
-# An app on the gateway has no room for a large buffer, but `items` may copy the whole store.
-MINIMA |= {"gateway_largest_block_bytes": BYTES_MAX + 16}
-MINIMA |= {"gateway_app_bytes": GATEWAY_APP_KB * 1024}
+_LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
 
 _APP = """\
 async def main(cluster):
-    lock = cluster.lock("pump")  # the trace says when to acquire it
+    lock = cluster.lock("pump")
     async for _ in cluster.watch("lamp"):
         pass
 """
@@ -91,16 +85,76 @@ PROFILES = {
 }
 
 
-def measure(on_progress: Callable[[str], None] = print) -> dict:
-    """Run all measurements, and write RESULTS.
+def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = NAMES) -> dict:
+    """Run the measurements of these names, and update them in RESULTS.
 
     Returns:
-        The JSON report: figures by name, and `missed`, {name: the distance to its limit}. `ok` is
-            true if that is empty.
+        The JSON report: {name: its figures}, and `missed`, {figure: the distance to its limit, or
+            an error}. `ok` is true if that is empty.
 
     Raises:
-        ProgramError: A replay failed.
+        UserError: There is no such measurement.
     """
+    for name in set(names) - set(NAMES):
+        raise UserError("there is no measurement %r: use one of %s" % (name, ", ".join(NAMES)))
+    earlier = json.loads(RESULTS.read_text())
+    results = {name: earlier[name] for name in NAMES if name in earlier}
+    with workers() as pool:
+        for name, (figures, lines) in zip(names, pool.map(_measure_one, names), strict=True):
+            results[name] = figures
+            for line in lines:
+                on_progress("%s: %s" % (name, line))
+    missed = {}
+    for name, figures in results.items():
+        missed |= {"%s %s" % (name, what): how for what, how in _missed(name, figures).items()}
+    results = {"ok": not missed, **results, "missed": missed}
+    RESULTS.write_text(json.dumps(results, indent=1) + "\n")
+    return results
+
+
+def _missed(name: str, figures: dict) -> dict:
+    """Return {figure: the distance to the limit that it misses}, or the error."""
+    distances = {}
+    if "error" in figures:
+        return figures
+    if name == "basics":
+        distances = {what: figures[what] - most for what, most in LIMITS.items()}
+    elif name in CASES:
+        # A node that may use a router has no room for a large buffer while its app is under load.
+        block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
+        distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
+    return {what: round(distance, 1) for what, distance in distances.items() if distance > 0}
+
+
+def _measure_one(name: str) -> tuple[dict, list[str]]:
+    """Return the figures of a measurement or its `error`, and its progress reports."""
+    lines: list[str] = []
+    try:
+        if name == "basics":
+            return measure_basics(lines.append), lines
+        if name == "overload":
+            return Overload(CASES["gateway"], lines.append).messages, lines
+        return measure_case(CASES[name], lines.append), lines
+    except (ProgramError, RuntimeError) as error:
+        lines += str(error).splitlines()
+        return {"error": lines[-1]}, lines
+
+
+def measure_case(case: Case, on_progress: Callable[[str], object]) -> dict[str, int]:
+    """Return the figures of a `BusyLife`."""
+    life = BusyLife(case, on_progress)
+    return {
+        "heap_bytes": life.chip.heap_bytes,
+        "app_bytes": case.app_bytes,
+        "spare_kb": life.spare_kb,
+        "free_bytes": life.free_bytes,
+        "largest_block_bytes": life.largest_block_bytes,
+        "largest_allocation_bytes": life.largest_allocation_bytes,
+    }
+
+
+def measure_basics(on_progress: Callable[[str], object]) -> dict:
+    """Return the figures of the code, of a heartbeat, a write and a task, and the store's times."""
     nodes = {}
     for name, profile in PROFILES.items():
         simulation = MeasuredCluster(profile, idle_ms=1000, writes=5)
@@ -111,10 +165,7 @@ def measure(on_progress: Callable[[str], None] = print) -> dict:
     modules = basic[0].modules | full[0].modules
     for name, size in sorted(modules.items(), key=lambda item: -item[1]):
         on_progress("%7d  %s%s" % (size, name, "" if name in basic[0].modules else "  (full only)"))
-    simulation = MeasuredCluster(PROFILES["full"], idle_ms=0, writes=0)
-    simulation.live(_LIFE_WRITES)
-    gateway = measure_life(simulation, True, GATEWAY_APP_KB * 1024, on_progress)
-    result = {
+    return {
         "basic_heap_bytes": max(node.heap for node in basic),
         "app_heap_bytes": max(node.heap for node in full),
         "idle_alloc_bytes": max(node.idle for node in basic),
@@ -122,102 +173,19 @@ def measure(on_progress: Callable[[str], None] = print) -> dict:
         "write_alloc_bytes": max(node.write for node in basic),
         "code_bytes": basic[0].code,
         "app_code_bytes": full[0].code,
-        **measure_life(simulation, False, APP_KB * 1024, on_progress),
-        **{"gateway_" + name: size for name, size in gateway.items()},
-        "wifi_left_bytes": WIFI_LEFT_BYTES,
-        **gateway_memory(),
+        **task_memory(),
         **{name + "_ms": time_ms for name, time_ms in store_times().items()},
     }
-    missed = {name: result[name] - most for name, most in LIMITS.items() if result[name] > most}
-    missed |= {name: low - result[name] for name, low in MINIMA.items() if result[name] < low}
-    result = {"ok": not missed, **result, "missed": missed}
-    RESULTS.write_text(json.dumps(result, indent=1) + "\n")
-    return result
 
 
-def measure_life(
-    simulation: "MeasuredCluster", has_gateway: bool, app_bytes: int, on_progress: Callable
-) -> dict[str, int]:
-    """Replay the life of the leader and of the follower, and return the worse of their figures.
-
-    Returns:
-        All are 0 if the heap ran out.
-
-        - `free_bytes`: the least free heap after any garbage collection.
-        - `largest_block_bytes`: the largest free block before the burst.
-        - `end_block_bytes`: the largest free block at the very end.
-        - `app_bytes`: the argument, if the node with less free heap also lives to the end while its
-          app holds that much.
-    """
-    figures = {}
-    for node_id, whose in zip(simulation.traces, _WHOSE, strict=True):
-        heap = replay_life(simulation, node_id, has_gateway) or dict.fromkeys(_LIFE, [(0, 0)])
-        figures[node_id] = {
-            "free_bytes": min(free for phase in heap.values() for free, _ in phase),
-            "largest_block_bytes": heap["after"][-1][1],
-            "end_block_bytes": heap["end"][-1][1],
-        }
-        on_progress("long life, %s%s: %s" % (whose, ", gateway" * has_gateway, figures[node_id]))
-    fuller = min(figures, key=lambda node_id: figures[node_id]["free_bytes"])
-    survives = replay_life(simulation, fuller, has_gateway, app_bytes) is not None
-    worst = {name: min(each[name] for each in figures.values()) for name in figures[fuller]}
-    return worst | {"app_bytes": app_bytes if survives else 0}
-
-
-def replay_life(
-    simulation: "MeasuredCluster", node_id: int, has_gateway: bool, app_bytes: int = 0
-) -> dict[str, list[tuple[int, int]]] | None:
-    """Replay a node's `MeasuredCluster.live` in an ESP32's heap, which the trace's garbage shares.
-
-    Args:
-        simulation: The cluster.
-        node_id: The node.
-        has_gateway: Whether it is the active MQTT gateway.
-        app_bytes: The heap that its app fills with small objects.
-
-    Returns:
-        {phase: (free bytes, largest free block) after each garbage collection}, or None if the heap
-        ran out.
-
-    Raises:
-        ProgramError: The replay failed for another reason.
-    """
-    heap = defaultdict(list)
-    with OfficialInterpreter(_application(), AREA_BYTES + _FAKES_BYTES) as chip:
-        chip.offer_second_area(AREA_BYTES)
-        chip.watch_heap(lambda *sizes: heap[_last_phase(chip.output())].append(sizes))
-        options = {"has_gateway": has_gateway, "app_bytes": app_bytes}
-        options["extra_bytes"] = int(_FAKES_BYTES * _USABLE)
-        options["fakes_bytes"] = options["extra_bytes"] + _asyncio_bytes()
-        try:
-            _replay(chip, simulation, node_id, **options)
-        except ProgramError as error:
-            if "MemoryError" not in str(error):
-                raise
-            return None
-    return {phase: heap[phase] for phase in _LIFE}
-
-
-def _last_phase(output: str) -> str:
-    return ["", *re.findall(r'{"phase": "(\w+)"}', output)][-1]
+def task_memory() -> dict[str, int]:
+    """Return the heap of a task of an app: while it awaits an event, and while it awaits `set`."""
+    with OfficialInterpreter(_application()) as chip:
+        return json.loads(chip.run(WAITING_TASKS.stem))
 
 
 def _reports(output: str) -> list[dict]:
     return [json.loads(line) for line in output.splitlines() if line.startswith("{")]
-
-
-@functools.cache
-def _asyncio_bytes() -> int:
-    """Return the heap that an interpreter with asyncio uses. A replay loads it with its fakes."""
-    source = b"import asyncio, gc\ngc.collect()\nprint(gc.mem_alloc())\n"
-    with OfficialInterpreter(with_firmware({"weigh.py": source})) as chip:
-        return int(chip.run("weigh"))
-
-
-def gateway_memory() -> dict:
-    """Return the gateway's heap usage in bytes, on every node and on the active gateway."""
-    with OfficialInterpreter(_application()) as chip:
-        return json.loads(chip.run(ACTIVE_GATEWAY.stem))
 
 
 class MeasuredCluster:
@@ -246,69 +214,6 @@ class MeasuredCluster:
         for _ in range(writes):
             self._write(follower)
             world.run(_APART_MS)
-
-    def live(self, writes: int, is_short: bool = False) -> None:
-        """Go through the phases of a long life, with locks and ephemeral keys in use throughout.
-
-        sessions   clients write until all sessions are open
-        writes     `writes` writes, which fill the store if there are enough
-        relay      writes while the follower is out of the leader's range
-        snapshot   writes while the follower is cut off, and while it receives a snapshot
-        after      writes
-        burst      every node proposes as many commands at once as it accepts
-        end        writes
-
-        If `is_short`, each of the later phases has only a few writes.
-        """
-        world = self.world
-        leader, follower = self.traces
-        settings, far = world.nodes[leader].config.settings, world.nodes[follower].running
-        entries = 5 if is_short else settings.snapshot_entries + settings.keep_entries
-        self._phase("sessions")
-        for node_id, node in world.nodes.items():
-            self._traces[node_id].lock(LOCK + b"pump %d" % node_id, _LOCK_MS)
-            if node_id not in self.traces:
-                command = set_command("alive %d" % node_id, True)
-                world.propose(node_id, node.leases.as_ephemeral(command))
-        for _ in range(SESSIONS_MAX):
-            world.client(500)
-        self._wait(lambda: all(len(b.raft.sessions.ids()) == SESSIONS_MAX for b in world.alive()))
-        world.repair()
-        self._phase("writes")
-        self._write_steadily(writes)
-        assert len(far.state_machine.leases()) == 2 * NODES - len(self.traces)
-        self._phase("relay")
-        world.cut_link(leader, follower)
-        self._write_steadily(until=lambda: far.transport.relay.is_copy)
-        self._write_steadily(entries)
-        self._phase("snapshot")
-        world.partition([[follower], [node_id for node_id in world.nodes if node_id != follower]])
-        self._write_steadily(until=lambda: far.raft.log.last_index < self._leader_log().base_index)
-        world.heal()
-        world.lose(_LOSS)
-        self._write_steadily(until=lambda: far.raft.log.last_index > self._leader_log().base_index)
-        world.lose(0)
-        self._phase("after")
-        self._write_steadily(entries)
-        self._phase("burst")
-        for _ in range(CAPACITY):
-            for node_id in world.nodes:
-                self._write(node_id)
-        world.run(1000)
-        self._phase("end")
-        self._write_steadily(entries)
-        assert world.leader() == leader
-
-    def _leader_log(self):
-        return self.world.nodes[next(iter(self.traces))].raft.log
-
-    def _write_steadily(self, writes: int = 0, until: Callable[[], object] = lambda: True) -> None:
-        """Let the nodes take turns to write: `writes` times, and then until `until()`."""
-        end = self._written + writes
-        while self._written < end or not until():
-            assert self._written < end + _LIMIT_MS // _LIFE_APART_MS, "the nodes took too long"
-            self._write(1 + self._written % NODES)
-            self.world.run(_LIFE_APART_MS)
 
     def _write(self, node_id):
         self._written += 1
@@ -357,15 +262,13 @@ class Replayed:
         )
 
 
-def _replay(
-    chip: OfficialInterpreter, simulation: MeasuredCluster, node_id: int, **options
-) -> list[dict]:
+def _replay(chip: OfficialInterpreter, simulation: MeasuredCluster, node_id: int) -> list[dict]:
     """Replay the trace of a node, and return what replay.py reports."""
     node = simulation.world.nodes[node_id]
     files = {"config.json": json.dumps(simulation.world.config_of(node_id))}
     if simulation.profile.app:
         files["app.py"] = simulation.profile.app
-    lines = [{"mac": node.mac.hex(), "files": files, **options}, *simulation.traces[node_id].lines]
+    lines = [{"mac": node.mac.hex(), "files": files}, *simulation.traces[node_id].lines]
     trace = "\n".join(map(json.dumps, lines)) + "\n\0"
     flash = MemoryFlash(SECTORS)
     node.initialize_journal(RingStorage(flash))
@@ -380,7 +283,7 @@ def _replay(
 @functools.cache
 def _application():
     """Return the official application with the firmware and replay.py frozen in."""
-    paths = CODE, FLASH, STUB_HARDWARE, BROKER, ACTIVE_GATEWAY
+    paths = CODE, FLASH, STUB_HARDWARE, WAITING_TASKS
     return with_firmware({path.name: path.read_bytes() for path in paths})
 
 

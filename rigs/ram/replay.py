@@ -1,8 +1,6 @@
 """Replay a trace (trace.py) to the real firmware with fake hardware, on the official image.
 
-It prints lines of JSON. If the trace gives `fakes_bytes`, the fakes are padded to that size, and
-the firmware lives in the rest of the heap, with its own policy for garbage collection. Otherwise
-the heap is measured before and after every loop iteration.
+It measures the heap before and after every loop iteration, and prints lines of JSON.
 """
 
 import asyncio  # noqa: F401  before the fake `time`
@@ -16,7 +14,6 @@ from binascii import unhexlify
 
 import uctypes
 from memory_flash import SECTOR, MemoryFlash  # of tools/sim
-from stub_broker import stub_gateway, stub_settings
 from stub_hardware import FRAME, Fake, StubESPNow, nothing, put_files, put_modules
 
 MEMORY_AT = 0x20000000  # memory outside the heap: for journal, file system and trace
@@ -24,7 +21,6 @@ SECTORS = 64  # flash sectors, for the journal and again for the file system
 _WAITING = 40  # at most this many frames arrive between two iterations
 _SPINS = 200
 _READY = 8  # sectors that should be erased before they are needed
-_OBJECT_BYTES = 96  # of each object that the app holds
 
 
 class _Chip:
@@ -107,21 +103,17 @@ def _next_draw(n):
     return chip.draws.pop(0)
 
 
-def firmware_heap():
-    return gc.mem_alloc() - extra_bytes
-
-
 def put_fakes():
     """Put the fakes into sys.modules, where the firmware finds them."""
     journal = partition(0)
-    for name in () if fakes_bytes else ("readblocks", "writeblocks", "ioctl"):
+    for name in ("readblocks", "writeblocks", "ioctl"):
         setattr(journal, name, _apart(getattr(journal, name)))
     put_modules(mac, journal, ESPNow, lambda ms: None)
     sys.modules.update(
         time=Fake(time, ticks_ms=lambda: chip.ticks_ms, sleep_ms=lambda ms: None),
         os=Fake(os, urandom=_apart(lambda n: unhexlify(chip.draws.pop(0)))),
         # A collection within an iteration would hide that iteration's garbage.
-        gc=Fake(gc, mem_alloc=firmware_heap, collect=gc.collect if fakes_bytes else lambda: None),
+        gc=Fake(gc, collect=lambda: None),
     )
 
 
@@ -190,51 +182,6 @@ def replay_step(node, wait_ms=0):
             return
 
 
-def live_step(node, wait_ms=0):
-    """Replace Node.step, like `replay_step`, but leave garbage collection to the firmware."""
-    driver, raft = node.driver, node.driver.raft
-    while True:
-        line = trace.next()
-        if line is None:
-            gc.collect()
-            tell(state=[raft.term, raft.commit_index, raft.applied_index])
-            raise KeyboardInterrupt
-        take(line)
-        if "phase" in line:
-            begin_phase(line["phase"], driver)
-        if "frames" in line:
-            break
-        if "lock" in line:
-            from raftnow.firmware.services.leases import leases_of
-
-            leases_of(driver.replica).claim(unhexlify(line["lock"][0]), line["lock"][1])
-        else:
-            driver.replica.propose(unhexlify(line["command"]), nothing)
-    sent, line = line["sent"], None
-    step(node, 0)
-    if chip.draws or chip.count or chip.sent != sent:
-        if raft.outbox.dropped:
-            raise MemoryError("the outbox had to drop a message")
-        raise ValueError("this node behaves differently from the simulator")
-    _rest(driver.persistence.journal.storage)
-    if life.gateway is not None:
-        life.gateway[0].poll(driver.replica.now_ms())
-    if driver.sleep_ms():
-        node.wait(1)
-
-
-def begin_phase(name, driver):
-    if name == "sessions" and life.settings:
-        driver.replica.name_of = lambda node_id: ""  # asking for it would leave the trace
-        gc.collect()  # as Router.make_room does
-        life.gateway = stub_gateway(driver.replica, life.settings)
-    elif name == "writes":
-        for _ in range(life.app_bytes // _OBJECT_BYTES):
-            life.held = (life.held, bytearray(_OBJECT_BYTES - 32))  # both headers have 16 bytes
-    gc.collect()  # the last measurement of a phase is between two steps, as an app's would be
-    tell(phase=name)
-
-
 def _rest(storage):
     """Erase flash sectors in advance. The simulator did that in idle steps, which are not in the
     trace.
@@ -272,26 +219,20 @@ def end(node):
 trace = TraceReader()
 first = trace.next()
 mac = unhexlify(first["mac"])
-fakes_bytes, extra_bytes = first.get("fakes_bytes"), first.get("extra_bytes", 0)
-life = Fake(gateway=None, held=None, settings=first.get("has_gateway"))
-life.app_bytes = first.get("app_bytes")
 put_files(partition(SECTOR * SECTORS), first["files"])
 put_fakes()
 take(trace.next())
 first = None
 gc.collect()
 tell(fakes=gc.mem_alloc())
-if fakes_bytes:
-    padding = bytearray(fakes_bytes - gc.mem_alloc())
-else:
-    weigh_modules()
+weigh_modules()
 
-from raftnow.firmware.board import espnow, loop, supervisor  # noqa: E402
+from raftnow.firmware.board import espnow, files, loop, supervisor  # noqa: E402
 
+files.Files.keep_reserve = lambda self: iter(())  # the simulated node had no such work
 espnow.random_below = _next_draw  # firmware.start imports it from there
 from raftnow.firmware import start  # noqa: E402
 
-life.settings = life.settings and stub_settings()
 step = loop.MainLoop.step
-loop.MainLoop.step = live_step if fakes_bytes else replay_step
+loop.MainLoop.step = replay_step
 supervisor.run(lambda: start.start(None))

@@ -1,6 +1,5 @@
 """The parts of a board that scripts on the official image need, but do not measure."""
 
-import gc
 import os
 import sys
 
@@ -64,16 +63,16 @@ def _restart():
     raise RuntimeError("the firmware has restarted its board")
 
 
-def put_modules(mac, journal, espnow_class, ipoll):
-    """Put fakes of the chip's modules into sys.modules. `journal` is the flash partition."""
+def put_modules(mac, journal, espnow_class, ipoll, idf_bytes=0):
+    """Put fakes of the chip's modules into sys.modules. `journal` is the flash partition.
+
+    Wi-Fi has enough memory. It is in blocks that the heap cannot use, unless `idf_bytes` is given.
+    """
     partitions = [journal]
-    heap_info = [(100_000, 100_000, 0, 0)]  # Wi-Fi has enough: the emulator limits the heap
+    heap_info = [(0, idf_bytes or 100_000, idf_bytes, 0)]
     wlan = Fake(PM_NONE=0, active=nothing, disconnect=nothing, isconnected=nothing)
     wlan.config = lambda *names, **values: mac if names else None
-    gc.collect()
-    own_bytes = gc.mem_alloc()  # the firmware must not count the rig's heap as its own
     sys.modules.update(
-        gc=Fake(gc, mem_alloc=lambda: gc.mem_alloc() - own_bytes),
         machine=Fake(
             reset_cause=lambda: 1,
             reset=_restart,

@@ -4,8 +4,6 @@ official image.
 
 from functools import partial
 
-from raftnow.firmware.services.leases import Leases, leases_of
-
 
 class _RecordedRandom:
     """A random number generator that records what it returns."""
@@ -29,8 +27,7 @@ class TraceRecorder:
     """Records the inputs of `node`, a SimulatedNode that has not been started yet.
 
     Each item of `lines` has the time `ms`, the random numbers `draws`, the number of frames `sent`,
-    and the received `frames`, a `command` or a `lock`. The first item of a phase also has the
-    phase's name.
+    and the received `frames` or a `command`. The first item of a phase also has its name.
     """
 
     def __init__(self, node):
@@ -46,15 +43,6 @@ class TraceRecorder:
 
     def phase(self, name):
         self._phase = name
-
-    def lock(self, key, ttl_ms):
-        """Make the node acquire and keep the lock with the encoded `key`."""
-
-        def claim(driver):
-            leases_of(driver.replica).claim(key, ttl_ms)
-            self._note(self._node.now_us, lock=[key.hex(), ttl_ms])
-
-        self._node.calls.append(claim)
 
     def _on_boot(self, now_us):
         assert not self.lines, "a trace is about one start of a node"
@@ -77,8 +65,6 @@ class TraceRecorder:
 
     def _on_propose(self, propose, command, answer):
         propose(command, answer)
-        if isinstance(getattr(answer, "__self__", None), Leases):
-            return  # the replayed node makes this proposal itself
         self._note(self._node.now_us, command=command.hex())
 
     def _note(self, now_us, **what):

@@ -33,6 +33,16 @@ _HERE = __file__[: -len("/startup.py")]
 _PARTS = ("neopixel", "dht", "onewire", "ds18x20", "_buses")  # built into MicroPython on a chip
 
 
+class ScaledGc:
+    """A proxy for the `gc` module, whose mem_free() counts in a chip's bytes."""
+
+    def __init__(self, chip):
+        self.mem_free = chip.heap_free
+
+    def __getattr__(self, name):
+        return getattr(gc, name)
+
+
 class Interruptible:
     """A proxy for the `micropython` module that forwards kbd_intr() to the supervisor."""
 
@@ -86,6 +96,7 @@ def install(settings):
     if wlan:
         network.restore(*wlan)
     sys.modules["micropython"] = Interruptible(_chip)
+    sys.modules["gc"] = ScaledGc(_chip)
     for name in ("startup", "_chip", "heap", "nor", "airlink"):
         del sys.modules[name]
     sys.atexit(soft_reboot)  # as Ctrl-D and sys.exit() do at a chip's prompt

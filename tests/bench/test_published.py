@@ -30,15 +30,15 @@ def test_published_memory_figures_met_their_limits():
 def test_heap_in_use_is_as_published():
     simulation = measure.MeasuredCluster(measure.PROFILES["full"], idle_ms=1000, writes=5)
     leader = measure.Replayed(simulation, next(iter(simulation.traces)))
-    found = {"app_heap_bytes": leader.heap, **measure.gateway_memory()}
-    published = {name: HEAP[name] for name in found}
+    found = {"app_heap_bytes": leader.heap, **measure.task_memory()}
+    published = {name: HEAP["basics"][name] for name in found}
     assert found == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
 
 
 @pytest.mark.needs("images")
 def test_store_operations_take_as_long_as_published():
     found = {name + "_ms": time_ms for name, time_ms in store_times().items()}
-    published = {name: HEAP[name] for name in found}
+    published = {name: HEAP["basics"][name] for name in found}
     assert found == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
 
 

@@ -1,9 +1,13 @@
 """`make ram`: how much of a board's heap the firmware needs."""
 
+import re
+
 import pytest
 
 from rigs.ram import measure
+from rigs.ram.board import FIRST_AREA_BYTES, second_area_bytes
 from rigs.ram.interpreter import OfficialInterpreter, ProgramError, with_firmware
+from rigs.ram.life import Case, Overload
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
@@ -20,11 +24,19 @@ def test_replay_on_the_official_image_matches_the_simulator(simulation):
     assert replayed.modules["raft.core"] > 1000 and "firmware.api.cluster" in replayed.modules
 
 
-def test_leader_and_gateway_survives_a_short_life_with_a_large_free_block():
-    simulation = measure.MeasuredCluster(measure.PROFILES["full"], idle_ms=0, writes=0)
-    simulation.live(0, is_short=True)
-    heap = measure.replay_life(simulation, next(iter(simulation.traces)), has_gateway=True)
-    assert heap and heap["after"][-1][1] >= measure.MINIMA["gateway_largest_block_bytes"]
+def test_app_with_200_writing_tasks_is_stopped_and_runs_again_without_a_restart_of_its_node():
+    """`Overload` raises if the board restarts, or if the app does not write again."""
+
+    class ManyTasks(Overload):
+        ways = (("tasks", 200),)
+
+    life = ManyTasks(Case(0, tasks=1), lambda text: None)
+    assert re.match(r"app.py line \d+ ran out of memory", life.messages["tasks = 200"])
+
+
+def test_heap_of_an_esp32_leaves_wifi_more_if_the_node_may_use_a_router():
+    plain, with_router = (FIRST_AREA_BYTES + second_area_bytes(uses) for uses in (False, True))
+    assert (round(plain, -3), round(with_router, -3)) == (121_000, 112_000)
 
 
 def test_heap_is_watched_after_each_collection():
@@ -39,10 +51,11 @@ def test_heap_is_watched_after_each_collection():
     assert block == same_block <= free < 17_000 and more_free - free in range(4000, 4100)
 
 
-def test_heap_grows_by_one_area_and_no_further():
+def test_heap_grows_by_as_much_as_it_is_offered():
     source = b"held = []\nwhile True:\n    held.append(bytearray(9000))\n    print(len(held))\n"
+    taken = []
     with OfficialInterpreter(with_firmware({"hoard.py": source}), 30_000) as chip:
-        chip.offer_second_area(30_000)
+        chip.offer_memory(lambda: 30_000 - sum(taken), taken.append)
         with pytest.raises(ProgramError, match=r"(?s)\b6\s+Traceback.*MemoryError"):
             chip.run("hoard")
 

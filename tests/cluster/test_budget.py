@@ -15,8 +15,9 @@ from tests.app_folder import write
 
 MAIN = "async def main(cluster):\n    pass\n"
 ESP32 = chips.MODELS[chips.ESP32]
+MOST_KB = ESP32.app_kb() + chips.FEW_TASKS_KB
 FONT = "DATA = b'%s'" % ("x" * 1024 * ESP32.app_kb())  # it takes no heap if it is frozen
-FUNCTIONS = "".join("def f%d(): pass\n" % number for number in range(30 * ESP32.app_kb()))
+FUNCTIONS = "".join("def f%d(): pass\n" % number for number in range(30 * MOST_KB))
 
 
 def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path):
@@ -40,6 +41,12 @@ def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path
     assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
     assert "hold %d KB on an ESP32-C6" % chips.MODELS["ESP32-C6"].app_kb() in large
     assert "%d KB on an ESP32 that may be the gateway" % ESP32.app_kb(True) in gateway
+
+
+def test_code_that_fits_only_beside_few_tasks_is_no_warning(tmp_path):
+    write(tmp_path, {"lamp.py": "DATA = b'%s'\n" % ("x" * 2000) + MAIN})
+    _, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
+    assert "only a few tasks" in note and "warning" not in note
 
 
 @pytest.mark.parametrize("command", ["demo --plain --seconds 0.1 --port 0", "flash --dry-run"])

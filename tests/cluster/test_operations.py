@@ -132,10 +132,17 @@ def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
     model.term, model.commit_index = 7, 100
     for node in ROLES:
         role = LEADER if node == leader else FOLLOWER
-        known = {"applied_index": 100, "commit_index": 100, "heap": 90_000, "frames": 50}
+        known = {"applied_index": 100, "commit_index": 100, "frames": 50}
+        known |= {"free_kb": 20, "lowest_free_kb": 12}
         known |= {"role": role, "uptime_s": 500, "leader_rssi": -50, "silent": node == 5}
         model.nodes[node] = NodeState(node, 4000, **(known | nodes.get("node%d" % node, {})))
     return status.build_summary(model, leader, members, counts, 5000)
+
+
+def test_status_shows_the_memory_of_apps_and_warns_before_it_runs_out():
+    text = "\n".join(status.lines(status_of(node2={"lowest_free_kb": 2})))
+    assert "20 KB   12 KB" in text
+    assert "! node 2 is low on memory: at times, only 2 KB were free for its app: use" in text
 
 
 def test_a_healthy_cluster_has_no_problems():

@@ -1,10 +1,13 @@
 """Stopping, replacing and disabling an app on simulated nodes, in virtual time."""
 
 import gc
+import re
 from pathlib import Path
+from random import Random
 
 import pytest
 
+from raftnow.firmware.api.cluster import count_calls
 from raftnow.firmware.api.runner import Run
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
 from raftnow.firmware.services.apps import AppManager
@@ -13,6 +16,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
 from raftnow.tools.cluster.apps import pack
+from raftnow.tools.demo.apps import SimulatedPlatform
 from tests import app_endings
 from tests.demo.test_apps import runs, shown
 from tests.demo.test_world import LEADER_MS
@@ -157,6 +161,49 @@ async def main(cluster):
     gc.collect()
     world.run(500)
     assert world.stores()[1]["count"] == count and boots(world) == [1]
+
+
+CROWD = """
+import asyncio
+async def write(cluster, start):
+    try:
+        await start.wait()
+        while True:
+            try:
+                await cluster.set("key", 1)
+            except Exception:
+                pass
+    finally:
+        print("left")
+async def main(cluster):
+    start = asyncio.Event()
+    for _ in range(%d):
+        asyncio.create_task(write(cluster, start))
+    await asyncio.sleep(0.1)
+    start.set()
+"""
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("seed", range(6))
+def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
+    """Each takes 500 bytes of an imaginary heap. They are too many at once, or once they call."""
+    random = Random(seed)
+    room = random.randrange(8, 40)
+    tasks = random.randrange(room // 2 + 1, room - 1) if seed % 2 else random.randrange(room, 200)
+    lowest = []
+
+    def free_memory(platform):
+        run = platform._runner.run
+        lowest.append(500 * (room - (len(run._tasks) + count_calls(run.cluster) if run else 0)))
+        return lowest[-1]
+
+    monkeypatch.setattr(SimulatedPlatform, "free_memory", free_memory)
+    world, output = runs(CROWD % tasks)
+    assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
+    assert re.search(r"line \d+ ran out of memory and was stopped", reports(world)[0].error)
+    assert min(lowest) == -500 and boots(world) == [1]
+    gc.collect()  # the task that was refused
 
 
 @pytest.mark.parametrize("busy", ["time.sleep(20)", "while True: pass"])

@@ -114,7 +114,7 @@ class DriverNode:
         return self.number * 40 % n
 
     def free_heap(self):
-        return 100000
+        return None
 
     def sleep_ms(self, ms):
         self.testbed.done.append((self.number, ms))

@@ -75,6 +75,15 @@ def test_lines_that_the_demo_prints_appear_among_the_events():
     seen(1, script, deque(["all nodes: hello"]))
 
 
+def test_free_memory_is_shown_once_a_node_reports_it():
+    async def script(pilot, app, cluster):
+        cluster.nodes[2].driver.transport._status._free_heap = lambda: (9000, 2100)
+        await until(pilot, lambda: any("8/2 ⚠" in line for line in lines(app)))
+        await until(pilot, lambda: any("node 2 is low on memory" in line for line in lines(app)))
+
+    seen(3, script)
+
+
 def test_everything_fits_in_80_by_24_characters():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)

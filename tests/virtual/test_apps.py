@@ -401,9 +401,8 @@ async def main(cluster):
     while await cluster.get(0, stale=True) != cluster.node.id:
         await asyncio.sleep(0.01)
     raftnow.raft.message.hoard = hoard = []
-    while True:
+    for _ in range(36):  # at once: an app that grows slowly is stopped before it gets that far
         hoard.append(bytes(5000))
-        await asyncio.sleep(0.001)
 """
 
 
@@ -426,7 +425,7 @@ def test_queued_frames_do_not_count_as_app_memory():
     """Queued frames take 13 of the 41 KB that are left for Wi-Fi."""
     with ClusterWithApp(SENDS) as running:
         for node in running.cluster.nodes:
-            assert "took the memory" not in running.wait_for(node, "WELL")
+            assert "out of memory" not in running.wait_for(node, "WELL")
 
 
 def test_app_that_leaks_the_memory_of_wifi_is_disabled():

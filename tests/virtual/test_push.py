@@ -105,7 +105,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set('', 1)\n", "line 2: ValueError: a key"),
-        (HOARDS, r"line \d took the memory that Wi-Fi needs and was stopped"),
+        (HOARDS, r"line \d ran out of memory and was stopped"),
     ):
         code, output = site.push(bad)
         assert code == 1 and "went back to the previous app" in output

@@ -154,7 +154,7 @@ class _Hardware:
         return None
 
     def free_heap(self):
-        return 0
+        return None
 
 
 def _new_driver(node_id, radio, clock_ms):

@@ -28,26 +28,31 @@ class Target(NamedTuple):
         model: The chip, as a name for `chips.model`.
         may_be_gateway: Whether the node may be the MQTT gateway.
         frozen: The digests of the code that is frozen on its board.
+        app_wifi: The node's setting of that name.
     """
 
     model: str = chips.ESP32
     may_be_gateway: bool = False
     frozen: Collection[str] = ()
+    app_wifi: bool = False
 
     @classmethod
     def of(cls, cluster: ClusterConfig, node: int) -> "Target":
         """Return the Target for `node`, as `raftnow flash` last saw its board."""
         board = next((board for board in cluster.boards if board.id == node), None)
         model, frozen = (board.model, board.frozen.split()) if board else ("", ())
-        return cls(model or chips.ESP32, cluster.may_be_gateway(node), frozen)
+        app_wifi = cluster.settings.get("app_wifi", False)
+        return cls(model or chips.ESP32, cluster.may_be_gateway(node), frozen, app_wifi)
 
     @property
     def app_bytes(self) -> int:
         """The heap that an app may hold."""
-        return 1024 * chips.model(self.model).app_kb(self.may_be_gateway)
+        return 1024 * chips.model(self.model).app_kb(self.may_be_gateway, self.app_wifi)
 
     def __str__(self) -> str:
-        return "an " + self.model + " that may be the gateway" * self.may_be_gateway
+        if self.may_be_gateway:
+            return "an %s that may be the gateway" % self.model
+        return "an " + self.model + " with app_wifi" * self.app_wifi
 
 
 class Footprint:
@@ -108,7 +113,10 @@ class Footprint:
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
-        if sum(sizes.values()) > target.app_bytes:
+        excess = sum(sizes.values()) - target.app_bytes
+        if 0 < excess <= 1024 * chips.FEW_TASKS_KB:
+            yield "that leaves room for only a few tasks: watch the free memory in 'raftnow status'"
+        elif excess > 0:
             largest = sorted(sizes, key=sizes.__getitem__, reverse=True)[:_LARGEST]
             listed = ", ".join("%s.py (%s)" % (name, _kb(sizes[name])) for name in largest)
             advice = "use fewer modules, or a chip with more memory"

@@ -6,7 +6,12 @@ beyond that of an ESP32. Their heaps are estimates from the memory map of each o
 
 from typing import NamedTuple
 
-from raftnow.firmware.api.runner import APP_KB, GATEWAY_APP_KB
+# What an app may hold on a plain ESP32, besides eight tasks that write.
+APP_KB = 12
+WIFI_APP_KB = 4  # with the setting `app_wifi`
+LARGE_APP_KB = 8  # in a cluster of 15 nodes instead of five
+GATEWAY_APP_KB, GATEWAY_TASKS = 2, 4  # a node that may be the MQTT gateway has room for fewer tasks
+FEW_TASKS_KB = 2  # any app may hold this much more if only one of its tasks writes
 
 ESP32 = "ESP32"
 WITH_PSRAM = " with PSRAM"  # follows the name of a chip that uses external RAM
@@ -23,9 +28,9 @@ class Model(NamedTuple):
     heap_kb: int
     has_tls: bool = False
 
-    def app_kb(self, may_be_gateway: bool = False) -> int:
+    def app_kb(self, may_be_gateway: bool = False, app_wifi: bool = False) -> int:
         """Return the heap that an app may hold, or 0 if the firmware itself does not fit."""
-        on_esp32_kb = GATEWAY_APP_KB if may_be_gateway else APP_KB
+        on_esp32_kb = GATEWAY_APP_KB if may_be_gateway else WIFI_APP_KB if app_wifi else APP_KB
         return max(0, on_esp32_kb + self.heap_kb - MODELS[ESP32].heap_kb)
 
 

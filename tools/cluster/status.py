@@ -18,7 +18,7 @@ from raftnow.host_ui.client.names import MEMBER_NAMES
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import node_label
+from raftnow.host_ui.model.node_state import LOW_MEMORY, node_label
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import HELLO, LEADER, LINEARIZABLE, LOST, NOBODY, REMOVED, STALE
 from raftnow.tools.cluster import table
@@ -299,7 +299,9 @@ def _node(model, members, node_id, now_ms):
         "applied_index": applied,
         "behind": behind,
         "uptime_s": node.uptime_s,
-        "heap": node.heap,
+        "free_kb": node.free_kb,
+        "lowest_free_kb": node.lowest_free_kb,
+        "is_low_on_memory": node.is_low_on_memory,
         "settings": node.settings,
         "app": node.app_error,
         "flash": node.wear,
@@ -374,6 +376,9 @@ def _node_problems(node, leader):
     if node["via"] is None and node["leader_rssi"] and node["leader_rssi"] < WEAK_DBM:
         what = "%s has a weak signal from the leader (%d dBm)" % (name, node["leader_rssi"])
         yield what, "move it closer, or make a central node the leader: 'raftnow transfer'"
+    if node["is_low_on_memory"]:
+        advice = "use fewer tasks or less data, or move code into flash with 'raftnow flash --app'"
+        yield LOW_MEMORY % (name, node["lowest_free_kb"]), advice
     flash = node["flash"]
     if flash and 0 < flash["years"] <= YEARS_LOW:
         what = "at this rate, the flash of %s wears out in a year or two" % name
@@ -429,7 +434,8 @@ _COLUMNS = {
     "role": ("role", str),
     "applied": ("applied_index", str),
     "up": ("uptime_s", lambda seconds: timedelta(seconds=seconds)),
-    "free": ("heap", lambda heap: "%d KB" % (heap // 1024)),
+    "free": ("free_kb", "{} KB".format),
+    "lowest": ("lowest_free_kb", "{} KB".format),
     "signal": ("leader_rssi", "{} dBm".format),
     "lost": ("loss", "{:.0%}".format),
     "last seen": ("last_seen_ms", lambda ms: "%.1f s ago" % (ms / 1000)),

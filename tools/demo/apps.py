@@ -235,7 +235,7 @@ class SimulatedPlatform:
         self._modules = Modules(self.chip, self._sources, self.print_line)
         vars(self._modules.load("machine")).update(run.power_functions())
 
-    def close(self) -> bool:
+    def close(self) -> None:
         # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
         # never does, so they are unwound now, on a halted chip.
         self._chip.halted = GeneratorExit()
@@ -243,7 +243,9 @@ class SimulatedPlatform:
             self._loop.step()
         self._loop.close()
         self.chip = None
-        return True
+
+    def free_memory(self) -> int:
+        return sys.maxsize  # CPython's objects say nothing about a board's heap
 
     def create_task(self, coroutine) -> asyncio.Task:
         return asyncio.Task(coroutine, loop=self._loop)

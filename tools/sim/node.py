@@ -31,7 +31,6 @@ from raftnow.tools.sim.timing import FlashTime, Processor, erased_partition
 
 RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
 RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
-FREE_HEAP = 100_000  # bytes that the node reports as free
 _DRIFT = 1_000_000
 _UNFED_STEPS_MAX = 100  # not a time, because an injected stall must not count
 S = TypeVar("S")
@@ -403,8 +402,8 @@ class SimulatedNode:
     def random_bytes(self, n: int) -> bytes:
         return self.random.randbytes(n)
 
-    def free_heap(self) -> int:
-        return FREE_HEAP
+    def free_heap(self) -> None:
+        """Return None: a simulated node has no heap to measure."""
 
     def sleep_ms(self, ms: int) -> None:
         self._soon(self.world.stall, ms)

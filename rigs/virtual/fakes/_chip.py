@@ -94,6 +94,12 @@ def memory_left():
     return _LEFT_AT_LAST
 
 
+def heap_free():
+    """Return a chip's gc.mem_free() on a node: that of both areas, and what a third could have."""
+    most, _ = heap.GROWTH_STEPS[-1]
+    return max(0, most - _heap_in_use()) + max(0, memory_left() - in_frames)
+
+
 def _heap_in_use():
     """Return the heap usage in bytes, scaled to that of a chip."""
     return (gc.mem_alloc() - heap_of_fakes) // _HEAP_RATIO

@@ -114,7 +114,7 @@ def test_node_that_is_never_quiet_still_measures_its_heap():
     heap.size = 90_000
     for frames in range(1000):
         garbage.collect_if_quiet(frames, lambda: False)
-    assert garbage.free() == 90_000 and heap.collections == 2
+    assert garbage.free() == (90_000, 90_000) and heap.collections == 2
 
 
 def test_free_heap_is_measured_rarely_and_only_after_a_collection():
@@ -124,8 +124,19 @@ def test_free_heap_is_measured_rarely_and_only_after_a_collection():
     for frames in range(1000):
         heap.left -= 1200
         garbage.collect_if_quiet(frames, lambda: True)
-        assert garbage.free() in (120_000, 90_000)
-    assert garbage.free() == 90_000 and heap.measurements < 10
+        assert garbage.free()[0] in (120_000, 90_000)
+    assert garbage.free() == (90_000, 90_000) and heap.measurements < 10
+
+
+def test_lowest_free_heap_is_kept_until_another_app_begins():
+    heap = Heap(20_000)
+    garbage = IdleGc(heap.collect, heap.free)
+    for heap.size in (3000, 9000):
+        assert garbage.measure(0) == heap.size
+    assert garbage.free() == (9000, 3000)
+    garbage.forget_lowest()
+    garbage.measure(0)
+    assert garbage.free() == (9000, 9000)
 
 
 def test_no_garbage_is_collected_while_busy_or_if_there_is_little():

@@ -5,6 +5,7 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import COUNTER_LIMIT
 from raftnow.raft.sessions import metadata_entry
 from raftnow.raft.settings import Settings
+from raftnow.raft.snapshot import Snapshot
 from tests.portable.network import raises, with_leader
 
 FIRST = (6, 77, 0, 2, 0)
@@ -85,4 +86,4 @@ def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
     commit_metadata(network, 1, FIRST)
     commit_metadata(network, 1, too_large)
     assert metadata_of(network) == [FIRST] * 3
-    raises(ValueError, network[2].sessions.restore, metadata_entry(too_large), ())
+    raises(ValueError, network[2].sessions.restore, Snapshot(0, 0, [metadata_entry(too_large)]), ())

@@ -23,6 +23,7 @@ from raftnow.raft.sessions import (
     metadata_entry,
     metadata_fence,
 )
+from raftnow.raft.snapshot import Snapshot
 from tests.portable.network import raises
 
 ALICE = client_name(0xE1, 7, 1)
@@ -71,7 +72,7 @@ def snapshot_of(sessions):
 def restored(sessions):
     """Return a new session table, restored from a snapshot of `sessions`."""
     other = Sessions(FakeStateMachine())
-    other.restore(snapshot_of(sessions), [])
+    other.restore(Snapshot(0, 0, [snapshot_of(sessions)]), [])
     return other
 
 
@@ -290,9 +291,9 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
     for size in range(len(snapshot_data)):
         if size not in whole:
             assert "session" in str(
-                raises(ValueError, sessions.restore, snapshot_data[:size], b"")
+                raises(ValueError, sessions.restore, Snapshot(0, 0, [snapshot_data[:size]]), b"")
             ), size
-    raises(ValueError, sessions.restore, snapshot_data + b"\x00", b"")
+    raises(ValueError, sessions.restore, Snapshot(0, 0, [snapshot_data, b"\0"]), b"")
     assert snapshot_of(sessions) == snapshot_data
 
 

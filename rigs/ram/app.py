@@ -1,0 +1,48 @@
+"""The app of `make ram`. It holds a lock, and its tasks keep writing.
+
+The rig sets the keys `tasks`, `pause` (ms) and `held` (bytes). It sees the progress in the store.
+"""
+
+import asyncio
+
+import raftnow
+
+OBJECT_BYTES = 96
+held = None
+
+
+async def write(cluster, key, pause_ms):
+    while True:
+        try:
+            await cluster.set(key, 1)
+            await cluster.add("writes")
+        except raftnow.Error:
+            pass
+        await asyncio.sleep(pause_ms / 1000)
+
+
+async def keep_lock(cluster):
+    while True:
+        try:
+            async with cluster.lock("pump"):
+                await cluster.set("alive", True, ephemeral=True)
+                await asyncio.sleep(3600)
+        except raftnow.Error:
+            pass
+
+
+async def main(cluster):
+    global held
+    asyncio.create_task(keep_lock(cluster))
+    pause_ms = await cluster.get("pause", 0, stale=True)
+    started = held_bytes = 0
+    while True:
+        tasks = await cluster.get("tasks", stale=True)
+        for number in range(started, tasks):
+            asyncio.create_task(write(cluster, "sensor %03d" % number, pause_ms))
+        started = tasks
+        wanted_bytes = await cluster.get("held", stale=True)
+        while held_bytes < wanted_bytes:
+            held = held, bytearray(OBJECT_BYTES - 32)  # both headers have 16 bytes
+            held_bytes += OBJECT_BYTES
+        await asyncio.sleep(0.5)

@@ -1,0 +1,97 @@
+"""An emulated board with the memory of a plain ESP32, which runs one node among simulated peers."""
+
+import functools
+import pathlib
+from collections.abc import Callable
+
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.timing import MHZ
+from rigs.costs.chip import MeasuredChip
+from rigs.ram.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
+
+# Observed on a completely emulated ESP32 with the official image.
+FIRST_AREA_BYTES = 56_000  # of MicroPython's heap
+IDF_BYTES = 98_304  # what ESP-IDF has left when Wi-Fi has started
+
+_FAKES_BYTES = 10_240  # as in on_board.py
+_TABLES = 131 / 128  # each block of 16 bytes has three bits in the collector's tables
+_IDF_FREE_AT, _HAS_RADIO_AT = 0x20000010, 0x20000014  # as in linked_hardware.py
+_GROW = """\
+from stub_hardware import put_modules
+put_modules(b"", None, None, None, idf_bytes=%d)
+from raftnow.firmware.board import hardware
+hardware.grow_heap(%r)
+"""
+
+
+@functools.cache
+def second_area_bytes(uses_router: bool) -> int:
+    """Return the size of the area that the firmware adds to an ESP32's heap."""
+    sources = {STUB_HARDWARE.name: STUB_HARDWARE.read_bytes()}
+    sources["grow.py"] = (_GROW % (IDF_BYTES, uses_router)).encode()
+    taken: list[int] = []
+    with OfficialInterpreter(with_firmware(sources), FIRST_AREA_BYTES) as chip:
+        chip.offer_memory(lambda: IDF_BYTES - sum(taken), taken.append)
+        chip.run("grow")
+    (size,) = taken
+    return size
+
+
+class EmulatedBoard(MeasuredChip):
+    """A board that takes the place of `node`.
+
+    Args:
+        uses_router: Whether the node's settings say that it may.
+        frozen: {path: .mpy data} of an app's frozen modules.
+        node, on_time, on_send: As for MeasuredChip.
+
+    Attributes:
+        heap_bytes: The size of the two areas that its heap is meant to have.
+        overflows: How often the heap has taken a further area, which leaves Wi-Fi nothing.
+        collections: (free bytes, bytes of the largest free block) after each garbage collection.
+        allocations: The sizes that were allocated, in bytes.
+    """
+
+    scripts = (
+        *MeasuredChip.scripts,
+        pathlib.Path(__file__).with_name("linked_hardware.py"),
+        pathlib.Path(__file__).with_name("on_board.py"),
+    )
+
+    def __init__(
+        self,
+        node: SimulatedNode,
+        uses_router: bool,
+        frozen: dict[str, bytes],
+        on_time: Callable[[int], object],
+        on_send: Callable[[bytes], object],
+    ) -> None:
+        self._frozen = frozen
+        first_bytes = FIRST_AREA_BYTES + round(_FAKES_BYTES * _TABLES)
+        super().__init__(node, MHZ, first_bytes, on_time, on_send)
+        self._second_bytes = second_area_bytes(uses_router)
+        self._lent_bytes = self.overflows = 0
+        self.heap_bytes = FIRST_AREA_BYTES + self._second_bytes
+        self.collections: list[tuple[int, int]] = []
+        self.allocations: set[int] = set()
+        self.watch_allocations(self.allocations.add)
+        self._on_lent(0)
+        self.offer_memory(self._largest_block, self._on_lent)
+        self.watch_heap(lambda *sizes: self.collections.append(sizes))
+
+    def _application(self) -> bytes:
+        if not self._frozen:
+            return super()._application()
+        return with_firmware(self.sources(), self._frozen)
+
+    def _largest_block(self) -> int:
+        if self._lent_bytes:
+            return IDF_BYTES - self._lent_bytes
+        # A new area is at least as large as the first, which the fakes have enlarged here. The heap
+        # must not need it before the radio has started: the firmware could not choose its size.
+        return self._second_bytes if self._cpu.mem_read(_HAS_RADIO_AT, 1)[0] else 0
+
+    def _on_lent(self, size: int) -> None:
+        self._lent_bytes += size
+        self.overflows += size > 0 and self._lent_bytes > self._second_bytes
+        self.put(_IDF_FREE_AT, (IDF_BYTES - self._lent_bytes).to_bytes(4, "little"))

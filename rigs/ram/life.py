@@ -1,0 +1,340 @@
+"""What an emulated board goes through in `make ram`, while its app runs.
+
+The store is full, all sessions are open, and each node holds a lock. The board's app has TASKS that
+keep writing. Four of its peers have as many. They are simulated and take no time, so their
+tasks pause: they would otherwise leave the board behind.
+"""
+
+import pathlib
+import tempfile
+from collections.abc import Callable
+from statistics import median_low
+from typing import Any, NamedTuple
+
+from raftnow.firmware.api.runner import OUT_OF_MEMORY
+from raftnow.firmware.node.relay import COPY
+from raftnow.firmware.store.encoding import LOCK
+from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.raft import message as codes
+from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry
+from raftnow.raft.wire import SRC_AT, TYPE_AT
+from raftnow.tools.boards import firmware, provision
+from raftnow.tools.cluster import apps
+from raftnow.tools.sim.node import RXBUF_BYTES
+from raftnow.tools.sim.timing import MHZ
+from rigs import libraries
+from rigs.costs.chip import Finished
+from rigs.costs.workload import CHIP, Peers, Script, Workload
+from rigs.ram.board import EmulatedBoard
+from rigs.ram.interpreter import ProgramError
+
+APP = pathlib.Path(__file__).with_name("app.py")
+TASKS = 8  # that write, on each node
+
+_GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
+_VOTERS = 5
+_PEER_PAUSE_MS = 1000  # between the writes of a peer's task
+# While the board leads. If its heap is crowded, more would overload it until it is replaced.
+_LED_PEER_PAUSE_MS = 4000
+_KEY = "sensor %03d"
+_KEYS = 300  # more than fit
+_SPARE_KEYS = 8  # their space is for the board's lock and the keys of its app
+_LOCK_MS = 60_000
+_LOAD_MS = 1500
+_TRIES = 3
+_SAMPLES = 25  # garbage collections: about a second of load
+_STEP_US = 1000  # the peers advance this much at a time, which halves the run time
+_BOTH = """\
+import asyncio, load, other
+async def main(cluster):
+    asyncio.create_task(other.run(cluster))
+    await load.run(cluster)
+"""
+
+
+class Case(NamedTuple):
+    """A node and its app.
+
+    Attributes:
+        app_bytes: The heap that the app holds, without its tasks. What its bundle does not take, it
+            fills with small objects.
+        nodes: The size of the cluster.
+        is_gateway: Whether the node is the active MQTT gateway.
+        app_wifi: The node's setting of that name.
+        pause_ms: How long each of the app's tasks pauses after two writes.
+        tasks: How many of the app's tasks write.
+        leads: Whether the node also becomes the leader.
+        also_runs: An app that runs beside APP, or None. It may import those of rigs.libraries. Both
+            are then frozen.
+    """
+
+    app_bytes: int
+    nodes: int = 5
+    is_gateway: bool = False
+    app_wifi: bool = False
+    pause_ms: int = 0
+    tasks: int = TASKS
+    leads: bool = True
+    also_runs: pathlib.Path | None = None
+
+    @property
+    def uses_router(self) -> bool:
+        return self.is_gateway or self.app_wifi
+
+
+def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
+    """Return the bundle of the app, and {path: .mpy data} of what is frozen of it."""
+    if case.also_runs is None:
+        return apps.load(APP).bundle, {}
+    with tempfile.TemporaryDirectory() as name:
+        folder = libraries.install(pathlib.Path(name))
+        (folder / "both.py").write_text(_BOTH)
+        for module, path in ("load", APP), ("other", case.also_runs):
+            (folder / (module + ".py")).write_text(path.read_text().replace("def main", "def run"))
+        frozen = firmware.app_modules(provision.modules_of(provision.compiled_app(folder)))
+        return apps.load(folder).bundle, frozen
+
+
+class _Life(Workload):
+    """The board boots, joins a busy cluster and downloads its app. Then `_play` follows.
+
+    Raises:
+        ProgramError: The board has restarted.
+        RuntimeError: It does not get through a phase.
+    """
+
+    chip: EmulatedBoard
+
+    def __init__(self, case: Case, on_progress: Callable[[str], object]) -> None:
+        self._case = case
+        self._writes_ms: float | None = None  # when the peers write next
+        self._due_us = 0
+        self._acked_index = 0  # the board's applied index
+        self._lowest_kb = 0  # as it reports
+        self._unheard = codes.NOBODY  # a peer whose frames reach the board only through a relay
+        self._sent_types = set()  # of the board's frames
+        super().__init__(MHZ, on_progress)
+
+    def _new_world(self) -> Peers:
+        case = self._case
+        own: dict = {"app_wifi": True} if case.app_wifi else {}
+        world = self._world = Peers(
+            1,
+            case.nodes,
+            boot_spread_ms=0,
+            settings={"gateway_nodes": [CHIP]} if case.is_gateway else {},
+            voters=_VOTERS,
+            own_settings={CHIP: own | {"gateway": _GATEWAY} if case.is_gateway else own},
+        )
+        self._prepare(lambda: len(self._peer().raft.configuration.members) == case.nodes)
+        self._open_sessions()
+        self._fill_store()
+        bundle, self._frozen = _build(case)
+        self._held_bytes = max(0, case.app_bytes - len(bundle))
+        world.push(bundle)
+        self._prepare(lambda: self._peer().apps.running_app)
+        self._boot_us = world.now_us
+        self._limit_us = 0
+        return world
+
+    def _new_chip(self, mhz: int) -> EmulatedBoard:
+        self._limit_us += self._boot_us
+        uses_router = self._case.uses_router
+        return EmulatedBoard(
+            self._world.nodes[CHIP], uses_router, self._frozen, self._advance, self._from_chip
+        )
+
+    # Before the board boots.
+
+    def _prepare(self, is_done: Callable[[], object]) -> None:
+        world = self._world
+        assert world.run_until_true(lambda: world.leader() and is_done(), 60_000)
+
+    def _commit(self, commands: list[bytes]) -> None:
+        writes = [self._world.propose(self._peer().id, command) for command in commands]
+        self._prepare(lambda: all(write.code is not None for write in writes))
+
+    def _open_sessions(self) -> None:
+        def open_and_write(raft) -> None:
+            for number in range(SESSIONS_MAX):
+                client = client_name(codes.FIRST_CLIENT_ID, 1, number)
+                session = raft.propose(client, codes.OPEN_SESSION)
+                entry = commands_entry(session, 1, 0, set_command("writes", 0))
+                raft.propose(entry, codes.SESSION_COMMAND)
+
+        self._world.touch(self._world.leader() or 0, open_and_write)
+        self._prepare(lambda: len(self._peer().raft.sessions.ids()) == SESSIONS_MAX)
+
+    def _fill_store(self) -> None:
+        for node in self._world.alive():
+            node.leases.claim(LOCK + b"pump %d" % node.id, _LOCK_MS)
+        self._prepare(lambda: len(self._store.leases()) == len(self._world.alive()))
+        self._commit([set_command("tasks", 0), set_command("held", 0)])
+        self._commit([set_command("pause", self._case.pause_ms)])
+        for first in range(0, _KEYS, 20):
+            self._commit([set_command(_KEY % key, 1 << 20) for key in range(first, first + 20)])
+        self._keys = len(list(self._store.items("sensor"))) - _SPARE_KEYS
+        assert self._keys < _KEYS - _SPARE_KEYS, "the store is not full"
+        self._commit([delete_command(_KEY % (self._keys + key)) for key in range(_SPARE_KEYS)])
+
+    # The peers and the radio.
+
+    @property
+    def _store(self) -> Any:
+        return self._peer().running.state_machine
+
+    def _advance(self, now_us: int) -> None:
+        now_us += self._boot_us
+        if now_us < self._due_us:
+            return
+        self._due_us = now_us + _STEP_US
+        if self._writes_ms is not None and self._world.now_ms >= self._writes_ms:
+            self._write_at_next_peer()
+        super()._advance(now_us)
+
+    def _write_at_next_peer(self) -> None:
+        world, peers = self._world, self._world.alive()[: _VOTERS - 1]
+        pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
+        self._writes_ms = world.now_ms + pause_ms / len(peers)
+        node = peers[self._written // TASKS % len(peers)]
+        for _ in range(TASKS):
+            self._written += 1
+            key = _KEY % (self._written % self._keys)
+            world.propose(node.id, set_command(key, (1 << 20) + self._written))
+
+    def _to_chip(self, frame: bytes) -> None:
+        if frame[SRC_AT] != self._unheard or frame[TYPE_AT] & COPY:
+            super()._to_chip(frame)
+
+    def _from_chip(self, frame: bytes) -> None:
+        self._sent_types.add(frame[TYPE_AT])
+        message = self._world.message_of(frame)
+        if message is not None and message.type == codes.ACK:
+            self._acked_index = message.applied_index
+            self._lowest_kb = (message.heap >> 8) - 1
+        super()._from_chip(frame)
+
+    # Phases.
+
+    def _boot_and_play(self) -> Script:
+        yield lambda: self._store.get("alive")  # the app runs, and has its lock
+        if self._case.is_gateway:
+            yield lambda: "the MQTT gateway is active" in self.chip.output()
+        yield from self._set("tasks", self._case.tasks)
+        self._writes_ms = self._world.now_ms
+        yield from self._keep_writing()
+        yield from self._play()
+        raise Finished
+
+    def _set(self, key: str, value: Any) -> Script:
+        """Set one of the keys that control the app."""
+        while self._store.get(key) != value:
+            write = self._world.propose(self._peer().id, set_command(key, value))
+            yield lambda write=write: write.code is not None
+
+    def _keep_writing(self) -> Script:
+        """Let some time pass, and wait until the app has shown that it still writes."""
+        yield from self._pause(_LOAD_MS)
+        writes = self._store.get("writes")
+        yield lambda: self._store.get("writes") > writes + self._case.tasks
+
+    def _follow_through_relay(self) -> Script:
+        self._on_progress("out of the leader's range")
+        self._unheard = self._peer().raft.leader
+        self._sent_types.clear()
+        yield lambda: codes.RELAY_REQUEST in self._sent_types
+        yield from self._pause(_LOAD_MS // 2)
+        self._unheard = codes.NOBODY
+
+    def _receive_snapshot(self) -> Script:
+        self._on_progress("receives a snapshot")
+        self._is_connected = False
+        yield self._world.leader
+        last_index = self._peer().raft.log.last_index
+        yield lambda: all(node.raft.log.base_index > last_index for node in self._world.alive())
+        self._is_connected = True
+        self._sent_types.clear()
+        yield lambda: codes.SNAPSHOT_ACK in self._sent_types and self._acked_index > last_index
+        yield from self._keep_writing()
+
+    def _send_snapshot(self) -> Script:
+        self._on_progress("leads, and sends a snapshot")
+        self._sent_types.clear()
+        for _ in range(_TRIES):  # an overloaded leader may be replaced too early
+            yield from self._lead_a_late_follower()
+            if codes.SNAPSHOT in self._sent_types:
+                yield from self._pause(_LOAD_MS)
+                return
+        raise RuntimeError("the board does not lead for long enough to send a snapshot")
+
+    def _lead_a_late_follower(self) -> Script:
+        world = self._world
+        late = world.nodes[max(world.nodes)]
+        last_index = self._peer().raft.log.last_index
+        world.crash(late.id)
+        kept = late.config.settings.snapshot_entries + late.config.settings.keep_entries
+        # A follower compacts its log by then. So does a leader, since the late node is silent.
+        yield lambda: self._peer().raft.applied_index > last_index + kept
+        self._writes_ms = None  # a leadership transfer does not wait for a node that lags
+        yield from self._lead()
+        self._writes_ms = world.now_ms
+        world.restart(late.id)
+        yield lambda: late.raft.applied_index > last_index
+
+
+class BusyLife(_Life):
+    """The app takes what the case allows it, and the node goes through its worst moments.
+
+    Attributes:
+        largest_block_bytes: The largest free block under load, before the app takes its share.
+        spare_kb: The lowest free memory that the node has reported for its app.
+        free_bytes: The least free heap after any garbage collection from then on.
+        largest_allocation_bytes: Also from then on. The radio's buffer does not count, because it
+            takes the place of the old one.
+
+    Raises:
+        ProgramError: Also if the app was stopped, or the heap has taken Wi-Fi's memory.
+    """
+
+    def _from_chip(self, frame: bytes) -> None:
+        if self.chip.overflows or OUT_OF_MEMORY in self.chip.output():
+            raise ProgramError(self.chip.output() + "the app does not fit")
+        super()._from_chip(frame)
+
+    def _play(self) -> Script:
+        collections = self.chip.collections
+        self.largest_block_bytes = median_low(block for _, block in collections[-_SAMPLES:])
+        collections.clear()
+        self.chip.allocations.clear()
+        yield from self._set("held", self._held_bytes)
+        if self._case.leads:
+            yield from self._send_snapshot()
+        yield from self._receive_snapshot()
+        yield from self._follow_through_relay()
+        self.largest_allocation_bytes = max(self.chip.allocations - {RXBUF_BYTES})
+        self.spare_kb = self._lowest_kb
+        self.free_bytes = min(free for free, _ in collections)
+
+
+class Overload(_Life):
+    """The app wants too much, in one way after another. It is stopped, and started again.
+
+    Attributes:
+        ways: (key of the app, its value), each of which asks for too much.
+        messages: {way: the node's report}.
+    """
+
+    ways: tuple[tuple[str, int], ...] = ("tasks", 32), ("tasks", 200), ("held", 1_000_000)
+
+    def _play(self) -> Script:
+        self.messages: dict[str, str] = {}
+        for key, value in self.ways:
+            self._on_progress("%s = %d" % (key, value))
+            usual, printed = self._store.get(key), len(self.chip.output())
+            yield from self._set(key, value)
+            yield lambda printed=printed: OUT_OF_MEMORY in self.chip.output()[printed:]
+            yield from self._set(key, usual)
+            yield from self._keep_writing()
+            lines = self.chip.output()[printed:].split("\n")
+            reports = [line for line in lines if OUT_OF_MEMORY in line]
+            self.messages["%s = %d" % (key, value)] = reports[0].removeprefix("raftnow: ")

@@ -1,0 +1,98 @@
+"""The hardware of on_board.py: that of rigs/costs, plus ESP-IDF's memory, Wi-Fi, MQTT and I2C."""
+
+import sys
+
+import on_chip  # of rigs/costs
+import uctypes
+from stub_hardware import Fake, nothing, put_files, put_modules
+
+# ESP-IDF's free bytes, and whether the radio has started: as in board.py.
+memory = uctypes.struct(
+    on_chip.SHARED_AT + 16, {"free": uctypes.UINT32, "has_radio": 4 | uctypes.UINT32}
+)
+
+
+class ESPNow(on_chip.ESPNow):
+    def active(self, on):
+        memory.has_radio = 1
+        super().active(on)
+
+
+class WLAN:
+    """A station that finds its router at once, on channel 1."""
+
+    PM_NONE = 0
+    is_connected = False
+    active = nothing
+
+    def __init__(self, interface):
+        pass
+
+    def config(self, name=None, **values):
+        return 1 if name == "channel" else on_chip.mac
+
+    def connect(self, ssid, password):
+        WLAN.is_connected = True
+
+    def disconnect(self):
+        WLAN.is_connected = False
+
+    def isconnected(self):
+        return WLAN.is_connected
+
+
+class StubSocket:
+    """The socket to a broker that accepts the connection, and answers each ping."""
+
+    setblocking = connect = close = nothing
+
+    def __init__(self):
+        self.unread = b"\x20\3\0\0\0"
+
+    def send(self, data):
+        if data[-2:] == b"\xc0\0":
+            self.unread += b"\xd0\0"
+        return len(data)
+
+    def recv(self, size):
+        data, self.unread = self.unread, b""
+        return data
+
+
+class Poller:
+    """It waits for the radio with `ipoll`, and asks the broker's socket with `poll`."""
+
+    def register(self, stream, events):
+        self._stream = stream
+
+    def ipoll(self, ms):
+        on_chip.ipoll(ms)
+
+    def poll(self, ms):
+        return [(self._stream, 4 | bool(self._stream.unread))]
+
+
+class I2C:
+    """A bus with a BME280 and an SSD1306. All their registers are 0."""
+
+    __init__ = writeto = writevto = writeto_mem = readfrom_mem_into = nothing
+
+    def scan(self):
+        return [0x3C, 0x76]
+
+    def readfrom_mem(self, address, register, size):
+        return bytes(size)
+
+
+def install():
+    """Put the fakes into sys.modules, and the config onto a new file system. Return its flash."""
+    disk = on_chip.Partition(1)
+    put_files(disk, {"config.json": on_chip.config})
+    put_modules(on_chip.mac, on_chip.Partition(0), ESPNow, None)
+    modules = sys.modules
+    modules["esp32"].idf_heap_info = lambda kind: [(0, memory.free, memory.free, 0)]
+    modules["machine"].I2C, modules["machine"].Pin = I2C, nothing
+    modules["network"].WLAN = WLAN
+    modules["select"] = Fake(poll=Poller, POLLIN=1, POLLOUT=4)
+    modules["socket"] = Fake(socket=StubSocket, getaddrinfo=lambda *address: [[address]])
+    return disk

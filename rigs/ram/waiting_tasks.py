@@ -1,0 +1,58 @@
+"""Measure the heap that an app's task takes while it waits in `set`, on the official image."""
+
+import asyncio
+import gc
+import json
+
+from raftnow.firmware.api.runner import Run
+from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.raft.core import Raft
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import FORWARD, VOTER
+from raftnow.raft.settings import Settings
+
+_TASKS = 8
+
+
+class Platform:
+    create_task = staticmethod(asyncio.create_task)
+
+    def free_memory(self):
+        return 100_000
+
+
+def used():
+    gc.collect()
+    return gc.mem_alloc()
+
+
+async def write(cluster, start):
+    await start.wait()
+    await cluster.set("sensor 001", 1000)
+
+
+async def main():
+    store = KeyValueStore()
+    members = Configuration([(node_id, 1, VOTER, node_id) for node_id in (1, 2, 3)])
+    raft = Raft(1, 1, members, store, None, Settings(), lambda n: 0)
+    replica = Replica(raft, store, lambda: 0)
+    raft.leader = 2
+    replica.proposals._session = 1  # noqa: SLF001  as if it had been opened
+    run, start = Run(replica, Platform()), asyncio.Event()
+    before = used()
+    for _ in range(_TASKS):
+        run.create_task(write(run.cluster, start))
+    await asyncio.sleep(0)
+    idle = used()
+    start.set()
+    await asyncio.sleep(0)
+    replica.proposals.tick()  # a command that was sent has more attributes
+    assert raft.outbox.waiting
+    raft.outbox.forget(FORWARD)
+    waiting = used()
+    figures = {"task_bytes": idle - before, "waiting_task_bytes": waiting - before}
+    print(json.dumps({name: size // _TASKS for name, size in figures.items()}))
+
+
+asyncio.run(main())

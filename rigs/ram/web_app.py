@@ -1,0 +1,24 @@
+"""An app for `make ram` with a sensor, a display and a web server. It receives no requests."""
+
+import asyncio
+
+from bme280 import BME280
+from machine import I2C
+from microdot import Microdot
+from ssd1306 import SSD1306_I2C
+
+
+async def main(cluster):
+    i2c = I2C(0)
+    sensor, display, server = BME280(i2c=i2c), SSD1306_I2C(128, 64, i2c), Microdot()
+
+    @server.get("/")
+    async def readings(request):
+        return list(sensor.read_compensated_data())
+
+    @server.post("/text")
+    async def show(request):
+        display.text(request.body, 0, 0)
+
+    assert asyncio.start_server  # this loads its module; the emulated board has no network
+    await asyncio.sleep(3600)
