@@ -74,6 +74,7 @@ class Workload:
 
     def _boot_and_play(self) -> Script:
         yield from self._app_writes(1, 1)  # the node has booted, and its app has a session
+        yield from self._pause(3000)  # it fills its reserve of flash
         self.chip.forget()
         yield from self._play()
         raise Finished
