@@ -46,7 +46,7 @@ from raftnow.raft.message import (
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from raftnow.raft.interfaces import Buffer, Readable, StateMachine
 
@@ -285,14 +285,25 @@ class Sessions:
         metadata = table.read(0, _METADATA_SIZE)
         if not _is_metadata(metadata):
             raise ValueError("invalid session table: too short, or invalid cluster metadata")
-        sessions, at = {}, _METADATA_SIZE
-        while at < table.size:
-            data = table.read(at, 1 + _RESULTS_AT + WINDOW * _RESULT)
-            size = 1 + _RESULTS_AT + data[0] * _RESULT
-            if size > len(data) or len(sessions) == SESSIONS_MAX:
-                raise ValueError("invalid session table at byte %d" % at)
-            sessions[unpack_from("<I", data, 1 + _ID_AT)[0]] = bytearray(data[1:size])
-            at += size
+        numbers = [number for number, _ in _read_sessions(table)]
         self.state_machine.restore(state)
         self.metadata = unpack("<5I", metadata)
-        self._open = sessions
+        for number in self.ids():
+            if number not in numbers:
+                del self._open[number]
+        for number, data in _read_sessions(table):
+            # Reuse the objects: new ones would be scattered among the garbage, and split the heap.
+            self._open.setdefault(number, bytearray())[:] = data
+
+
+def _read_sessions(table: "Readable") -> "Iterator[tuple[int, Buffer]]":
+    """Yield (id, data) of each session in `table`. Raises ValueError if that is malformed."""
+    at, count = _METADATA_SIZE, 0
+    while at < table.size:
+        size = _RESULTS_AT + table.read(at, 1)[0] * _RESULT
+        count += 1
+        if size > min(table.size - at - 1, _RESULTS_AT + WINDOW * _RESULT) or count > SESSIONS_MAX:
+            raise ValueError("invalid session table at byte %d" % at)
+        data = table.read(at + 1, size)
+        yield unpack_from("<I", data, _ID_AT)[0], data
+        at += 1 + size

@@ -116,6 +116,9 @@ class Config:
             settings["slot_ms"] = 8
         elif self.rate == FAR:  # a frame takes 1 ms
             settings["slot_ms"] = 3
+        if self.gateway or self.app_wifi:
+            # Such a node has less heap. Half the log frees up to 3 KB, for twice the snapshots.
+            settings["log_bytes"], settings["snapshot_entries"] = 4096, 24
         settings["vote"] = pop_choice(values, "vote", (True, False))
         defaults = Settings()  # documents and validates the remaining settings
         for name in list(values):

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from raftnow.firmware.interfaces import JournalStorage
-    from raftnow.raft.interfaces import Buffer, Entry
+    from raftnow.raft.interfaces import Entry
     from raftnow.raft.log import Log
 
 
@@ -173,7 +173,7 @@ class Journal:
         Later entries are retained only if the log has a matching entry at that index (§7).
         """
         for offset in range(0, snapshot.size or 1, CHUNK):
-            self._chunk(snapshot, offset, snapshot.read(offset, CHUNK))
+            self._chunk(snapshot, offset)
 
     def needs_compaction(self):
         """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""
@@ -208,7 +208,7 @@ class Journal:
         self.storage.begin()
         self._sequence = self._end = 0
 
-    def _chunk(self, snapshot: "Snapshot", offset: int, chunk: "Buffer"):
+    def _chunk(self, snapshot: "Snapshot", offset: int):
         self._close()
         pack_into(
             "<IIHH",
@@ -219,8 +219,7 @@ class Journal:
             snapshot.size,
             offset,
         )
-        self._buf[HEAD + 12 : HEAD + 12 + len(chunk)] = chunk
-        self._append(SNAPSHOT, 12 + len(chunk))
+        self._append(SNAPSHOT, 12 + snapshot.read_into(offset, self._view[HEAD + 12 : -FOOT]))
 
     def _append(self, kind: int, length: int):
         if self.keep_alive is not None:

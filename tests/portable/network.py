@@ -95,7 +95,7 @@ class Dice:
 
 
 def data_of(snapshot):
-    return snapshot.read(0, snapshot.size)
+    return bytes(snapshot.read(0, snapshot.size))
 
 
 class Member:
