@@ -63,7 +63,6 @@ class Case(NamedTuple):
         app_wifi: The node's setting of that name.
         pause_ms: How long each of the app's tasks pauses after two writes.
         tasks: How many of the app's tasks write.
-        leads: Whether the node also becomes the leader.
         also_runs: An app that runs beside APP, or None. It may import those of rigs.libraries. Both
             are then frozen.
     """
@@ -74,7 +73,6 @@ class Case(NamedTuple):
     app_wifi: bool = False
     pause_ms: int = 0
     tasks: int = TASKS
-    leads: bool = True
     also_runs: pathlib.Path | None = None
 
     @property
@@ -307,7 +305,7 @@ class BusyLife(_Life):
         collections.clear()
         self.chip.allocations.clear()
         yield from self._set("held", self._held_bytes)
-        if self._case.leads:
+        if not self._case.is_gateway:  # which would transfer its leadership at once
             yield from self._send_snapshot()
         yield from self._receive_snapshot()
         yield from self._follow_through_relay()

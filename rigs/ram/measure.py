@@ -48,8 +48,7 @@ CASES = {
     "gateway": Case(chips.GATEWAY_APP_KB * 1024, is_gateway=True, tasks=chips.GATEWAY_TASKS),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
-    # If it leads too, this node is overloaded, and its app is stopped in the end.
-    "weather": Case(0, is_gateway=True, tasks=1, leads=False, also_runs=_STATION),
+    "weather": Case(0, is_gateway=True, tasks=1, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=CODE.with_name("web_app.py")),
 }
 NAMES = (*CASES, "overload", "basics")  # each can be measured alone

@@ -12,6 +12,7 @@ node if that one is silent or reports a failure:
 While a node joins a Wi-Fi network, it receives no frames for a few seconds. So the leader appoints
 itself only if it is alone. If no other node may be the gateway, it transfers its leadership. And it
 first extends all key leases (firmware.services.leases), so that the scan costs no node its lock.
+A gateway that wins an election tries once to transfer the leadership.
 
 Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
 effect only while that appointment is the latest one in the log.
@@ -111,6 +112,8 @@ class Appointer:
             self._appointed_ms = now_ms - _JOIN_MS
             self._tries = 0
             self._last = CONNECTING
+            if appointee == raft.id:
+                self.replica.transfer_leadership()  # an ESP32's heap is too small for both jobs
         members = raft.configuration.voters + raft.configuration.learners
         reachable = sorted([codes.id_of(peer) for peer in members if raft.is_recently_active(peer)])
         if appointee in reachable or appointee == raft.id:

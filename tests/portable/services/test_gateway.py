@@ -248,10 +248,11 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.leader().off()
     testbed.until(lambda: testbed.leader() is not None)
     testbed.run(1000)
-    if testbed.leader().number != first:
-        testbed.at_leader(lambda raft: raft.transfer(first))
-        testbed.run(1000)
-    assert testbed.leader().number == first == testbed.gateway_id()
+    term = testbed.leader().raft.term
+    testbed.at_leader(lambda raft: raft.transfer(first))
+    testbed.run(1000)
+    assert testbed.leader().raft.term == term + 2, "the gateway wins, and transfers its leadership"
+    assert testbed.leader().number != first == testbed.gateway_id()
     assert testbed.broker.connection is connection and testbed.routers[first].tries == 1
 
 

@@ -5,7 +5,7 @@ from raftnow.firmware.services.gateway.entities import BrokerConnection, identif
 from raftnow.firmware.services.gateway.mqtt import RECEIVE_MAXIMUM
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
-from raftnow.raft.message import FORWARD, REMOVED, VOTE_REQUEST
+from raftnow.raft.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
 from rigs.memory_broker import is_legal_topic
 from tests.portable.services.test_gateway import GatewayTestbed
 
@@ -196,7 +196,7 @@ def test_gateway_that_is_elected_after_a_power_cut_does_not_search_as_leader():
         testbed.start(number)
     testbed.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
     testbed.until(lambda: testbed.leader() is not None)
-    testbed.drop = None
+    testbed.drop = lambda message, to: message.type == TIMEOUT_NOW  # so it remains the leader
     term = testbed.leader().raft.term
     testbed.run(15_000)
     assert (testbed.leader().number, testbed.leader().raft.term) == (gateway, term)
