@@ -134,6 +134,7 @@ def test_backup_through_a_serial_collector_goes_before_overheard_frames():
     assert row["seconds"] <= 5 and row["dropped"] > 0 and row["writes_per_s"] > 15
 
 
+@pytest.mark.slow
 def test_serial_collector_drops_only_under_load_and_still_shows_every_node():
     cluster = BenchCluster(12)
     world, client = cluster.world, serial.SerialViewer(cluster.world).client
@@ -151,6 +152,7 @@ def test_serial_collector_drops_only_under_load_and_still_shows_every_node():
     assert len(client.nodes) == 12 and max(silences_ms) < SILENT_MS
 
 
+@pytest.mark.slow
 def test_largest_cluster_powers_up_with_one_election():
     """Regression: votes, HELLOs and acks kept all processors busy, and so caused more of them."""
     (row,) = chip.power_up(1, [(NODES_MAX, VOTERS_MAX)])["rows"]

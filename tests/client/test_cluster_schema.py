@@ -168,6 +168,7 @@ toml_values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.sampled_from(PATHS), st.none() | names, toml_values)
 @settings(max_examples=200, deadline=None)
 def test_any_edit_gives_a_usable_file_or_a_clear_error(load, path, new_name, value):

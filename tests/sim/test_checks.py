@@ -62,6 +62,7 @@ def test_caught_clock_drift_beyond_the_bound():
     assert violation.value.property == "linearizable reads"
 
 
+@pytest.mark.slow
 def test_caught_by_the_linearizability_check_alone(monkeypatch):
     """The client history reveals the same bug, without inspecting the nodes."""
     monkeypatch.setattr(Checks, "read_ends", lambda *_: None)

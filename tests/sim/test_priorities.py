@@ -28,7 +28,8 @@ def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "on_leader", "on_followers"), [(3, 8, 0), (3, 0, 8), (5, 4, 4), (15, 1, 1)]
+    ("nodes", "on_leader", "on_followers"),
+    [(3, 8, 0), (3, 0, 8), (5, 4, 4), pytest.param(15, 1, 1, marks=pytest.mark.slow)],
 )
 def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
     cluster = BenchCluster(nodes)

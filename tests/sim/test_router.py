@@ -77,6 +77,7 @@ def test_lock_fails_over_before_the_gateway_that_has_died_with_it():
     assert world.run_until_true(world.has_gateway, 2000)
 
 
+@pytest.mark.slow
 def test_fuzz_run_is_deterministic():
     result = campaign.run(2, 3, 10, profile="router")
     assert result["ok"] and result["locks"], result

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from rigs.workers import workers
 
 TASKS = 5000
@@ -13,6 +15,7 @@ def task(path):
     path.write_text("finished")
 
 
+@pytest.mark.slow
 def test_leaving_early_finishes_running_tasks_and_cancels_the_others(tmp_path):
     with workers() as pool:
         next(pool.map(task, [tmp_path / str(number) for number in range(TASKS)]))

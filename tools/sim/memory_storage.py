@@ -17,8 +17,10 @@ class MemorySpool:
         self._data = bytearray(b"\xff" * size)
 
     def write(self, offset, data):
-        for at in range(offset, min(offset + len(data), self.size)):
-            self._data[at] &= data[at - offset]
+        old = self.read(offset, len(data))
+        is_blank = old == b"\xff" * len(old)
+        new = data[: len(old)] if is_blank else bytes([a & b for a, b in zip(old, data)])  # noqa: B905
+        self._data[offset : offset + len(old)] = new
 
     def read(self, offset, size):
         return self._data[offset : offset + size]

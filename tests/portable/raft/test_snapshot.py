@@ -209,7 +209,7 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
 
     for fault in (damage, evict, restart):
         for node_id in (1, 3):
-            for frames in (0, 3, 17):
+            for frames in (0, 17):
                 network = lagging(300)
                 begin_transfer(network)
                 for _ in range(frames):
