@@ -331,7 +331,7 @@ class Platform(Protocol):
         """Create an empty event loop for `run`.
 
         From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
-        task exceptions to `run.fail`.
+        task exceptions to `run.fail`. The node runs during time.sleep and time.sleep_ms.
         """
         ...
 
@@ -379,7 +379,7 @@ class Platform(Protocol):
         ...
 
     def reset(self) -> None:
-        """Reset the chip, like machine.reset. This counts as a crash."""
+        """Reset the chip, like machine.reset."""
         ...
 
     def deepsleep(self, *time_ms: int) -> None:
@@ -400,9 +400,10 @@ class Platform(Protocol):
 
 
 class CrashCounter(Protocol):
-    """The count of consecutive crashes that apps add to: firmware.board.crashes.Crashes."""
+    """What a node remembers of its crashes and resets: firmware.board.crashes.Crashes."""
 
-    def count(self) -> bool: ...
+    def record_app_reset(self, backoff_s: int) -> None: ...
+    def take_app_reset(self) -> int: ...
     def forget(self) -> None: ...
     def is_last_try(self) -> bool: ...
 

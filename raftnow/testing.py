@@ -384,7 +384,7 @@ class Simulation:
         elif not isinstance(error, self._allow):
             what = "raised %r" % error
             if isinstance(error, Blocked):
-                what = BLOCKED + ": use `await asyncio.sleep()` to wait, and in long loops"
+                what = BLOCKED + ": use `await asyncio.sleep(0)` in long loops"
             elif isinstance(error, Reset):
                 what = "had to be ended by force: %s" % error
             self._record("the app on %s %s" % (self.node(node_id).name, what), error)

@@ -8,6 +8,7 @@ from textwrap import indent
 
 OUTPUT = 5
 LEFT_ON = "was still on"  # what an app prints if it finds its output on when it starts
+BLOCK = "time.sleep_us(20_000_000)"  # like a wait on a socket, and unlike time.sleep, it blocks
 
 _APP = """\
 import asyncio, machine, sys, time
@@ -36,6 +37,8 @@ async with lock:
 %s
     finally:
 %s"""
+_SLEEPS = "while True: time.sleep(5)"
+_CHILD_SLEEPS = "async def work():\n    %s\nchild = asyncio.create_task(work())\n" % _SLEEPS
 
 
 def _inside(work: str, cleanup: str = "pump.off()") -> str:
@@ -51,15 +54,26 @@ BODIES = {
     "careful": _inside("await forever()"),
     "short finally": _inside("await forever()", "await asyncio.sleep(0.1)\npump.off()"),
     "slow finally": _inside("await forever()", "await asyncio.sleep(3)\npump.off()"),
-    "blocking finally": _inside("await forever()", "time.sleep(3)\npump.off()"),
+    "sleeping finally": _inside("await forever()", "time.sleep(3)\npump.off()"),
+    "blocking finally": _inside("await forever()", BLOCK + "\npump.off()"),
     "bare except": _inside(_retries("await asyncio.sleep(1)")),
     "bare except in a child": _inside(
         "async def child():\n%s\nawait asyncio.create_task(child())"
         % indent(_retries("await forever()"), 4 * " ")
     ),
     "busy when cancelled": _inside("try:\n    await forever()\nexcept:\n    while True: pass"),
-    "blocks": _inside("await asyncio.sleep(2)\ntime.sleep(20)"),
-    "blocks in a bare except": _inside("await asyncio.sleep(2)\n" + _retries("time.sleep(20)")),
+    "sleeps": _inside(_SLEEPS, "time.sleep(0.1)\npump.off()"),
+    "sleeps briefly": _inside("while True: time.sleep_ms(5)"),
+    "sleeps in a bare except": _inside(_retries("time.sleep(1)")),
+    "sleeps in a child": _inside(
+        _CHILD_SLEEPS + "await child", "await asyncio.sleep(0.1)\npump.off()"
+    ),
+    "another task sleeps": _inside(_CHILD_SLEEPS + "await forever()"),
+    "blocks briefly": _inside(
+        "while True:\n    await asyncio.sleep(1)\n    time.sleep_us(400_000)"
+    ),
+    "blocks": _inside("await asyncio.sleep(2)\n" + BLOCK),
+    "blocks in a bare except": _inside("await asyncio.sleep(2)\n" + _retries(BLOCK)),
     "raises": _inside("await asyncio.sleep(2)\n1 / 0"),
     "exits": _inside("await asyncio.sleep(2)\nsys.exit()"),
     "resets": _inside("await asyncio.sleep(2)\nmachine.reset()"),

@@ -30,7 +30,7 @@ async def stubborn():
         print("FINALLY stubborn")
 
 def block(*arguments):
-    while True: pass
+    while True: time.ticks_ms()  # reading the clock lets a virtual board's time pass quickly
 
 async def trigger(cluster):
     try:
@@ -58,7 +58,7 @@ async def main(cluster):
 async def block_with_helper():
     helper = asyncio.create_task(asyncio.Event().wait())
     try:
-        time.sleep(20)
+        time.sleep_us(20_000_000)
     finally:  # the interrupt continues after this block, in a later turn
         helper.cancel()
         try:
@@ -67,13 +67,13 @@ async def block_with_helper():
             pass
 """
 TASKS = sorted("sleep event write outer inner gather gathered slow stubborn trigger main".split())
-_BLOCKED = "blocked this node for a second and was stopped: use await asyncio.sleep"
+_BLOCKED = "blocked this node for too long and was stopped: use await"
 # {name: (the statement that ends the app, what the node reports)}
 ENDINGS = {
     "raises": ("raise ValueError('dark')", "app.py line 32: ValueError: dark"),
     "raises Ctrl-C": ("raise KeyboardInterrupt('dark')", "app.py line 32: KeyboardInterrupt: dark"),
     "exits": ("sys.exit()", "app.py has ended"),
-    "sleeps": ("time.sleep(20)", "app.py line 32 " + _BLOCKED),
+    "waits": ("time.sleep_us(20_000_000)", "app.py line 32 " + _BLOCKED),
     "computes": ("block()", "app.py line 27 " + _BLOCKED),
     "blocks, then awaits": ("await block_with_helper()", _BLOCKED),
     "nested loop": ("asyncio.get_event_loop().run_forever()", "app.py line 32: RuntimeError"),

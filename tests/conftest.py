@@ -73,3 +73,9 @@ def simulated_time():
 
     with demos_in_simulated_time():
         yield
+
+
+@pytest.fixture
+def slow_chip(monkeypatch):
+    """Let a simulated app's busy loop reach the limit for blocking after fewer lines."""
+    monkeypatch.setattr("raftnow.tools.demo.fake_chip._LINE_US", 250)

@@ -204,12 +204,15 @@ async def main(cluster):
 """
 
 
-@pytest.mark.parametrize("ending", ["1 / 0", "raise SystemExit", "__import__('time').sleep(5)"])
-def test_leases_end_with_their_app_long_before_the_ttl(tmp_path, ending):
+@pytest.mark.parametrize(
+    "ending, timeout",
+    [("1 / 0", 2), ("raise SystemExit", 2), ("__import__('time').sleep_us(20_000_000)", 10)],
+)
+def test_leases_end_with_their_app_long_before_the_ttl(tmp_path, ending, timeout):
     (tmp_path / "app.py").write_text(ENDS % ending)
     with Simulation(tmp_path / "app.py", allow=BaseException) as sim:
         sim.always(lambda: len(pumping(sim)) <= 1)
         sim.run(1.9)
         assert pumping(sim) == [sim.node(1)] and sim.get("here")
-        sim.run_until(lambda: pumping(sim) not in ([], [sim.node(1)]), timeout=2)
+        sim.run_until(lambda: pumping(sim) not in ([], [sim.node(1)]), timeout)
         assert sim.get("here") is None

@@ -126,7 +126,10 @@ class Driver:
     raft = None
     state_machine = type("StateMachine", (), {})()
 
-BoardPlatform.open(None, Run(Driver, None))
+class Platform:
+    _sleep_ms = None
+
+BoardPlatform.open(Platform, Run(Driver, None))
 for module in ("machine", "umachine"):
     for name in ("deepsleep", "lightsleep", "sleep", "bootloader"):
         try:

@@ -33,7 +33,8 @@ def test_exception_fails_with_the_traceback_of_the_app(app):
 
 def test_blocking_app_fails(app):
     advice = "blocked.*await asyncio.sleep"
-    with pytest.raises(SimulationFailure, match=advice), Simulation(app("time.sleep(5)")) as sim:
+    path = app("time.sleep_us(20_000_000)")
+    with pytest.raises(SimulationFailure, match=advice), Simulation(path) as sim:
         sim.run(1)
 
 

@@ -35,7 +35,7 @@ def default_ttl_ms(settings: "Settings") -> int:
 
 
 class _Lost(asyncio.CancelledError):
-    """What cancels the body of a lost lock on MicroPython."""
+    """What cancels the body of a lost lock on MicroPython, and in time.sleep."""
 
 
 class Lock:
@@ -105,7 +105,8 @@ class Lock:
         self._release()
         if self._is_cancelled and hasattr(task, "uncancel"):  # as in asyncio.timeout
             task.uncancel()
-            is_ours = kind is asyncio.CancelledError and task.cancelling() <= self._cancelling
+            is_ours = is_ours or kind is asyncio.CancelledError
+            is_ours = is_ours and task.cancelling() <= self._cancelling
         if self._is_cancelled and (kind is None or is_ours):
             raise LockLost("the lock %r could not be renewed in time" % self.name)
 
@@ -138,6 +139,11 @@ class Lock:
         if self._is_lost(self._leases.replica.now_ms()) and not is_cancelled:
             self._is_cancelled = True
             _cancel(self._task)
+
+    def _cancel_in_sleep(self) -> BaseException:
+        """Return the exception with which the caller must cancel the body, which is running."""
+        self._is_cancelled = True
+        return _Lost()
 
 
 def _cancel(task: "Any") -> None:

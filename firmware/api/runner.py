@@ -1,10 +1,9 @@
 """The life cycle of an app, shared by boards and simulated nodes.
 
 The node keeps running whatever the app does. If any of its tasks raises, or it runs out of memory,
-the app is restarted, with exponential backoff unless an outage was the cause. If it blocks the node
-for a second, it is stopped and not restarted. If the node crashes repeatedly, it boots without the
-app, so that a new one can be deployed by radio. Each error of the app is printed, logged, and sent
-to clients.
+blocks for too long or resets the board, the app is restarted, with exponential backoff unless an
+outage was the cause. If the node crashes repeatedly, the app gets a long pause, so that a new one
+can be deployed by radio. Each error of the app is printed, logged, and sent to clients.
 
 A lock's body must have left before another node can enter. If it has not, or was interrupted, the
 node restarts in a way that releases its pins. However the firmware ends, the app is stopped first.
@@ -22,6 +21,10 @@ This module neither uses hardware nor drives the event loop. An `interfaces.Plat
 
 Meanwhile it calls `watch_locks` from a timer. Before the firmware ends, it calls `halt`,
 continues the inner loop, and calls `confirm_stopped`.
+
+If a task calls time.sleep and `must_serve`, the platform ends the time slice. It alternates
+between node steps and `check_sleep` until the time is over, and then begins a new slice
+(docs/design/decisions/sleep-steps-the-node.md).
 """
 
 import asyncio
@@ -29,10 +32,13 @@ import asyncio
 from raftnow.firmware.api.cluster import (
     Cluster,
     abandoned_lock,
+    awaits,
     begin_stopping,
+    cancel_sleeper,
     count_calls,
     end_leases,
     held_lock,
+    lost_locks,
     needs_polling,
     overdue_lock,
 )
@@ -50,11 +56,13 @@ if TYPE_CHECKING:
     from raftnow.firmware.services.apps import AppManager
 
 # The violations for which a platform stops an app.
-BLOCKED = "blocked this node for a second"
+BLOCKED = "blocked this node for too long"
 OUT_OF_MEMORY = "ran out of memory"
 LOCK_OVERDUE = "did not leave the lock %r in time: look for a bare `except:` or a slow `finally`"
 WATCH_MS = const(100)  # between two calls of `watch_locks`; two fit into half of a lock's margin
 INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
+BLOCKED_MS = const(8000)  # the longest time slice: a socket may have a timeout of 5 s
+SLOW_MS = const(100)  # two heartbeats: a time slice this long counts as blocking
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
@@ -64,16 +72,22 @@ _OUTAGES = (Unavailable, Indeterminate, LockLost)
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
 _BACKOFF_MAX_MS = const(60_000)
 _STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
+_PAUSE_MS = const(600_000)  # before another try of an app that has been disabled
+_STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
+_BLOCKED_RATIO = const(3)  # in the long run, an app may block this much longer than its node runs
+_WARN_MS = const(10_000)  # minimum interval between warnings about blocking
+_EXACT_MS = const(20)  # a shorter sleep does not step the node, so that it stays exact,
+_OVERDUE_MS = const(30)  # unless the node has already waited this long
+_PATIENCE_MS = const(50)  # a task sleeps on this long before it is cancelled: it may await by then
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
 _FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
 _UPDATE_MS = const(30_000)  # how long a node postpones deep sleep to fetch a newer app
 # A forced restart has no time to write to flash, so it leaves a note in RTC memory: this prefix,
-# one byte for what the next boot does, and the reason. Each action includes logging the reason.
+# a byte for what the next boot does, one for the backoff in s, and the reason, which is logged.
 _NOTE = b"raftnow:"
 _LOG = const(0)
 _REPORT = const(1)
-_COUNT_CRASH = const(2)
-_DISABLE = const(3)
+_RETRY = const(2)
 
 
 class _SleepRequest(BaseException):
@@ -97,6 +111,7 @@ class Run:
         violation: The violation for which the platform raised that exception, otherwise None.
         interrupt: The first exception that the platform raised to stop the app, or None.
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
+        cancel_ms: When to cancel the current task if it still sleeps then, or None.
         is_out_of_memory: True once the node lacks memory until this run has ended.
     """
 
@@ -106,6 +121,7 @@ class Run:
         self.violation: str | None = None
         self.interrupt: BaseException | None = None
         self.interrupted: tuple[Lock, str, int] | None = None
+        self.cancel_ms: int | None = None
         self.is_out_of_memory = False
         self._platform = platform
         self._tasks = []
@@ -113,6 +129,8 @@ class Run:
         self._load_max = 1  # with more tasks and calls than this, the free memory is measured
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
         self._forced_turns = 0
+        self._was_interrupted = False
+        self._repaid_ms = 0  # when the node will have had its share of time for all blocking
 
     async def main(self, module: str) -> None:
         """Import the app and run its `main`. Its other tasks outlive this task."""
@@ -191,9 +209,56 @@ class Run:
 
     def on_interrupt(self, violation: str, now_ms: int) -> None:
         """Call this before interrupting the app: that may cut a lock's `finally` block short."""
+        self._was_interrupted = True
         lock = held_lock(self.cluster)
         if lock is not None and self.interrupted is None:
             self.interrupted = lock, violation, now_ms
+
+    def allowed_ms(self, began_ms: int) -> int:
+        """Return how long a time slice from `began_ms` may last before the app is BLOCKED.
+
+        Recent blocking counts too, or one step between two long calls would satisfy the limit.
+        """
+        if self._was_interrupted or self._deadline_ms is not None:
+            return _STOPPING_MS
+        return max(SLOW_MS, BLOCKED_MS - _BLOCKED_RATIO * max(0, self._repaid_ms - began_ms))
+
+    def charge(self, began_ms: int, took_ms: int) -> None:
+        """Count a time slice that has blocked the node against the later ones."""
+        self._repaid_ms = max(self._repaid_ms, began_ms) + took_ms + took_ms // _BLOCKED_RATIO
+
+    def cancel_if_late(self, now_ms: int) -> None:
+        """Raise CancelledError in a task that sleeps although the app has had its time to stop.
+
+        Call this before the time slice ends: an app that keeps catching it is then BLOCKED.
+        """
+        is_late = self._deadline_ms is not None and now_ms >= self._deadline_ms
+        if is_late and held_lock(self.cluster) is None:
+            raise asyncio.CancelledError
+
+    def cancel_sleep_if_due(self, must_stop: bool, now_ms: int) -> None:
+        """Raise in the current task, which sleeps, what it would get at an `await`.
+
+        As there, a task is cancelled only once, so that its `finally` blocks can sleep too.
+        """
+        self.cancel_if_late(now_ms)
+        lost = lost_locks(self.cluster, now_ms)
+        if self._deadline_ms is not None or not (must_stop or lost):
+            self.cancel_ms = None
+        elif self.cancel_ms is None:
+            self.cancel_ms = now_ms + _PATIENCE_MS
+        elif now_ms >= self.cancel_ms:
+            self.cancel_ms, sleeper = None, asyncio.current_task()
+            if not must_stop:
+                cancel_sleeper(lost, sleeper)
+                # The body cannot leave until this sleep ends, and a sleep must not return early.
+                self.fail(LockLost("the lock %r was lost during time.sleep" % lost[0].name))
+            self.wind_down(now_ms, sleeper)
+            if self._deadline_ms is None or isinstance(self.error, (_SleepRequest, _ResetRequest)):
+                return  # this may be the sleep of a `finally` block that is already running
+            if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
+                raise self.interrupt  # its traceback shows where
+            raise asyncio.CancelledError
 
     def stuck_lock(self, now_ms: int) -> "Lock | None":
         """Return a lock whose body has had its time to leave, or has ended without leaving."""
@@ -209,19 +274,19 @@ class Run:
         is_ending = self.error is not None or self._deadline_ms is not None
         return is_ending or needs_polling(self.cluster)
 
-    def wind_down(self, now_ms: int) -> bool:
+    def wind_down(self, now_ms: int, sleeper: "Any" = None) -> bool:
         """Cancel the app. Call this before each time slice until it returns False.
 
         Tasks are first cancelled only once, so that their `finally` blocks can await. Those that
         outlive the grace period are cancelled in every time slice, and eventually dropped. A task
-        inside a lock is neither: see `stuck_lock`.
+        inside a lock is neither: see `stuck_lock`. The caller must cancel the task `sleeper`.
         """
         if self._deadline_ms is None:
             if not begin_stopping(self.cluster):
                 return True
             # The node cannot send until a greedy app has freed its memory.
             self._deadline_ms = now_ms + (0 if self.is_out_of_memory else _GRACE_MS)
-            self._cancel()
+            self._cancel(sleeper)
         elif held_lock(self.cluster) is not None:
             return True
         elif now_ms >= self._deadline_ms:
@@ -229,9 +294,10 @@ class Run:
             self._cancel()
         return self._forced_turns <= _FORCED_TURNS and not all([t.done() for t in self._tasks])
 
-    def _cancel(self) -> None:
+    def _cancel(self, sleeper: "Any" = None) -> None:
         for task in self._tasks:
-            task.cancel()
+            if not awaits(task, sleeper):
+                task.cancel()
 
     def close(self) -> None:
         """Drop what is left of the app."""
@@ -275,6 +341,8 @@ class Runner:
         self._is_stable = False
         self._free_bytes = 0  # for the app, when its current run began
         self._is_retired = False
+        self._is_disabled = False  # at `_start_ms`, a new Runner takes over
+        self._warned_ms: int | None = None  # of blocking; None if that was long ago
         self._is_suspended = False  # until the node is repaired, which restarts it
         self._is_halting = False
         self._sleep: _SleepRequest | None = None
@@ -288,7 +356,8 @@ class Runner:
             problem = "the new app cannot be read: %r" % error
         self._apps.started(self._modules[0])
         if is_boot:
-            problem = self._read_note() or self._why_left_out() or problem
+            self._resume_backoff()
+            problem = self._why_left_out() or problem
         else:
             crashes.forget()  # crashes with the previous app do not count against this one
         if problem:
@@ -304,7 +373,7 @@ class Runner:
         self._is_retired = True
 
     def is_replaced(self) -> bool:
-        """Return True once the node must switch to another app.
+        """Return True once the node must switch to another app, or load this one again.
 
         This stays True if the same app is requested again while it is being stopped: the next
         Runner then starts it afresh.
@@ -324,8 +393,11 @@ class Runner:
             self._sleep_unless_voter(request)
         if self._start_ms is None or now_ms < self._start_ms:
             return None
+        if self._is_disabled:
+            self.retire()
+            return None
         self._start_ms = now_ms
-        self._is_stable = False
+        self._is_stable, self._warned_ms = False, None
         self._free_bytes = self._platform.free_memory()
         self.run = Run(self._replica, self._platform)
         self._platform.open(self.run)
@@ -335,16 +407,58 @@ class Runner:
     def supervise(self) -> bool:
         """Check the app before each of its time slices. Return False when `finish` is due."""
         now_ms = self._replica.now_ms()
-        must_stop = self._is_halting or self._replica.is_diverged
-        if self.run.error is not None or self.is_replaced() or must_stop:
+        self.run.cancel_ms = None
+        if self._must_stop():
             return self.run.wind_down(now_ms)
+        self._note_progress(now_ms)
+        return True
+
+    def _must_stop(self) -> bool:
+        is_ending = self._is_halting or self._replica.is_diverged
+        return self.run.error is not None or self.is_replaced() or is_ending
+
+    def _note_progress(self, now_ms: int) -> None:
         assert self._start_ms is not None  # the app is running
+        if self._warned_ms is not None and now_ms - self._warned_ms >= _STABLE_MS:
+            self._warned_ms = None
+            self._apps.started(self._modules[0])  # clears the warning
         if not self._is_stable and now_ms - self._start_ms >= _STABLE_MS:
             self._is_stable = True
             self._backoff_ms = _BACKOFF_MIN_MS
             self._apps.mark_stable()
             self._platform.on_stable()
-        return True
+
+    def check_sleep(self) -> None:
+        """Do the work of `check_locks` and `supervise` in a task that is inside time.sleep.
+
+        Raises:
+            asyncio.CancelledError: The task must leave a lock, or the app must stop.
+        """
+        run, now_ms = self.run, self._replica.now_ms()
+        lock = run.stuck_lock(now_ms)
+        if lock is not None and run.interrupted is None and not lock._task.done():
+            # Only an exception shows the line of a task that is running. Force follows.
+            run.on_interrupt(LOCK_OVERDUE, now_ms)
+            run.interrupt = asyncio.CancelledError()
+            raise run.interrupt
+        self.check_locks()
+        must_stop = self._must_stop()
+        if not must_stop:
+            self._note_progress(now_ms)
+        run.cancel_sleep_if_due(must_stop, now_ms)
+
+    def note_blocking(self, began_ms: int, took_ms: int) -> None:
+        """Account for a time slice of at least SLOW_MS, and warn of it."""
+        self.run.charge(began_ms, took_ms)
+        if self._must_stop():
+            return
+        is_repeated = self._apps.note_blocking()
+        if self._warned_ms is None or began_ms - self._warned_ms >= _WARN_MS:
+            text = "%s blocked this node for %d ms: use await" % (self.file, took_ms)
+            if is_repeated:
+                self._warned_ms = began_ms
+                self._apps.failed(text)
+            self._platform.print_line(text)
 
     def check_locks(self) -> None:
         """End the app by force if that is due. Call this before the node can release a lock."""
@@ -399,6 +513,7 @@ class Runner:
         elif isinstance(error, _SleepRequest):
             self._prepare_sleep(error)
         elif isinstance(error, _ResetRequest):
+            self._crashes.record_app_reset(0 if self.is_replaced() else self._backoff_ms // 1000)
             self._platform.reset()
         elif error is not None:
             if not isinstance(error, _OUTAGES):
@@ -412,34 +527,43 @@ class Runner:
                 text = "%s %s and was stopped: %d KB were free for its code, data and tasks"
                 self._retry(text % (where, violation, max(0, self._free_bytes) // 1024))
             else:
-                self._give_up("%s %s and was stopped: use await asyncio.sleep" % (where, violation))
+                self._raise_backoff(violation)
+                self._retry("%s %s and was stopped: use await" % (where, violation))
 
-    def restart_without_app(self, violation: str) -> None:
-        """Restart the node without the app, which could not be stopped."""
-        text = "%s %s and could not be stopped: it is disabled until the next boot"
-        self._force_restart(_DISABLE, text, self.file, violation)
+    def stop_by_force(self, violation: str) -> None:
+        """Restart the node, because its app could not be stopped."""
+        self._raise_backoff(violation)
+        self._force_restart(_RETRY, "%s %s and could not be stopped", self.file, violation)
+
+    def _raise_backoff(self, violation: str) -> None:
+        """Leave the node as much time as the app may block it, or it could not get a new app."""
+        if violation == BLOCKED:
+            self._backoff_ms = max(self._backoff_ms, BLOCKED_MS)
 
     def _end_interrupted(self, interrupted: "tuple[Lock, str, int]") -> None:
         lock, violation, _ = interrupted
         interrupt = self.run.interrupt
         frames = [] if interrupt is None else self._platform.traceback(interrupt)
+        if isinstance(interrupt, asyncio.CancelledError):  # it has slept, not blocked
+            self._end_by_force(lock, frames)
         if violation == LOCK_OVERDUE:
-            self._force_restart(_COUNT_CRASH, "%s " + violation, self._line_of(frames), lock.name)
-        text = "%s %s inside the lock %r: it is disabled until the next boot"
-        self._force_restart(_DISABLE, text, self._line_of(frames), violation, lock.name)
+            self._force_restart(_RETRY, "%s " + violation, self._line_of(frames), lock.name)
+        self._raise_backoff(violation)
+        text = "%s %s inside the lock %r"
+        self._force_restart(_RETRY, text, self._line_of(frames), violation, lock.name)
 
     def _end_stuck(self, lock: "Lock") -> None:
         if lock._task.done():
             text = "%s has a task that ended inside the lock %r: use `async with`"
-            self._force_restart(_COUNT_CRASH, text, self.file, lock.name)
+            self._force_restart(_RETRY, text, self.file, lock.name)
         self.run.on_interrupt(LOCK_OVERDUE, self._replica.now_ms())  # the task may block now
         self._end_by_force(lock, self._platform.suspended_at(lock._task))
 
     def _end_by_force(self, lock: "Lock", frames: list[tuple[str, int]]) -> None:
         """Restart the node, whose app is still inside `lock` at `frames`."""
         error = self.run.error
-        # What would happen again after each boot must count, or it would never end.
-        action = _REPORT if error is None or isinstance(error, _OUTAGES) else _COUNT_CRASH
+        # What would happen again after each boot needs a backoff.
+        action = _REPORT if error is None or isinstance(error, _OUTAGES) else _RETRY
         self._force_restart(action, "%s " + LOCK_OVERDUE, self._line_of(frames), lock.name)
 
     def _force_restart(self, action: int, text: str, *details: str) -> None:
@@ -448,33 +572,35 @@ class Runner:
             text %= details
             # Clients would blame the next app.
             action = _LOG if self.is_replaced() else action
-            self._platform.rtc_memory(_NOTE + bytes((action,)) + text.encode())
+            head = _NOTE + bytes((action, self._backoff_ms // 1000))
+            self._platform.rtc_memory(head + text.encode())
         finally:
             self._platform.force_restart(text)
 
-    def _read_note(self) -> str | None:
-        """Act on the note of a forced restart. Return the reason to disable the app, or None."""
+    def _resume_backoff(self) -> None:
+        """If the app has caused this boot, report that, and go on as after any other failure."""
+        action, backoff_s = _RETRY, self._crashes.take_app_reset()
+        text = "%s has called machine.reset" % self.file
         memory = self._platform.rtc_memory()
-        if not memory.startswith(_NOTE):
-            return None
-        self._platform.rtc_memory(b"")
-        action, text = memory[len(_NOTE)], str(memory[len(_NOTE) + 1 :], "utf8")
-        self._platform.log_line("was restarted by force: " + text)
-        if action == _DISABLE:
-            return text
-        if action == _COUNT_CRASH:
-            self._crashes.count()
+        if memory.startswith(_NOTE):
+            self._platform.rtc_memory(b"")
+            action, backoff_s = memory[len(_NOTE)], memory[len(_NOTE) + 1]
+            text = str(memory[len(_NOTE) + 2 :], "utf8")
+            self._platform.log_line("was restarted by force: " + text)
         if action == _LOG:
             self._platform.print_line(text)
-        else:
-            self._report(text)
-        return None
+        elif backoff_s:
+            self._backoff_ms = 1000 * backoff_s
+            if action == _RETRY:
+                self._retry(text)
+            else:
+                self._report(text)
 
     def _why_left_out(self) -> str | None:
         """Return the reason not to start the app after this boot, or None."""
         if self._crashes.is_last_try():
-            text = "%s is disabled until the next boot: this node has crashed repeatedly with it"
-            return text % self.file
+            text = "%s is disabled for %d minutes: this node has crashed repeatedly with it"
+            return text % (self.file, _PAUSE_MS // 60_000)
         return None
 
     def _retry(self, text: str, is_outage: bool = False) -> None:
@@ -491,8 +617,8 @@ class Runner:
         self._start_ms = self._replica.now_ms() + delay_ms
 
     def _give_up(self, text: str) -> None:
-        """Do not start the app again before the next boot, and vote for a rollback."""
-        self._start_ms = None
+        """Vote for a rollback, and load the app again only after a long pause."""
+        self._is_disabled, self._start_ms = True, self._replica.now_ms() + _PAUSE_MS
         self._report(text)
         self._apps.give_up()
 
@@ -549,6 +675,11 @@ class Runner:
             self._platform.deepsleep(*request.args)
         except Exception as error:  # invalid arguments or wake-up sources
             self._give_up("%s: %s" % (self._locate(request), _describe(error)))
+
+
+def must_serve(sleep_ms: int, slice_ms: int) -> bool:
+    """Return True if the node must run during a sleep that begins `slice_ms` into a time slice."""
+    return sleep_ms >= _EXACT_MS or slice_ms >= _OVERDUE_MS
 
 
 def _reject_power_down(*arguments: object) -> None:

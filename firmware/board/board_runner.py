@@ -16,8 +16,8 @@ import micropython
 import vfs
 
 from raftnow.firmware.api.cluster import wake_tasks
-from raftnow.firmware.api.runner import OUT_OF_MEMORY, POWER_FUNCTIONS, Run, Runner
-from raftnow.firmware.board import stopper, supervisor
+from raftnow.firmware.api.runner import OUT_OF_MEMORY, POWER_FUNCTIONS, Run, Runner, must_serve
+from raftnow.firmware.board import app_time, stopper, supervisor
 from raftnow.firmware.board.housekeeping import RESERVE_BYTES
 from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS
 from raftnow.raft.message import const
@@ -32,11 +32,12 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 
-_SLOW_MS = const(100)  # two heartbeats: warn if the app runs longer than this without `await`
 _PAUSE_MS = const(250)  # an idle app is supervised this often
 _MEASURE_MS = const(1000)  # between two measurements of the heap
 _MEASURE_LOW_MS = const(250)  # the same while little of it is free
-_WARN_MS = const(10000)  # minimum interval between warnings
+# A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
+# 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
+STACK_BYTES = const(6000)
 _FOLDER = "/program"  # where the modules of a deployed app are mounted
 _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 
@@ -66,7 +67,8 @@ class BoardPlatform:
         self._modules = _app_modules()
         self._path = sys.path[:]
         self._stopper: stopper.Stopper | None = None
-        self._ctrl_c: BaseException | None = None  # the user's, if it has hit the app
+        # What ends the firmware, if it was raised inside the app: Ctrl-C, or an error of the node.
+        self._ending: BaseException | None = None
         self._is_halting = False
         self._measure_ms = time.ticks_ms()  # when the next measurement is due
         node.garbage.forget_lowest()
@@ -93,19 +95,19 @@ class BoardPlatform:
         """Run the app until it terminates. If the firmware ends first, stop the app."""
         run = self._runner.run  # no caller may hold it: see `_return_memory_to_wifi`
         assert run is not None
-        watch = self._stopper = stopper.Stopper(self._runner)
+        watch = self._stopper = stopper.Stopper(self._runner, self._node.watchdog.feed)
         try:
             self._run_loop(run, watch)
         except BaseException as error:
             micropython.kbd_intr(-1)  # a second Ctrl-C would cut a `finally` block short
-            self._is_halting, self._ctrl_c = True, None
+            self._is_halting, self._ending = True, None
             self._runner.halt(error if isinstance(error, Exception) else None)
             self._run_loop(run, watch)
             raise
         finally:
             self._runner.confirm_stopped()
             watch.close()
-            _replace(_create_task, _run_until_complete, _power_functions)
+            _replace(_create_task, _run_until_complete, _power_functions, time)
             if self._is_halting:
                 micropython.kbd_intr(3)
 
@@ -126,25 +128,20 @@ class BoardPlatform:
 
     async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task does not belong to the app."""
-        warning = SlowWarning(self._runner.file)
-        began_ms = None  # the app's first time slice, which imports it, came before this task
         while True:
             violation = watch.end_slice()
             _chdir_root()
-            if self._ctrl_c is not None:
-                raise self._ctrl_c
+            if self._ending is not None:
+                raise self._ending
             if violation is not None:
                 run.fail(KeyboardInterrupt(), violation)
             self._runner.check_locks()
-            if violation is None and began_ms is not None:
-                warning.check(began_ms)
             # Sending needs the memory that a greedy app holds.
             if not self._is_halting and not run.is_out_of_memory:
                 self._run_node(_longest_pause_ms(run))
                 self._check_memory(run)
             if not self._runner.supervise():
                 return
-            began_ms = time.ticks_ms()
             watch.begin_slice()
             wake_tasks(run.cluster)
             await asyncio.sleep_ms(0)
@@ -160,6 +157,55 @@ class BoardPlatform:
             wait_ms = _until_next_task_ms(end)
             if wait_ms <= 0 or raft.applied_index != applied_index or raft.leader != leader:
                 return
+
+    def _sleep_ms(self, ms: int) -> None:
+        """Replace time.sleep_ms: step the node meanwhile, if that is needed and safe."""
+        watch = self._stopper
+        if (
+            watch.is_running
+            and must_serve(ms, watch.slice_ms())
+            and not watch.is_interrupting
+            and micropython.stack_use() <= STACK_BYTES
+            and not stopper.is_in_handler()  # it may have interrupted a call of `cluster`
+        ):
+            now_ms = supervisor.clock.now_ms()
+            self._runner.run.cancel_if_late(now_ms)
+            ms = self._serve_until(now_ms + ms + 1)  # the clock's resolution must not shorten it
+        time.sleep_ms(ms)
+
+    def _serve_until(self, end_ms: int) -> int:
+        """Step the node between two time slices, at least once. Return the ms left until `end_ms`.
+
+        A step can wait a tick longer than it was told, so the last tick is left to the caller.
+        """
+        run, folder, left_ms = self._runner.run, os.getcwd(), 0
+        assert run is not None
+        try:
+            violation = self._stopper.end_slice()
+            _chdir_root()
+            if violation is not None:
+                run.fail(KeyboardInterrupt(), violation)
+            while True:
+                self._runner.check_sleep()
+                self._step_in_sleep(run, left_ms - TICK_MS)
+                left_ms = end_ms - supervisor.clock.now_ms()
+                if left_ms <= TICK_MS:
+                    return max(0, left_ms)
+        finally:
+            self._stopper.begin_slice()
+            os.chdir(folder)
+
+    def _step_in_sleep(self, run: Run, wait_ms: int) -> None:
+        """Step the node. What it raises is not for the app, and ends the firmware afterwards."""
+        try:
+            if self._ending is not None or self._is_halting or run.is_out_of_memory:
+                time.sleep_ms(max(0, min(wait_ms, TICK_MS)))
+            else:
+                self._node.step(wait_ms)
+                self._check_memory(run)
+        except BaseException as error:
+            self._ending = error
+            self._runner.halt(error if isinstance(error, Exception) else None)
 
     def _check_memory(self, run: Run) -> None:
         """Find an app that grows slowly, before the node's own objects spill out of the heap."""
@@ -181,7 +227,7 @@ class BoardPlatform:
         micropython.heap_unlock()
         gc.collect()
         if stopper.is_wifi_short():
-            self._runner.restart_without_app(OUT_OF_MEMORY)
+            self._runner.stop_by_force(OUT_OF_MEMORY)
 
     def _keep_reserve(self) -> None:
         """Reserve flash for the next app, as this one may fill the rest."""
@@ -197,7 +243,8 @@ class BoardPlatform:
     def open(self, run: Run) -> None:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
-        _replace(run.create_task, _reject_nested_loop, run.power_functions())
+        app_time.sleep_ms = self._sleep_ms
+        _replace(run.create_task, _reject_nested_loop, run.power_functions(), app_time)
 
     def close(self) -> None:
         # asyncio keeps these references to the run, and to its last task.
@@ -218,9 +265,9 @@ class BoardPlatform:
         return _create_task(coroutine)
 
     def import_module(self, name: str):
-        self._stopper.begin_slice(is_loading=True)
-        module = __import__(name)
         self._stopper.begin_slice()
+        module = __import__(name)
+        self._stopper.begin_slice()  # compiling takes long, but deserves no warning
         return module
 
     def classify(self, error: BaseException) -> str | None:
@@ -229,7 +276,7 @@ class BoardPlatform:
         _sleeper.state = None
         violation = self._stopper.acknowledge()
         if violation is None and stopper.is_ctrl_c(error):
-            self._ctrl_c = error
+            self._ending = error
         return violation
 
     def traceback(self, error: BaseException) -> list[tuple[str, int]]:
@@ -360,9 +407,9 @@ def _reject_nested_loop(*arguments: object) -> None:
 
 
 def _replace(
-    create_task: "Callable", run_until_complete: "Callable", power_functions: dict
+    create_task: "Callable", run_until_complete: "Callable", power_functions: dict, clock: "Any"
 ) -> None:
-    """Install these functions where apps and asyncio look them up.
+    """Install these functions, and the module `clock`, where apps and asyncio look them up.
 
     On the ESP32, `machine` is a Python wrapper around the built-in module, so it can be patched.
     """
@@ -371,6 +418,7 @@ def _replace(
     for name, function in power_functions.items():
         setattr(machine, name, function)
     sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
+    sys.modules["time"] = sys.modules["utime"] = clock
 
 
 def _app_modules():
@@ -381,25 +429,3 @@ def _app_modules():
 def _chdir_root():
     """Return to the root directory, in case the app left it: the firmware uses relative paths."""
     os.chdir("/")
-
-
-class SlowWarning:
-    """A rate-limited warning that app `name` runs for too long without `await`."""
-
-    def __init__(self, name: str):
-        self._name = name
-        self.slowest_ms = 0  # since the last warning
-        self._warned_ms = None
-
-    def check(self, began_ms: int):
-        """Warn if the app, which has been running since `began_ms` (ticks), took too long."""
-        now_ms = time.ticks_ms()
-        took_ms = time.ticks_diff(now_ms, began_ms)
-        if took_ms < _SLOW_MS:
-            return
-        self.slowest_ms = max(self.slowest_ms, took_ms)
-        if self._warned_ms is None or time.ticks_diff(now_ms, self._warned_ms) >= _WARN_MS:
-            self._warned_ms = now_ms
-            text = "raftnow: %s blocked this node for %d ms: use await"
-            print(text % (self._name, self.slowest_ms))
-            self.slowest_ms = 0

@@ -53,11 +53,19 @@ class Crashes:
     def crashed(self):
         """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
-        return self.count()
-
-    def count(self) -> bool:
-        """Count a crash that has ended an earlier start. Return False if that was not saved."""
         return self.set("crashes", self.get("crashes") + 1)
+
+    def record_app_reset(self, backoff_s: int) -> None:
+        """Record that the app resets the chip. That is no crash, unless it cannot be saved."""
+        if self.set("backoff", backoff_s):
+            self.record_clean_stop()
+
+    def take_app_reset(self) -> int:
+        """Return the `backoff_s` of the app's reset that has caused this boot, once; or 0."""
+        backoff_s = self.get("backoff")
+        if backoff_s:
+            self.set("backoff", 0)
+        return backoff_s
 
     def forget(self):
         """Reset the count of consecutive crashes."""

@@ -51,7 +51,7 @@ class MainLoop:
         self._channels = driver.replica.find(Channels)
         self.has_run_app = False  # since boot
         self._radio = radio
-        self._watchdog = watchdog
+        self.watchdog = watchdog
         self._led = led
         self._poller = select.poll()
         self._poller.register(radio.espnow, select.POLLIN)
@@ -111,7 +111,7 @@ class MainLoop:
 
     def _check(self, due_ms: int, now_ms: int) -> None:
         self._check_ms = now_ms + _CHECK_MS
-        self._watchdog.check(due_ms, now_ms)
+        self.watchdog.check(due_ms, now_ms)
         # Silence is normal for a single voter, and while a router holds the radio on another
         # channel.
         may_be_alone = self.driver.raft.leader != NOBODY or self._channels.is_held

@@ -1,4 +1,4 @@
-"""Stopping an app that blocks the board for a second, or has taken memory that Wi-Fi needs.
+"""Stopping an app that blocks the board for too long, or has taken memory that Wi-Fi needs.
 
 A timer checks the app, even while it sleeps or computes, and sends it a Ctrl-C, so the traceback
 shows where the app was. The Ctrl-C comes from a second console that is attached only for that
@@ -12,25 +12,30 @@ import time
 
 import esp32
 import machine
+import micropython
 
 from raftnow.firmware.api.runner import (
     BLOCKED,
     INTERRUPTS_MAX,
     LOCK_OVERDUE,
     OUT_OF_MEMORY,
+    SLOW_MS,
     WATCH_MS,
     Runner,
 )
 from raftnow.firmware.board import supervisor
 from raftnow.raft.message import const
 
-_BLOCKED_MS = const(800)  # leaves time for the next check, so an app is stopped within a second
-_LOADING_MS = const(5000)  # a large app takes seconds to compile
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
 _ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
 _WAITS_MAX = const(7)  # consecutive checks during which the node does not let the app run
 # In bytes. An allocation that does not fit into the heap makes MicroPython add an area, which takes
 # almost all that `hardware.grow_heap` has left. Queued frames need 10 KB, an active gateway 13.
 _WIFI_NEEDS = const(12_000)
+_SCHEDULER_DEPTH = const(8)
 _COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
 
 
@@ -51,6 +56,7 @@ class _CtrlC(io.IOBase):
 
 
 _console = _CtrlC()
+_probes = []  # has an element while the probe of `is_in_handler` waits in the scheduler's queue
 
 
 def send_ctrl_c() -> None:
@@ -77,9 +83,13 @@ def is_ctrl_c(error: BaseException) -> bool:
 
 
 class Stopper:
-    """A watchdog for the current run of `runner`."""
+    """A watchdog for the current run of `runner`. `feed` feeds the hardware watchdog.
 
-    def __init__(self, runner: Runner):
+    Attributes:
+        is_running: True during the app's time slice, between `begin_slice` and `end_slice`.
+    """
+
+    def __init__(self, runner: Runner, feed: "Callable[[], object]"):
         self._why = None  # a violation, until the end of that time slice
         self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
         self._interrupts = 0  # in this time slice
@@ -87,7 +97,8 @@ class Stopper:
         self._waits = 0
         self._runner = runner
         self._began_ms = 0
-        self._due_ms = None  # when to interrupt the app; None while it is not running
+        self._feed = feed
+        self.is_running = False
         self._timer = _last_timer()
         self._timer.init(mode=machine.Timer.PERIODIC, period=WATCH_MS, callback=self._check)
 
@@ -95,16 +106,14 @@ class Stopper:
         """Stop watching, because the app has terminated."""
         self._timer.deinit()
 
-    @property
-    def is_running(self):
-        """True during the app's time slice, between `begin_slice` and `end_slice`."""
-        return self._due_ms is not None
-
-    def begin_slice(self, is_loading: bool = False):
-        """Begin a time slice of the app. `is_loading` allows more time, for an import."""
+    def begin_slice(self):
+        """Begin a time slice of the app."""
         self._began_ms = time.ticks_ms()
-        allowed_ms = _LOADING_MS if is_loading else _BLOCKED_MS
-        self._due_ms = time.ticks_add(self._began_ms, allowed_ms)
+        self.is_running = True
+
+    def slice_ms(self) -> int:
+        """Return the time since the latest time slice began."""
+        return time.ticks_diff(time.ticks_ms(), self._began_ms)
 
     def acknowledge(self) -> str | None:
         """Acknowledge a KeyboardInterrupt in the app, and return the violation that caused it.
@@ -120,9 +129,12 @@ class Stopper:
 
         The stopper keeps watching, because the app's `finally` blocks may block too.
         """
-        self._due_ms = None
-        if self._why is None and time.ticks_diff(time.ticks_ms(), self._began_ms) >= _COLLECTS_MS:
+        took_ms = time.ticks_diff(time.ticks_ms(), self._began_ms) if self.is_running else 0
+        self.is_running = False
+        if self._why is None and took_ms >= _COLLECTS_MS:
             self._check_memory()  # before the node sends, which needs memory
+            if self._why is None and took_ms >= SLOW_MS:
+                self._runner.note_blocking(supervisor.clock.now_ms() - took_ms, took_ms)
         if self.is_interrupting:
             try:
                 time.sleep_ms(_ARRIVES_MS)  # a pending Ctrl-C must not interrupt the node
@@ -142,22 +154,24 @@ class Stopper:
         is_overdue = self._runner.watch_locks(now_ms)
         if self._why is None:
             self._check_memory()
-        if self._due_ms is None:
+        if not self.is_running:
             if self._why is not None:  # `end_slice` will stop it, once the node lets it run again
                 self._waits += 1
                 if self._waits > _WAITS_MAX:
-                    self._runner.restart_without_app(self._why)
+                    self._runner.stop_by_force(self._why)
             return
-        ticks = time.ticks_ms()
-        if time.ticks_diff(ticks, self._due_ms) >= 0:
+        took_ms = self.slice_ms()
+        if took_ms >= SLOW_MS:
+            self._feed()  # however short its timeout is: the limit below applies instead
+        if took_ms >= self._runner.run.allowed_ms(now_ms - took_ms):
             self._why = self._why or BLOCKED
-        elif is_overdue and time.ticks_diff(ticks, self._began_ms) >= WATCH_MS // 2:
+        elif is_overdue and took_ms >= WATCH_MS // 2:
             self._why = self._why or LOCK_OVERDUE
         else:
             return  # lack of memory can wait for `end_slice`: an interrupt could hit a lock
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
-            self._runner.restart_without_app(self._why)
+            self._runner.stop_by_force(self._why)
         self._runner.run.on_interrupt(self._why, now_ms)
         self.begin_slice()
         self.is_interrupting = True
@@ -169,6 +183,21 @@ class Stopper:
             gc.collect()  # the new area may have been needed for a moment only
             if is_wifi_short():
                 self._why = OUT_OF_MEMORY
+
+
+def is_in_handler() -> bool:
+    """Return True inside a pin or timer handler, where no other scheduled function can run."""
+    if not _probes:  # a handler that sleeps often must not fill the scheduler's queue
+        _probes.append(None)
+        try:
+            micropython.schedule(_probes.remove, None)
+        except RuntimeError:  # the queue is full
+            _probes.clear()
+            return True
+    for _ in range(_SCHEDULER_DEPTH):  # one scheduled function runs at each jump
+        if not _probes:
+            return False
+    return True
 
 
 def is_wifi_short():

@@ -30,6 +30,7 @@ ADMIN_RESTART = const(9)
 ADMIN_DIVERGED = const(10)
 ADMIN_REPAIR = const(11)
 ADMIN_PACE = const(12)
+ADMIN_RELIEVE = const(13)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message.

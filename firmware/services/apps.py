@@ -12,7 +12,7 @@ has all chunks (firmware.services.deploy). The app runner reads `running_app`, a
 from struct import pack
 
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import APP, PREVIOUS_APP
+from raftnow.firmware.node.metadata import APP, GATEWAY, PREVIOUS_APP
 from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES, METADATA
 from raftnow.firmware.storage import nvs
 from raftnow.raft import message as codes
@@ -36,6 +36,9 @@ HEAD = "<IIIIIHB"
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
 _REPORTS = const(30)
+# How long a node does not offer to lead after its app has blocked it: once, and again in that time.
+_BLOCKED_ONCE_MS = const(60_000)
+_BLOCKED_AGAIN_MS = const(86_400_000)
 
 
 class AppManager:
@@ -71,11 +74,14 @@ class AppManager:
         self._reports_left = 0  # remaining failure reports to send to the leader
         self._report_ms = 0
         self._failed_nodes = []  # leader only: nodes that have reported a failure
+        self._suited_ms = 0  # from when this node offers to relieve a leader
+        self._asked = 0  # how often it has asked to be relieved itself
         replica.route(codes.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(codes.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
         replica.on_poll(admin.APP_STATUS, self.status)
         replica.on_admin(admin.ADMIN_RUN, lambda sender, number: self.activate(number))
         replica.on_admin(admin.ADMIN_FAILS, self.note_failure)
+        replica.on_admin(admin.ADMIN_RELIEVE, self._on_relieve)
 
     def _is_intact(self, number: int) -> bool:
         from raftnow.firmware.storage import app_files
@@ -149,7 +155,7 @@ class AppManager:
         self._error = b""
         self.running_app = app
         self._since_ms = now_ms
-        self._reports_left = 0
+        self._reports_left = self._suited_ms = 0
         self._failed_nodes.clear()
         self.write_files(self.deployment().remove_old())
 
@@ -210,6 +216,27 @@ class AppManager:
             self._reports_left = _REPORTS
             self._report_ms = 0
             self._replica.schedule(self)
+
+    def note_blocking(self) -> bool:
+        """Record that the app has blocked this node. Return True if it keeps doing so.
+
+        A leader then asks the next voter to take over. Only one whose own app does not block
+        accepts, so the leadership never bounces back.
+        """
+        raft, now_ms = self._replica.raft, self._replica.now_ms()
+        is_repeated = now_ms < self._suited_ms
+        self._suited_ms = now_ms + (_BLOCKED_AGAIN_MS if is_repeated else _BLOCKED_ONCE_MS)
+        others = [peer for peer in raft.configuration.voters if peer != raft.identity]
+        if is_repeated and raft.role == codes.LEADER and others:
+            self._asked = (self._asked + 1) % len(others)
+            self._replica.tell(codes.id_of(others[self._asked]), admin.ADMIN_RELIEVE, 0)
+        return is_repeated
+
+    def _on_relieve(self, sender: int, argument: int) -> None:
+        replica, raft = self._replica, self._replica.raft
+        is_gateway = replica.metadata()[GATEWAY] & 0xFF == raft.id  # it blocks when it scans
+        if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
+            replica.tell(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 
     def _report_failure(self, raft: "RaftView", now_ms: int):
         if now_ms >= self._report_ms:

@@ -16,6 +16,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
     admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",
     admin.ADMIN_PACE: "tell all followers to send fewer requests",
+    admin.ADMIN_RELIEVE: "ask a voter to take over from a leader whose app keeps blocking",
 }
 
 # The meaning of the `argument` field for each operation.
@@ -32,6 +33,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_DIVERGED: "applied index of the checkpoint",
     admin.ADMIN_REPAIR: "node id",
     admin.ADMIN_PACE: "mean gap between two requests of a node, ms",
+    admin.ADMIN_RELIEVE: "0",
 }
 
 PART_TEXTS = {

@@ -77,6 +77,9 @@ GOALS = (
     Goal("lock: lost with the router off", "router_off", {}, "locks_lost", 0, "6 in 70 s"),
     Goal("app push: longest heartbeat gap, ms", "file_writes", _PUSH, "longest_gap", 130, "260"),
     Goal("app exception: longest gap, ms", "file_writes", _EXCEPTION, "longest_gap", 130, "240"),
+    Goal("sleeping apps: longest heartbeat gap, ms", "sleeping_apps", {}, "longest_gap", 130),
+    Goal("sleeping apps: elections", "sleeping_apps", {}, "elections", 0),
+    Goal("sleeping apps: locks lost", "sleeping_apps", {}, "locks_lost", 0),
 )
 
 

@@ -18,6 +18,7 @@ from rigs.bench import (
     plots,
     relay,
     serial,
+    sleeping,
 )
 from rigs.bench.goals import check_goals
 from rigs.docs import markup, tables
@@ -49,6 +50,7 @@ BENCHMARKS = {
         housekeeping.router_off,
         housekeeping.file_writes,
         housekeeping.wake_up,
+        sleeping.sleeping_apps,
     )
 }
 FOLDER = pathlib.Path("build/bench")

@@ -50,6 +50,7 @@ _LONG_OUTAGE_MS = 75_000
 _OUTAGES_MS = {"stalled": 8000, "no_forwards": 15_000, "no_reports": 17_000, "isolated": 3000}
 _LOST_TYPES = {"no_forwards": bytes([FORWARD]), "no_reports": bytes([ADMIN_REQUEST])}
 _PAUSE_MS = 4000  # before each outage
+_BLOCKED_PUSHES = 3
 _MILD_FAULTS = ("delay", "duplicates", "noise")
 _RECOVERY_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s
 _TICK_MS = 1000
@@ -72,11 +73,14 @@ async def main(cluster):
         except asyncio.CancelledError:
             print("cancelled again")
 """
+_CRASH = "crashes its node"  # the world does that when an app prints it
 _STATEMENTS = {
     "good": "pass",
     "raises": "1 / 0",
     "raises_on_one": "1 / (cluster.node.id - 1)",  # a minority, so there is no rollback
-    "blocks": "time.sleep(20)",
+    "sleeps": "time.sleep(20)",
+    "blocks": "time.sleep_us(20_000_000)",
+    "crashes": "print(%r)" % _CRASH,
     "resets": "machine.reset()",
     "last": "pass",
 }
@@ -225,7 +229,7 @@ class FuzzedWorld(AppWorld):
         """Push random apps and cause random outages during the next `seconds`."""
         end_us = self.now_us + int(seconds * 1_000_000)
         for _ in range(int(seconds / 5)):
-            app = self._draws.choice(("good", "raises", "blocks", "resets"))
+            app = self._draws.choice(("good", "raises", "sleeps", "blocks", "resets", "crashes"))
             outage = self._draws.choice(("", "no_router", "no_broker", "stalled"))
             self.at(self._draws.randrange(self.now_us, end_us), self._push_app, app)
             self.at(self._draws.randrange(self.now_us, end_us), self._begin_outage, outage)
@@ -237,7 +241,12 @@ class FuzzedWorld(AppWorld):
     def play(self) -> None:
         """Play the second phase in a repaired cluster. Raises Violation."""
         self.run(LIVENESS_MS)  # pending admin requests from the first phase finish
-        for app in ("raises", "resets"):
+        # Nodes that block in turn can lack a quorum until their backoff has grown.
+        for _ in range(_BLOCKED_PUSHES):
+            if any("blocks" in text for text in self._said.values()):
+                self._push_app("good")
+                self.run(LIVENESS_MS)
+        for app in ("raises", "crashes"):
             self._demand_app("good")
             self._push_app(app)
             self.run(2 * _PAUSE_MS)
@@ -268,8 +277,14 @@ class FuzzedWorld(AppWorld):
         self.note(
             "app_backoff", before.endswith("restarts in 60 s") and text == "started raises_on_one"
         )
+        if text == _CRASH:
+            self.at(self.now_us, self._crash_firmware, node_id)
         for sign, timer in _SIGNS.items():
             self.note(timer, sign in text)
+
+    def _crash_firmware(self, node_id: int) -> None:
+        if self.nodes[node_id].alive:
+            self.reset_after_crash(node_id, "because of its app")
 
     def _push_app(self, name: str) -> None:
         self.push(pack(name, {name: (_APP % _STATEMENTS[name]).encode()}).bundle)

@@ -26,6 +26,7 @@ _STARTS_MS = 1500  # from a push until that app usually has a holder
 _CALM_APPS = 3
 # Half of the apps are these, for which it matters how soon they are ended by force.
 _STAYING = ("bare except", "bare except in a child", "slow finally", "blocking finally")
+_STAYING += ("sleeping finally", "sleeps in a bare except", "another task sleeps")
 
 
 class OutputWorld(AppWorld):

@@ -4,7 +4,7 @@ measure.py          `make ram`: runs the measurements and reports them
 life.py             what a board goes through there, among simulated peers
 board.py            that board: an emulated chip with the memory of an ESP32
 on_board.py         runs on the official image, and boots the firmware
-app.py, web_app.py  apps that it then runs
+app.py, *_app.py    apps that it then runs
 trace.py            records all inputs of a simulated node
 replay.py           runs on the official image, and replays those inputs to the firmware
 waiting_tasks.py    also runs there, and measures an app's tasks

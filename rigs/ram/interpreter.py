@@ -171,6 +171,11 @@ class OfficialInterpreter:
         at = functions.ALLOCATED_BLOCKS
         self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_write, begin=at, end=at)
 
+    def spare_stack_bytes(self) -> int:
+        """Return how much of the stack has never been used, down to MicroPython's limit."""
+        stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))
+        return len(stack) - len(stack.lstrip(b"\0")) - _STACK_RESERVE
+
     def _heap_map(self) -> str:
         """Return "." for each free block of the heap, and "#" for a used one or an area's end."""
         blocks, area = "", functions.FIRST_AREA

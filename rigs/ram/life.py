@@ -336,3 +336,24 @@ class Overload(_Life):
             lines = self.chip.output()[printed:].split("\n")
             reports = [line for line in lines if OUT_OF_MEMORY in line]
             self.messages["%s = %d" % (key, value)] = reports[0].removeprefix("raftnow: ")
+
+
+class DeepSleeper(_Life):
+    """The node runs inside a deeply nested time.sleep of its app, also while that is replaced.
+
+    Attributes:
+        spare_stack_bytes: The stack that is still free at the deepest point.
+    """
+
+    def _play(self) -> Script:
+        yield from self._send_snapshot()
+        yield from self._receive_snapshot()
+        self._on_progress("receives a push")
+        yield from self._set("pause", 1)
+        yield lambda: "sleeps until it is replaced" in self.chip.output()
+        self._world.push(apps.load(APP).bundle)
+        yield lambda: not self._store.get("alive")
+        yield lambda: self._store.get("alive")
+        if "blocked" in self.chip.output() or "Error" in self.chip.output():
+            raise ProgramError(self.chip.output() + "the app has failed or blocked")
+        self.spare_stack_bytes = self.chip.spare_stack_bytes()

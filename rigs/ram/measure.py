@@ -23,7 +23,7 @@ from raftnow.tools.sim.timing import SECTORS
 from raftnow.tools.sim.world import World
 from rigs.costs.store_times import store_times
 from rigs.ram.interpreter import STUB_HARDWARE, OfficialInterpreter, ProgramError, with_firmware
-from rigs.ram.life import BusyLife, Case, Overload
+from rigs.ram.life import BusyLife, Case, DeepSleeper, Overload
 from rigs.ram.trace import TraceRecorder
 from rigs.workers import workers
 
@@ -51,7 +51,10 @@ CASES = {
     "weather": Case(0, is_gateway=True, tasks=1, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=CODE.with_name("web_app.py")),
 }
-NAMES = (*CASES, "overload", "basics")  # each can be measured alone
+_SLEEPER = Case(0, tasks=1, also_runs=CODE.with_name("sleeping_app.py"))
+# For what this emulator lacks: a handler that interrupts the deepest step, and an ESP32's frames.
+_SPARE_STACK_BYTES = 1500
+NAMES = (*CASES, "overload", "sleep", "basics")  # each can be measured alone
 
 # Upper limits. An idle heartbeat's garbage is the tuples of its unpacked frames.
 LIMITS = {"idle_alloc_bytes": 128, "waiting_task_bytes": 608}
@@ -118,6 +121,8 @@ def _missed(name: str, figures: dict) -> dict:
         return figures
     if name == "basics":
         distances = {what: figures[what] - most for what, most in LIMITS.items()}
+    elif name == "sleep":
+        distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
         # A node that may use a router has no room for a large buffer while its app is under load.
         block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
@@ -133,6 +138,10 @@ def _measure_one(name: str) -> tuple[dict, list[str]]:
             return measure_basics(lines.append), lines
         if name == "overload":
             return Overload(CASES["gateway"], lines.append).messages, lines
+        if name == "sleep":
+            return {
+                "spare_stack_bytes": DeepSleeper(_SLEEPER, lines.append).spare_stack_bytes
+            }, lines
         return measure_case(CASES[name], lines.append), lines
     except (ProgramError, RuntimeError) as error:
         lines += str(error).splitlines()

@@ -44,13 +44,19 @@ class ScaledGc:
 
 
 class Interruptible:
-    """A proxy for the `micropython` module that forwards kbd_intr() to the supervisor."""
+    """A proxy for the `micropython` module that forwards kbd_intr() to the supervisor.
+
+    Its stack_use() counts in a chip's bytes.
+    """
 
     def __init__(self, chip):
         self._chip = chip
 
     def __getattr__(self, name):
         return getattr(micropython, name)
+
+    def stack_use(self):
+        return micropython.stack_use() * 2 // 3  # a call takes 272 bytes on a chip, and 400 here
 
     def kbd_intr(self, character):
         self._chip.tell({"interrupts": character == 3})

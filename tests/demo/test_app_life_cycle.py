@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from raftnow.firmware.api import runner
 from raftnow.firmware.api.cluster import count_calls
 from raftnow.firmware.api.runner import Run
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
@@ -69,10 +70,10 @@ def boots(world):
 
 
 @pytest.mark.parametrize("ending", app_endings.ENDINGS)
-def test_every_finally_runs_when_an_app_ends(ending):
+def test_every_finally_runs_when_an_app_ends(ending, slow_chip):
     statement, report = app_endings.ENDINGS[ending]
     world, output = runs(app_endings.SOURCE % statement)
-    assert world.run_until_true(lambda: report in str(texts(output)), 5000), output
+    assert world.run_until_true(lambda: report in str(texts(output)), 10_000), output
     assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
     assert boots(world) == [1]
 
@@ -206,18 +207,18 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     gc.collect()  # the task that was refused
 
 
-@pytest.mark.parametrize("busy", ["time.sleep(20)", "while True: pass"])
+@pytest.mark.parametrize("busy", ["time.sleep_us(20_000_000)", "while True: pass"])
 @pytest.mark.parametrize(
     "handler, report, starts",
     [
-        ("pass", "could not be stopped: it is disabled until the next boot", 2),
-        ("await asyncio.sleep(0.1)", "blocked this node for a second and was stopped", 1),
+        ("pass", "for too long and could not be stopped", 2),
+        ("await asyncio.sleep(0.1)", "blocked this node for too long and was stopped", 1),
     ],
 )
-def test_app_that_catches_interrupts_is_stopped_or_disabled(busy, handler, report, starts):
+def test_app_that_catches_interrupts_is_stopped(busy, handler, report, starts, slow_chip):
     source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
-    world, _ = runs(source + "    try:\n      %s\n    except:\n      %s\n" % (busy, handler))
-    world.run(5000)
+    world, output = runs(source + "    try:\n      %s\n    except:\n      %s\n" % (busy, handler))
+    assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
     assert report in reports(world)[0].error and boots(world) == [starts]
 
 
@@ -238,7 +239,7 @@ def test_any_exception_is_reported_and_the_node_stays_up(statement):
     assert report.error.startswith("app.py") and not report.failed and boots(world) == [1]
 
 
-@pytest.mark.parametrize("source", [RESETS, CRASHES_THE_NODE, CRASHES_THE_RUNNER])
+@pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
     world, output = runs(source, 3)
     world.run(5000)
@@ -248,6 +249,35 @@ def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(sourc
     world.run(5000)
     assert texts(output).count("idle") == 3 and boots(world) == [3, 3, 3]
     assert [(report.name, report.app_error) for report in reports(world)] == 3 * [("idle.py", "")]
+
+
+def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
+    monkeypatch.setattr(runner, "_PAUSE_MS", 20_000)
+    world, _ = runs(CRASHES_THE_NODE)
+    world.run(20_000)
+    assert boots(world) == [3]
+    world.run(5000)
+    assert boots(world) == [5] and "app.py is disabled" in reports(world)[0].error
+
+
+def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled():
+    world, output = runs(RESETS)
+    world.run(20_000)
+    pauses = [text for text in texts(output) if "restarts in" in text]
+    assert pauses == ["app.py restarts in %d s" % seconds for seconds in (1, 2, 4, 8, 16)]
+    assert reports(world)[0].error == "app.py has called machine.reset"
+    world.kill(1, 0.1)
+    assert world.run_until_true(lambda: boots(world) == [8], 1000), "a power cut ends the pause"
+
+
+@pytest.mark.parametrize("statement", ["machine.reset()", "time.sleep_us(20_000_000)"])
+def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
+    world, output = runs(IDLE, 3)
+    source = "import machine, time\nasync def main(cluster):\n    " + statement
+    world.push(pack("bad.py", {"bad": source.encode()}).bundle)
+    world.run(1000)
+    output.clear()
+    assert world.run_until_true(lambda: texts(output).count("idle") == 3, 12_000), output
 
 
 def test_crashes_far_apart_do_not_disable_the_app():

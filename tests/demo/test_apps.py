@@ -52,13 +52,13 @@ def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what)
     assert len(output) == 4, "the restart delay grows"
 
 
-@pytest.mark.parametrize("busy", ["pass", "time.sleep(0.1)"])
-def test_an_app_that_blocks_is_stopped_with_its_line(busy):
-    source = "import time\nasync def main(c):\n  while True:\n    " + busy
+@pytest.mark.parametrize("busy", ["pass", "time.sleep_us(100_000)"])
+def test_an_app_that_blocks_is_stopped_with_its_line_and_restarted(busy, slow_chip):
+    source = "import time\nasync def main(c):\n  while True: " + busy
     world, output = runs(source)
-    world.run(5000)
-    stopped = "blocked this node for a second and was stopped: use await asyncio.sleep"
-    assert output == [(1, "app.py line 4 " + stopped)]
+    world.run(9000)
+    stopped = "blocked this node for too long and was stopped: use await"
+    assert output == [(1, "app.py line 3 " + stopped), (1, "app.py restarts in 8 s")]
     assert world.leader()
 
 
@@ -76,7 +76,7 @@ async def main(cluster):
     await asyncio.sleep(0.1)
     raise ValueError
 """)
-    world.run(500)
+    world.run(1500)
     assert output == [(1, "app.py line 12: ValueError: "), (1, "app.py restarts in 1 s")]
 
 

@@ -52,7 +52,7 @@ ENDINGS = {
     "crashed": lambda world: world.reset_after_crash(world.first, "after an error"),
 }
 ENTERING = [name for name in BODIES if not name.startswith("enters")]
-WAITING = [name for name in ENTERING if "forever" in BODIES[name] or name == "bare except"]
+WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
@@ -87,7 +87,9 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
     assert len(world.on()) == 1 and not world.overlaps
 
 
-@pytest.mark.parametrize("body", ["careful", "short finally"])
+@pytest.mark.parametrize(
+    "body", ["careful", "short finally", "sleeps", "sleeps briefly", "sleeps in a child"]
+)
 def test_body_that_leaves_in_time_causes_no_restart(body):
     world = Pumps(lock_apps.source(body))
     world.cut_off()
@@ -100,7 +102,9 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
     [
         ("bare except", "asyncio.sleep(1)"),
         ("slow finally", "asyncio.sleep(3)"),
-        ("blocking finally", "time.sleep(3)"),
+        ("sleeping finally", "time.sleep(3)"),
+        ("sleeps in a bare except", "time.sleep(1)"),
+        ("blocking finally", lock_apps.BLOCK),
         ("busy when cancelled", "while True: pass"),
     ],
 )
@@ -130,12 +134,12 @@ def test_entering_with_wait_for_is_refused():
     assert boots(world) == [1]
 
 
-def test_task_that_ends_inside_a_lock_counts_as_a_crash():
+def test_task_that_ends_inside_a_lock_restarts_its_node_with_backoff():
     world, output = runs(lock_apps.source("enters in a helper task"))
     world.run(6000)
     assert "app.py has a task that ended inside the lock 'pump'" in str(texts(output))
-    assert "app.py is disabled" in reports(world)[0].error
-    assert boots(world) == [3] and not world.nodes[1].outputs
+    assert "app.py restarts in 2 s" in texts(output)
+    assert boots(world) == [4] and not world.nodes[1].outputs.get(OUTPUT, {}).get("level")
 
 
 def test_app_that_is_being_stopped_cannot_enter_again():

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from raftnow.firmware.api.runner import BLOCKED_MS
 from raftnow.firmware.node.admin import ADMIN_MOVE, WEAR
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.raft.message import ACK, STALE
@@ -292,10 +293,10 @@ async def main(cluster):
     "source, expected",
     [
         ("async def main(cluster:\n", "SyntaxError"),
-        # It crashes the board, which then runs without the app instead of entering safe mode.
-        ("import machine\nmachine.reset()\n", "app.py is disabled until the next boot"),
+        # Three resets in a row must not lead to safe mode.
+        ("import machine\nmachine.reset()\n", "app.py restarts in 4 s"),
         # It switches off the radio, so the node restarts itself.
-        ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is disabled until the next"),
+        ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is disabled for 10 min"),
     ],
 )
 def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
@@ -315,7 +316,7 @@ except OSError:
     machine.reset()
 """
     with VirtualCluster("full-nvs", nodes=1, app=source) as running:
-        running.boards.wait_for("node1", "app.py is disabled until the next boot", 15)
+        running.boards.wait_for("node1", "app.py is disabled for 10 minutes", 15)
 
 
 def test_an_app_that_blocks_for_a_moment_gets_a_warning():
@@ -323,7 +324,7 @@ def test_an_app_that_blocks_for_a_moment_gets_a_warning():
 import asyncio, time
 async def main(cluster):
     while True:
-        time.sleep(0.4)
+        time.sleep_us(400_000)
         await asyncio.sleep(1)
 """
     with ClusterWithApp(source) as running:
@@ -340,9 +341,9 @@ async def main(cluster):
     while await cluster.get(0, stale=True) != cluster.node.id:
         await asyncio.sleep(0.01)
     print("BLOCKS")
-    time.sleep(20)
+    time.sleep_us(20_000_000)
 """
-SAID = "app.py line 7 blocked this node for a second and was stopped: use await asyncio.sleep"
+SAID = "app.py line 7 blocked this node for too long and was stopped: use await"
 
 
 def is_ack_of(node, received):
@@ -359,12 +360,12 @@ def test_an_app_that_blocks_for_long_is_stopped():
             running.wait_for(leader, "BLOCKS")
             began_ms = clock_ms()
             running.wait_for(leader, SAID)
-            assert clock_ms() - began_ms < 1000
+            assert BLOCKED_MS - 200 < clock_ms() - began_ms < BLOCKED_MS + 200
             stopped = len(received)
             assert link.run(
                 lambda: any(is_ack_of(leader, one) for one in received[stopped:]), WAIT_S
             )
-            assert clock_ms() - began_ms < 2000
+            assert clock_ms() - began_ms < BLOCKED_MS + 1200
             assert link.set(leader, 1, 5, WAIT_S).state == "committed"
         problems = [problem["what"] for problem in collect(running.cluster)["problems"]]
         assert problems == ["node %d: %s" % (leader, SAID)]
@@ -374,17 +375,17 @@ def test_an_app_that_blocks_for_long_is_stopped():
 @pytest.mark.parametrize(
     "then, expected, boots",
     [
-        ("pass", "blocked this node for a second and could not be stopped", 2),
-        ("await asyncio.sleep(0.1)", "raftnow: app.py blocked this node for a second", 1),
+        ("pass", "blocked this node for too long and could not be stopped", 2),
+        ("await asyncio.sleep(0.1)", "raftnow: app.py blocked this node for too long", 1),
     ],
 )
-def test_app_that_catches_interrupts_is_stopped_or_disabled(then, expected, boots):
+def test_app_that_catches_interrupts_is_stopped(then, expected, boots):
     source = """
 import asyncio, time
 async def main(cluster):
     while True:
         try:
-            time.sleep(20)
+            time.sleep_us(20_000_000)
         except:
             %s
 """
@@ -428,15 +429,15 @@ def test_queued_frames_do_not_count_as_app_memory():
             assert "out of memory" not in running.wait_for(node, "WELL")
 
 
-def test_app_that_leaks_the_memory_of_wifi_is_disabled():
+def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
     """The memory cannot be freed, because a firmware module references it."""
     with ClusterWithApp(HOARDS) as running, running.link() as link:
         leader = link.wait_leader(WAIT_S)
         link.set(leader, 0, leader, WAIT_S)
-        running.wait_for(leader, "it is disabled until the next boot")
+        running.wait_for(leader, "ran out of memory and could not be stopped")
         wait_until(lambda: running.boots()[leader - 1] == 2)
-        running.commits(leader, 1, 5)
-        assert running.boots()[leader - 1] == 2
+        link.set(None, 0, 0, WAIT_S)
+        running.wait_for(leader, "app.py restarts in 1 s")
 
 
 JOINS = """

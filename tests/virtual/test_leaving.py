@@ -77,8 +77,9 @@ def with_work(statement: str) -> str:
         lock_apps.source("short finally", TTL_S).replace(
             "(0.1)\n            pump", "(0)\n            pump"
         ),
+        with_work("time.sleep(1000)"),
     ],
-    ids=["idle", "busy", "awaits in finally"],
+    ids=["idle", "busy", "awaits in finally", "sleeps"],
 )
 def test_ctrl_c_switches_the_output_off(source):
     with Pumps(source) as pumps:
@@ -122,7 +123,8 @@ def test_output_is_off_before_the_chip_is_reset(statement):
     work = "await asyncio.sleep(0.5); %s; await forever()" % statement
     with Pumps(with_work(work)) as pumps:
         wait_until(lambda: pumps.boards.boots("node1") > 1)
-        console = pumps.boards.wait_for("node1", "has crashed repeatedly")
+        pause = "restarts in 2 s" if "reset" in statement else "has crashed repeatedly"
+        console = pumps.boards.wait_for("node1", pause)
         assert LATE not in console and LEFT_ON not in console and not pumps.on()
 
 
@@ -137,7 +139,7 @@ def test_holder_whose_node_hangs_is_ended_by_force():
 @pytest.mark.parametrize("body", ["blocks", "blocks in a bare except"])
 def test_body_that_is_interrupted_is_ended_by_force(body):
     with Pumps(lock_apps.source(body, TTL_S)) as pumps:
-        pumps.boards.wait_for("node1", "blocked this node for a second inside the lock 'pump'")
+        pumps.boards.wait_for("node1", "blocked this node for too long inside the lock 'pump'")
         assert not pumps.on()
 
 
@@ -151,11 +153,11 @@ def test_entering_with_wait_for_is_refused():
 def test_task_that_ends_inside_a_lock_is_ended_by_force():
     source = lock_apps.source("enters in a helper task")
     with VirtualCluster("test-leaving", nodes=1, app=source) as running:
-        console = running.boards.wait_for("node1", "has crashed repeatedly")
+        console = running.boards.wait_for("node1", "restarts in 2 s")
         assert "a task that ended inside the lock" in console and LEFT_ON not in console
 
 
-@pytest.mark.parametrize("body", ["bare except", "busy when cancelled"])
+@pytest.mark.parametrize("body", ["bare except", "busy when cancelled", "sleeps in a bare except"])
 def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(lock_apps.source(body), nodes=3) as pumps:
         holder = pumps.on()[0]

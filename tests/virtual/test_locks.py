@@ -34,7 +34,7 @@ async def main(cluster):
                         if await cluster.get("block", 0, stale=True):
                             while True:
                                 report("blocks", lock)
-                                time.sleep(60)
+                                time.sleep_us(60_000_000)
                         await asyncio.sleep(0.1)
                 finally:
                     output.off()

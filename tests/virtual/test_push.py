@@ -59,9 +59,10 @@ async def main(cluster):
 BLOCKS_ON_ONE = {
     "house.py": "import rooms\nasync def main(cluster):\n    rooms.heat(cluster.node.id)\n",
     "rooms.py": """
+import time
 def heat(me):
     while me == 2:
-        pass
+        time.sleep_us(100_000)
     print("WARM")
 """,
 }
@@ -118,7 +119,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     wait_until(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
     code, output = site.push(BLOCKS_ON_ONE)
     assert code == 1 and len(re.findall(r"node \d  house\.py  for", output)) == 3, output
-    assert re.search(r"rooms\.py line \d blocked this node for a second and was stopped", output)
+    assert re.search(r"rooms\.py line \d blocked this node for too long and was stopped", output)
     site.boards.restart(site.board(3))
     wait_until(lambda: site.consoles()[2].count("WARM") == 2)
     code, output = site.run("app", "back")
@@ -150,13 +151,13 @@ def test_app_that_blocks_on_shutdown_is_not_blamed_on_its_successor(site):
 
 
 def test_no_app_disables_a_node_permanently(site):
-    """Covers an app that crashes the board twice in a minute, and a damaged bundle."""
+    """Covers an app that resets the board twice in a minute, and a damaged bundle."""
     assert site.push(FIRST)[0] == 0
     for attempt in (1, 2):
         code, output = site.push(
             "import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST
         )
-        assert code == 1 and "crashed repeatedly" in output, output
+        assert code == 1 and "has called machine.reset" in output, output
     with Link.to(site.cluster) as link:
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))

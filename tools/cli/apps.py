@@ -105,9 +105,13 @@ def change(link: Link, members: list[int], holders: list[int], number: int):
     roles = link.members()
     expected = [node for node in holders if roles.get(node) == VOTER]
     link.admin_request(ADMIN_RUN, number, ANSWER_S)
+    reports: dict[int, AppStatus | None] = {}
     for _ in range(POLLS):
         link.run(lambda: False, FAILS_S)
-        reports = read_running(link, members)
+        # A node whose app has failed may be blocked by it again.
+        failed = {node: report for node, report in reports.items() if report and report.error}
+        latest = read_running(link, members)
+        reports = {node: report or failed.get(node) for node, report in latest.items()}
         if _runs_another_app(link, reports, number):
             _fail_as_replaced(reports, number)
         is_healthy = all(

@@ -7,17 +7,20 @@ each run has its own fake chip, and its own asyncio loop on the simulated clock.
 import asyncio
 import contextlib
 import operator
+import re
 import sys
 from collections.abc import Callable
 from traceback import walk_tb
 from types import CoroutineType
 
 from raftnow.firmware.api.cluster import wake_tasks
-from raftnow.firmware.api.runner import BLOCKED, Run, Runner
+from raftnow.firmware.api.runner import BLOCKED, SLOW_MS, Run, Runner, must_serve
+from raftnow.tools.demo.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
 _ROUNDS = 8  # maximum number of asyncio loop iterations per step
+_NAMES_TIME = re.compile(rb"\bu?time\b")  # no other app can sleep
 
 
 class Loop(asyncio.BaseEventLoop):
@@ -47,12 +50,14 @@ class Loop(asyncio.BaseEventLoop):
         return bool(ready or timers and timers[0].when() <= self.time())
 
     def step(self) -> None:
+        """Run what is due. After a round that has taken a step's time, the node is due instead."""
+        began_s = self.time()
         outer = asyncio._get_running_loop()  # in a browser, another loop is already running
         asyncio._set_running_loop(None)
         try:
             for _ in range(_ROUNDS):
                 self.run_forever()
-                if self._is_idle:
+                if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
                     return
         finally:
             asyncio._set_running_loop(outer)
@@ -72,6 +77,10 @@ class SimulatedPlatform:
         self._is_boot = True
         self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
         self._sources: dict[str, bytes] = {}
+        self._can_pause = False  # the app may sleep, so its time slices get a thread
+        self._tasks: PausableCall | None = None  # that thread; between steps, only if it sleeps
+        self._handlers: dict[Callable, asyncio.TimerHandle] = {}  # of pins and timers, pending
+        self._is_in_handler = False
         self._loop: Loop  # set by open(), as is _modules
         self._modules: Modules
 
@@ -100,19 +109,21 @@ class SimulatedPlatform:
         runner = self._current_runner(own)
         if runner is None or not (runner.run or runner.start_if_due()):
             return
-        if not runner.supervise():
+        if not (self._tasks or runner.supervise()):
             runner.finish()
             return
         assert runner.run is not None
         run, had_failed = runner.run, runner.run.error is not None
         with self._restarting_by_force():
-            self._run_tasks(run)
-            runner.check_locks()
+            self._run_tasks(runner)
+            if self._chip.busy_us >= 1000 * SLOW_MS:
+                runner.note_blocking(self._node.clock_ms(), self._chip.busy_us // 1000)
             # sys.exit(), a reset and deep sleep end a run too, but are not failures.
             if not had_failed and (run.violation or isinstance(run.error, Exception)):
                 self._node.world.app_failed(self._node, run.error)
             if self._chip.held_us:
                 self._node.world.stall(self._node.id, self._chip.held_us / 1000)
+                self._chip.held_us = 0
 
     def halt(self, crash: Exception | None) -> None:
         """Stop the app, as in Runner.halt. The node is off afterwards if that has taken force.
@@ -125,10 +136,9 @@ class SimulatedPlatform:
         runner.halt(crash)
         with self._restarting_by_force():
             with contextlib.suppress(Exception, SystemExit):  # the crash may happen again
-                while runner.supervise():
-                    self._run_tasks(runner.run)
+                while self._tasks or runner.supervise():
+                    self._run_tasks(runner)
                     node.wake_up(node.now_us + self._chip.held_us + 1000 * STEP_MS)
-                    runner.check_locks()
             runner.confirm_stopped()
 
     @contextlib.contextmanager
@@ -164,25 +174,78 @@ class SimulatedPlatform:
         self._is_boot = False
         return self._runner
 
-    def _run_tasks(self, run: Run) -> None:
-        """Run the tasks that are due. Raises Reset if the app is ended by force."""
-        with self._counting_lines():
-            try:
-                wake_tasks(run.cluster)
-                self._loop.step()
-            except BaseException as error:  # from a pin or timer handler
-                run.fail(error, self.classify(error))
+    def _run_tasks(self, runner: Runner) -> None:
+        """Run the tasks that are due, or the one that sleeps. Raises Reset if that takes force."""
+        run = runner.run
+        assert run is not None
+        self._chip.begin_step(self._modules.names, self._node.clock_ms())
+        if self._tasks is None:
+            wake_tasks(run.cluster)
+            if self._can_pause and self._loop.is_due():
+                self._tasks = PausableCall(lambda: self._guarded(run, self._step_loop))
+            elif self._loop.is_due():
+                self._guarded(run, self._step_loop)
+        self._resume_tasks()
         if self._chip.interrupts:
             run.fail(Blocked(), BLOCKED)  # the app may have caught it
+        if self._tasks is None:
+            runner.check_locks()
 
-    @contextlib.contextmanager
-    def _counting_lines(self):
-        before = sys.gettrace()
-        self._chip.begin_step(self._modules.names, self._node.clock_ms())
+    def _resume_tasks(self) -> None:
+        is_sleeping = False
         try:
-            yield
+            is_sleeping = self._tasks is not None and self._tasks.resume()
+        finally:
+            if not is_sleeping:
+                self._tasks = None
+
+    def _step_loop(self) -> None:
+        self._chip.resume_counting()
+        self._loop.step()
+
+    def _guarded(self, run: Run, call: Callable[[], object]) -> None:
+        """Call `call()`, and restore the trace function. An error of a handler fails the app."""
+        before = sys.gettrace()
+        try:
+            call()
+        except BaseException as error:
+            run.fail(error, self.classify(error))
         finally:
             sys.settrace(before)
+
+    def _sleep_ms(self, ms: int) -> None:
+        """Implement time.sleep_ms as a board does: the node runs meanwhile, if that is needed."""
+        chip, runner = self._chip, self._runner
+        assert runner is not None and runner.run is not None
+        end_us = chip.ticks_us() + 1000 * ms
+        is_safe = not (self._is_in_handler or chip.interrupts or chip.halted)
+        tasks, run = self._tasks, runner.run
+        if tasks and is_safe and must_serve(ms, chip.busy_us // 1000):
+            run.cancel_if_late(chip.now_ms())
+            while True:
+                runner.check_sleep()
+                tasks.pause()
+                if chip.halted is not None:
+                    raise chip.halted
+                for handler, handle in list(self._handlers.items()):
+                    if handle.when() <= self._loop.time():
+                        self._guarded(run, handler)
+                if end_us - chip.ticks_us() < 1000 * STEP_MS:
+                    break
+        chip.sleep_us(end_us - chip.ticks_us())
+
+    def _later(self, ms: float, call: Callable[[], object]) -> None:
+        """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
+
+        def handler():
+            self._handlers.pop(handler).cancel()
+            self._is_in_handler = True
+            try:
+                call()
+            finally:
+                self._is_in_handler = False
+
+        self._handlers[handler] = self._loop.call_later(ms / 1000, handler)
 
     # Platform interface.
 
@@ -202,7 +265,7 @@ class SimulatedPlatform:
 
     def open(self, run: Run) -> None:
         node = self._node
-        loop = self._loop = Loop(lambda: node.now_us / 1_000_000)
+        loop = self._loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
 
         def task_factory(loop, coroutine, **options):
             task = run.create_task(coroutine)
@@ -220,13 +283,10 @@ class SimulatedPlatform:
 
         loop.set_task_factory(task_factory)
         loop.set_exception_handler(on_error)
-        self.chip = FakeChip(
-            node.mac,
-            node.hands,
-            node.rtc,
-            lambda: node.now_us,
-            lambda ms, call: loop.call_later(ms / 1000, call),
-        )
+        self._can_pause = HAS_THREADS and any(map(_NAMES_TIME.search, self._sources.values()))
+        self._handlers = {}
+        self.chip = FakeChip(node.mac, node.hands, node.rtc, lambda: node.now_us, self._later)
+        self.chip.sleep_ms = self._sleep_ms
         self.chip.runner, self.chip.i2c = self._runner, node.i2c
         self.chip.random, self.chip.on_output = node.app_random, node.set_output
         self.chip.settings["high_pins"] = [
@@ -239,8 +299,12 @@ class SimulatedPlatform:
         # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
         # never does, so they are unwound now, on a halted chip.
         self._chip.halted = GeneratorExit()
-        with self._counting_lines(), contextlib.suppress(BaseException):
-            self._loop.step()
+        self._chip.begin_step(self._modules.names, 0)
+        before = sys.gettrace()
+        for unwind in (self._resume_tasks, self._step_loop):
+            with contextlib.suppress(BaseException):
+                unwind()
+        sys.settrace(before)
         self._loop.close()
         self.chip = None
 
@@ -287,7 +351,7 @@ class SimulatedPlatform:
         raise self._chip.halted
 
     def reset(self) -> None:
-        self._node.world.reset_after_crash(self._node.id, "after machine.reset()")
+        self._node.world.reset(self._node.id, "after machine.reset()")
 
     def deepsleep(self, *time_ms: int) -> None:
         if time_ms:

@@ -27,11 +27,8 @@ from raftnow.tools.demo.part_names import name_in_caller
 
 FAKES = Path(__file__).parent / "fakes"
 RTC_BYTES = 2050
-# An app that runs longer than this without yielding is stopped. A real chip executes about 100
-# lines per ms.
-STEP_MAX_MS = 1000
-_LINE_US = 10
-LINES_MAX = 1000 * STEP_MAX_MS // _LINE_US
+_LINE_US = 10  # a real chip executes about 100 lines per ms
+_FREE_US = 10_000  # of each step, lines take no simulated time: it is the interval between steps
 FREE_HEAP = 100_000
 # CPython modules that a board also has. Apps use them unchanged.
 SAME = """
@@ -68,6 +65,7 @@ class FakeChip:
         sources: The app, in which parts get their names.
         i2c: The user's I2C devices, by address.
         runner: The supervisor of the app, if there is one.
+        sleep_ms: Implements time.sleep_ms and time.sleep.
     """
 
     def __init__(
@@ -85,16 +83,17 @@ class FakeChip:
         self.sources: dict[str, bytes] = {}
         self.i2c: dict[int, Any] = {}
         self.runner: Runner | None = None
+        self.sleep_ms: Callable[[int], object] = lambda ms: self.sleep_us(1000 * ms)
         self.settings: dict = {}
         self.words: dict = {}
         self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
-        self.held_us = 0  # time spent in time.sleep() during this step
+        self.held_us = 0  # how long this step has blocked the node
         self.interrupts = 0  # number of times that Blocked was raised during this step
         self.halted: BaseException | None = None  # raised in app code that must not run
         self._app_files: set[str] = set()
-        self._lines = 0  # app lines executed since the step began, or since the last interrupt
         self._began_ms = 0  # the step, on the clock of the firmware
-        self._busy_us = 0  # what the step would have taken on a chip so far
+        self.busy_us = 0  # what the step would have taken on a chip so far
+        self._interrupted_us = 0  # its value at the last interrupt
         self._hands = hands
         self._now_us = now_us
         self._later = later
@@ -147,11 +146,8 @@ class FakeChip:
 
     def sleep_us(self, us: int) -> None:
         """Block the entire node for `us` microseconds."""
-        limit_us = 1000 * STEP_MAX_MS * (self.interrupts + 1)
         while us > 0:
-            if self.held_us >= limit_us:
-                self._interrupt(BLOCKED)
-            part_us = min(us, limit_us - self.held_us, self._until_watch_us())
+            part_us = min(us, self._until_watch_us())
             us -= part_us
             self.held_us += part_us
             self._spend(part_us)
@@ -160,10 +156,9 @@ class FakeChip:
     # advance during a step.
 
     def begin_step(self, app_files: set[str], now_ms: int) -> None:
-        """Count the lines executed in `app_files`, until the caller restores sys.settrace."""
+        """Begin a time slice, in which `resume_counting` counts the lines of `app_files`."""
         self._app_files, self._began_ms = app_files, now_ms
-        self.held_us = self.interrupts = self._lines = self._busy_us = 0
-        self.resume_counting()
+        self.held_us = self.interrupts = self.busy_us = self._interrupted_us = 0
 
     def resume_counting(self) -> None:
         """Reinstall the trace function, which Python removes whenever it raises."""
@@ -184,34 +179,40 @@ class FakeChip:
         return self._on_line if frame.f_code.co_filename in self._app_files else None
 
     def _on_line(self, frame, event, argument):
-        self._lines += 1
-        if self._lines > LINES_MAX:
-            self._interrupt(BLOCKED)
+        if self.busy_us >= _FREE_US:
+            self.held_us += _LINE_US
         self._spend(_LINE_US)
         return self._on_line
 
-    def _now_ms(self) -> int:
-        return self._began_ms + self._busy_us // 1000
+    def now_ms(self) -> int:
+        """Return the time that the step has reached, on the clock of the firmware."""
+        return self._began_ms + self.busy_us // 1000
 
     def _until_watch_us(self) -> int:
-        return 1000 * WATCH_MS - self._busy_us % (1000 * WATCH_MS)
+        return 1000 * WATCH_MS - self.busy_us % (1000 * WATCH_MS)
 
     def _spend(self, us: int) -> None:
-        """Let `us` pass in the step, and watch the app's locks as often as a board's timer does."""
-        is_due = us >= self._until_watch_us() and self.halted is None
-        self._busy_us += us
-        if is_due and self.runner is not None and self.runner.watch_locks(self._now_ms()):
+        """Let `us` pass in the step, and check the app as often as a board's timer does."""
+        is_due = us >= self._until_watch_us()
+        self.busy_us += us
+        if not is_due or self.runner is None:
+            return
+        if self.halted is not None:
+            raise self.halted
+        is_overdue = self.runner.watch_locks(self.now_ms())
+        assert self.runner.run is not None
+        if self.busy_us - self._interrupted_us >= 1000 * self.runner.run.allowed_ms(self._began_ms):
+            self._interrupt(BLOCKED)
+        if is_overdue:
             self._interrupt(LOCK_OVERDUE)
 
     def _interrupt(self, violation: str) -> None:
-        if self.halted is not None:
-            raise self.halted
         assert self.runner is not None and self.runner.run is not None
-        self._lines = 0
+        self._interrupted_us = self.busy_us
         self.interrupts += 1
         if self.interrupts > INTERRUPTS_MAX:
-            self.runner.restart_without_app(violation)
-        self.runner.run.on_interrupt(violation, self._now_ms())
+            self.runner.stop_by_force(violation)
+        self.runner.run.on_interrupt(violation, self.now_ms())
         raise Blocked
 
 
@@ -241,7 +242,6 @@ class Modules:
             "utime",
             ticks_us=chip.ticks_us,
             sleep_us=chip.sleep_us,
-            sleep_ms=lambda ms: chip.sleep_us(1000 * ms),
             gmtime=time.gmtime,
             mktime=lambda fields: calendar.timegm(tuple(fields)),
         )
@@ -268,6 +268,9 @@ class Modules:
         self._loaded["gc"] = _module(
             "gc", collect=gc.collect, mem_free=lambda: FREE_HEAP, mem_alloc=lambda: FREE_HEAP
         )
+        # The fake is built on that `utime`. For the app, both names are the same module.
+        self._loaded["utime"] = self.load("time")
+        self._loaded["time"].sleep_ms = chip.sleep_ms
 
     def load(self, name: str) -> Any:
         """Import and return the module `name`. Exceptions from its code propagate."""

@@ -50,7 +50,7 @@ def ticks_diff(end, start):
 
 
 def sleep(seconds):
-    sleep_us(int(seconds * 1000000))
+    sleep_ms(int(seconds * 1000))
 
 
 def sleep_ms(ms):

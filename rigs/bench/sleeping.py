@@ -1,0 +1,67 @@
+"""The benchmark of apps that call time.sleep, which must not disturb the cluster."""
+
+from itertools import pairwise
+
+from raftnow.raft.message import APPEND
+from raftnow.raft.wire import TYPE_AT
+from raftnow.tools.demo.world import AppWorld
+from rigs.bench.cluster import BenchCluster
+
+SLEEPS = (5, 750, 5000)
+APP = """
+import time
+
+async def main(cluster):
+    async with cluster.lock(cluster.node.name):
+        print("enters")
+        try:
+            while True:
+                began = time.ticks_ms()
+                time.sleep_ms(%d)
+                print("slept", time.ticks_diff(time.ticks_ms(), began))
+        finally:
+            print("leaves")
+"""
+
+
+class _Sleepers(AppWorld):
+    def __init__(self, *arguments, **options):
+        self.lines: list[str] = []
+        super().__init__(lambda node_id, text: self.lines.append(text), *arguments, **options)
+
+
+class _SleepingCluster(BenchCluster):
+    world_class = _Sleepers
+    world: _Sleepers
+
+
+def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
+    """Return one row of `sleeping_apps`."""
+    cluster = _SleepingCluster(nodes)
+    world = cluster.world
+    world.own_app = {"app": (APP % sleep_ms).encode()}
+    cluster.wait(lambda: world.lines.count("enters") == nodes)
+    terms, beats_us = len(world.checks.leaders), []
+    world.add_listener(lambda frame: frame[TYPE_AT] == APPEND and beats_us.append(world.now_us))
+    world.run(1000 * seconds)
+    slept_ms = [int(line.split()[1]) for line in world.lines if line.startswith("slept")]
+    row = {
+        "sleep_ms": sleep_ms,
+        "seconds": seconds,
+        "elections": len(world.checks.leaders) - terms,
+        "locks_lost": world.lines.count("leaves"),
+        "longest_gap": round(max(b - a for a, b in pairwise(beats_us)) / 1000),
+        "most_late": max(slept_ms) - sleep_ms,
+    }
+    for node in world.nodes.values():
+        node.platform.power_off()
+    return row
+
+
+def sleeping_apps(seconds=600):
+    """Three nodes hold a lock each, while their apps call `time.sleep_ms` in an endless loop.
+
+    `longest_gap` is the longest time in ms between two heartbeats, and `most_late` the most by
+    which a sleep has ended late. A simulated app resumes only every 10 ms, which adds to that.
+    """
+    return {"rows": [measure(sleep_ms, seconds) for sleep_ms in SLEEPS]}

@@ -1,0 +1,34 @@
+"""An app of `make ram` that sleeps at the deepest nesting at which the node still runs."""
+
+import asyncio
+import sys
+import time
+
+import micropython
+
+from raftnow.firmware.board.board_runner import STACK_BYTES
+from raftnow.firmware.services.apps import AppManager
+
+
+def stack_use():
+    return micropython.stack_use()
+
+
+def sleep_deeply(ms):
+    own_bytes = micropython.stack_use()
+    call_bytes = stack_use() - own_bytes
+    if own_bytes + 2 * call_bytes + 64 <= STACK_BYTES:  # a bound method takes a little more
+        sleep_deeply(ms)
+    else:
+        time.sleep_ms(ms)
+
+
+async def main(cluster):
+    while not await cluster.get("pause", 0, stale=True):
+        sleep_deeply(200)
+        await asyncio.sleep(0.05)
+    # As on a node that has only run a flashed app, the push must import this module within a step.
+    cluster._replica.find(AppManager)._deployment = None  # noqa: SLF001
+    del sys.modules["raftnow.firmware.services.deploy"]
+    print("sleeps until it is replaced")
+    sleep_deeply(3_600_000)

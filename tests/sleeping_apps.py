@@ -1,0 +1,67 @@
+"""Apps that call time.sleep. Simulated nodes and virtual boards run the same ones."""
+
+# From MicroPython's quick reference for the ESP32, inside a loop.
+DS18B20 = """
+from machine import Pin
+import onewire
+import time, ds18x20
+
+async def main(cluster):
+    ow = onewire.OneWire(Pin(12))
+    ds = ds18x20.DS18X20(ow)
+    roms = ds.scan()
+    while True:
+        ds.convert_temp()
+        time.sleep_ms(750)
+        for rom in roms:
+            print(ds.read_temp(rom))
+"""
+
+BARE_EXCEPT = """
+import time
+async def main(cluster):
+    print("BEGINS")
+    while True:
+        try:
+            time.sleep(1)
+        except:
+            pass
+"""
+
+# The core's clock advances only when its node runs.
+SPELLINGS = """
+from time import *
+from time import sleep as imported
+import asyncio, machine, time, utime
+
+def check(cluster, name, ms, wait):
+    began, core_ms = ticks_ms(), cluster._raft.now_ms
+    wait()
+    late = ticks_diff(ticks_ms(), began) - ms
+    print(name, "runs" if cluster._raft.now_ms > core_ms else "waits", 0 <= late <= ms // 2)
+
+async def other_task():
+    print("other task")
+
+async def main(cluster):
+    await cluster.set("ready", 1)
+    asyncio.create_task(other_task())
+    check(cluster, "sleep", 200, lambda: time.sleep(0.2))
+    check(cluster, "utime", 200, lambda: utime.sleep_ms(200))
+    check(cluster, "imported", 200, lambda: imported(0.2))
+    check(cluster, "star", 200, lambda: sleep_ms(200))
+    check(cluster, "loop", 200, lambda: [sleep_ms(5) for _ in range(40)])
+    await asyncio.sleep(0.1)
+    check(cluster, "short", 5, lambda: sleep_ms(5))
+    handled = []
+    def handler(timer):
+        check(cluster, "handler", 60, lambda: sleep_ms(60))
+        handled.append(1)
+    for wait in (lambda: sleep_ms(100), lambda: sleep_us(5000)):
+        machine.Timer(0).init(mode=machine.Timer.ONE_SHOT, period=1, callback=handler)
+        wait()
+        await asyncio.sleep(0.1)
+    print("handled", len(handled))
+"""
+SPELLINGS_OUTPUT = [name + " runs True" for name in ("sleep", "utime", "imported", "star", "loop")]
+SPELLINGS_OUTPUT += ["other task", "short waits True", *2 * ["handler waits True"], "handled 2"]

@@ -1,0 +1,128 @@
+"""Apps that sleep or block on virtual boards. tests/demo/test_sleeping.py has more cases."""
+
+import re
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.link import clock_ms
+from raftnow.tools.cli.main import app
+from raftnow.tools.cluster.status import collect
+from rigs import lock_apps
+from rigs.bench.sleeping import APP
+from rigs.virtual.cluster import VirtualCluster
+from tests import app_endings, sleeping_apps
+from tests.virtual.test_apps import ClusterWithApp
+from tests.virtual.test_leaving import Pumps
+from tests.waiting import WAIT_S, wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+
+def printed(running: VirtualCluster, until: str) -> list[str]:
+    """Return the lines of node 1's app, once it has printed `until`."""
+    lines = running.boards.wait_for("node1", until).splitlines()
+    return [line.strip() for line in lines if not line.startswith("raftnow:")]
+
+
+def test_sleeping_apps_cause_no_election_and_keep_their_locks():
+    source = (APP % 0).replace("sleep_ms(0)", "sleep_ms((5000, 750, 750)[cluster.node.id - 1])")
+    with ClusterWithApp(source) as running, running.link() as link:
+        nodes = running.cluster.nodes
+        leader = link.wait_leader(WAIT_S)
+        link.run(lambda: False, 6)
+        assert "slept" in running.console(1)
+        assert link.leader() == leader and not collect(running.cluster)["problems"]
+        for node in nodes:
+            assert "leaves" not in running.console(node) and "blocked" not in running.console(node)
+        assert all(750 <= int(ms) < 800 for ms in re.findall(r"slept (\d+)\s", running.console(2)))
+
+
+def test_the_usual_ds18b20_recipe_runs_unchanged():
+    with VirtualCluster("sleeping", nodes=1, app=sleeping_apps.DS18B20) as running:
+        assert "blocked" not in running.boards.wait_for("node1", "21.0")
+
+
+def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler():
+    with VirtualCluster("sleeping", nodes=1, app=sleeping_apps.SPELLINGS) as running:
+        expected = sleeping_apps.SPELLINGS_OUTPUT
+        assert printed(running, "handled")[-len(expected) :] == expected
+
+
+def test_sleep_keeps_the_working_directory_and_survives_deep_recursion():
+    source = """
+import os, time
+def nested(depth):
+    return nested(depth - 1) if depth else time.sleep_ms(30)
+async def main(cluster):
+    os.mkdir("/elsewhere")
+    os.chdir("/elsewhere")
+    try:
+        for depth in range(0, 100_000, 5):
+            nested(depth)
+    except RuntimeError:
+        print(os.getcwd())
+"""
+    with VirtualCluster("sleeping", nodes=1, app=source) as running:
+        running.boards.wait_for("node1", "/elsewhere")
+        assert running.boards.boots("node1") == 1
+
+
+@pytest.mark.parametrize("body", ["sleeps", "another task sleeps"])
+def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
+    with Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"), nodes=3) as pumps:
+        [holder] = pumps.on()
+        pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
+        wait_until(lambda: holder not in pumps.on())
+        left_ms = clock_ms()
+        wait_until(pumps.on)
+        assert clock_ms() - left_ms >= 300 and pumps.boards.boots(holder) == 1
+        pumps.boards.wait_for(holder, "lost")
+
+
+def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
+    source = lock_apps.source("blocks").replace("  pump.off()", "  print('FINALLY')")
+    with Pumps(source) as pumps:
+        console = pumps.boards.wait_for("node1", "app.py restarts in 1 s")
+        line = lock_apps.line_of(lock_apps.BLOCK, "blocks")
+        assert "FINALLY" in console and "app.py line %d did not leave" % line in console
+        assert not pumps.on()
+
+
+@pytest.mark.parametrize(
+    "source, cleans_up",
+    [
+        (app_endings.SOURCE % "print('BEGINS')\n        while True: time.sleep(1)", True),
+        (sleeping_apps.BARE_EXCEPT, False),
+        ("import time\nprint('BEGINS')\nwhile True: time.ticks_ms()", False),
+    ],
+    ids=["sleeps", "sleeps in a bare except", "computes"],
+)
+def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path):
+    (tmp_path / "next.py").write_text("async def main(cluster):\n    print('NEXT')\n")
+    with VirtualCluster("sleeping", nodes=1, app=source) as running:
+        running.boards.wait_for("node1", "BEGINS")
+        cluster = str(running.boards.directory / "cluster.toml")
+        done = CliRunner().invoke(
+            app, ["app", "push", str(tmp_path / "next.py"), "--cluster", cluster]
+        )
+        assert done.exit_code == 0, done.output
+        lines = printed(running, "NEXT")
+        assert not cleans_up or app_endings.cleaned_up(lines) == app_endings.TASKS
+
+
+def test_error_of_the_node_during_a_sleep_is_not_raised_in_the_app():
+    source = """
+import time
+async def main(cluster):
+    cluster._raft.tick = None
+    try:
+        time.sleep(10)
+    except Exception:
+        print("CAUGHT")
+    finally:
+        print("FINALLY")
+"""
+    with VirtualCluster("sleeping", nodes=1, app=source) as running:
+        console = running.boards.wait_for("node1", "has crashed repeatedly")
+        assert "FINALLY" in console and "CAUGHT" not in console

@@ -1,0 +1,45 @@
+"""A call that can pause in the middle, as an app in time.sleep must while the simulation goes on.
+
+It has a thread, but never runs at the same time as its caller, so runs stay deterministic.
+"""
+
+import _thread
+import sys
+from collections.abc import Callable
+
+HAS_THREADS = sys.platform != "emscripten"  # Python in a browser has none
+
+
+class PausableCall:
+    """A call of `function`, which begins at the first `resume`."""
+
+    def __init__(self, function: Callable[[], object]):
+        self._error: BaseException | None = None
+        self._is_done = False
+        # Each side waits for its own lock, which the other side releases.
+        self._own_turn, self._callers_turn = _thread.allocate_lock(), _thread.allocate_lock()
+        self._own_turn.acquire()
+        self._callers_turn.acquire()
+        _thread.start_new_thread(self._run, (function,))
+
+    def resume(self) -> bool:
+        """Run the function until it pauses (True) or returns (False). Raises what it raises."""
+        self._own_turn.release()
+        self._callers_turn.acquire()
+        if self._error is not None:
+            raise self._error
+        return not self._is_done
+
+    def pause(self) -> None:
+        """Wait for the next `resume`. Only the function may call this."""
+        self._callers_turn.release()
+        self._own_turn.acquire()
+
+    def _run(self, function: Callable[[], object]) -> None:
+        self._own_turn.acquire()
+        try:
+            function()
+        except BaseException as error:
+            self._error = error
+        self._is_done = True
+        self._callers_turn.release()
