@@ -46,7 +46,7 @@ from raftnow.raft.message import (
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable
 
     from raftnow.raft.interfaces import Buffer, Readable, StateMachine
 
@@ -285,25 +285,25 @@ class Sessions:
         metadata = table.read(0, _METADATA_SIZE)
         if not _is_metadata(metadata):
             raise ValueError("invalid session table: too short, or invalid cluster metadata")
-        numbers = [number for number, _ in _read_sessions(table)]
+        places = _find_sessions(table)
         self.state_machine.restore(state)
         self.metadata = unpack("<5I", metadata)
         for number in self.ids():
-            if number not in numbers:
+            if number not in places:
                 del self._open[number]
-        for number, data in _read_sessions(table):
+        for number, (at, size) in places.items():
             # Reuse the objects: new ones would be scattered among the garbage, and split the heap.
-            self._open.setdefault(number, bytearray())[:] = data
+            self._open.setdefault(number, bytearray())[:] = table.read(at, size)
 
 
-def _read_sessions(table: "Readable") -> "Iterator[tuple[int, Buffer]]":
-    """Yield (id, data) of each session in `table`. Raises ValueError if that is malformed."""
-    at, count = _METADATA_SIZE, 0
+def _find_sessions(table: "Readable") -> dict[int, tuple[int, int]]:
+    """Return {id: (offset, size)} of the sessions in `table`. Raises ValueError if invalid."""
+    places, at = {}, _METADATA_SIZE
     while at < table.size:
-        size = _RESULTS_AT + table.read(at, 1)[0] * _RESULT
-        count += 1
-        if size > min(table.size - at - 1, _RESULTS_AT + WINDOW * _RESULT) or count > SESSIONS_MAX:
+        head = table.read(at, 1 + _RESULTS_AT)
+        size = _RESULTS_AT + head[0] * _RESULT
+        if at + size >= table.size or head[0] > WINDOW or len(places) == SESSIONS_MAX:
             raise ValueError("invalid session table at byte %d" % at)
-        data = table.read(at + 1, size)
-        yield unpack_from("<I", data, _ID_AT)[0], data
+        places[unpack_from("<I", head, 1 + _ID_AT)[0]] = at + 1, size
         at += 1 + size
+    return places

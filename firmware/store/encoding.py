@@ -193,8 +193,8 @@ def key_at(data: "Bytes", at: int) -> bytes:
     return bytes(data[at + 1 : at + 1 + data[at]])
 
 
-def record_sizes(parts: "Iterable[Bytes]") -> bytearray:
-    """Return the size of each record in the concatenation of `parts`.
+def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
+    """Return the size of each record in the concatenated `parts`; None if they exceed `size_max`.
 
     Except in leases, it reads only the lengths: `key_end` and `value_end` are slow on a chip.
 
@@ -205,6 +205,9 @@ def record_sizes(parts: "Iterable[Bytes]") -> bytearray:
     append = sizes.append
     rest = b""  # what follows the last complete record
     for part in parts:
+        size_max -= len(part)
+        if size_max < 0:
+            return None
         data = rest + part
         at, size = 0, len(data)
         while at < size:

@@ -465,7 +465,7 @@ class KeyValueStore:
         return self.buffer
 
     def restore(self, parts: "Iterable[Buffer]") -> None:
-        """Replace the contents with a snapshot, which may be split anywhere, and is read thrice.
+        """Replace the contents with a snapshot, which may be split anywhere, and is read twice.
 
         Only the framing and the leases are checked. A store accepts nothing but valid keys and
         values, and its snapshot arrives with a checksum. To check them again would take a chip
@@ -474,7 +474,7 @@ class KeyValueStore:
         Raises:
             ValueError: The data is malformed or exceeds the capacity. The store is unchanged.
         """
-        sizes = record_sizes(parts) if sum(map(len, parts)) <= self.bytes_max else None
+        sizes = record_sizes(parts, self.bytes_max)
         if sizes is None or len(sizes) > self.keys_max:
             text = "the snapshot is too large: the store has space for %d bytes and %d keys"
             raise ValueError(text % (self.bytes_max, self.keys_max))
