@@ -28,6 +28,22 @@ async def main(cluster):
             pass
 """
 
+FLOAT = """
+import asyncio, time
+async def main(cluster):
+    try:
+        for ms in range(100, 105):
+            try:
+                time.sleep_ms(ms / 2)
+            except TypeError:
+                await asyncio.sleep(0.1)
+            else:
+                return
+        print("REJECTED")
+    finally:
+        print("ENDS")
+"""
+
 # The core's clock advances only when its node runs.
 SPELLINGS = """
 from time import *

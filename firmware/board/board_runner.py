@@ -163,6 +163,7 @@ class BoardPlatform:
         watch = self._stopper
         if (
             watch.is_running
+            and isinstance(ms, int)  # the TypeError for a float must reach the app, not the node
             and must_serve(ms, watch.slice_ms())
             and not watch.is_interrupting
             and micropython.stack_use() <= STACK_BYTES

@@ -123,3 +123,9 @@ def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, 
     world.own_app = {"app": source.encode()}
     world.run(8000)
     assert world.nodes[leader].raft.term - term == changes
+
+
+def test_sleep_ms_rejects_a_float_as_a_board_does():
+    world, output = runs(sleeping_apps.FLOAT)
+    world.run(1000)
+    assert texts(output) == ["REJECTED", "ENDS"]

@@ -126,3 +126,9 @@ async def main(cluster):
     with VirtualCluster("sleeping", nodes=1, app=source) as running:
         console = running.boards.wait_for("node1", "has crashed repeatedly")
         assert "FINALLY" in console and "CAUGHT" not in console
+
+
+def test_sleep_ms_with_a_float_raises_in_the_app_and_not_in_the_node():
+    with VirtualCluster("sleeping", nodes=1, app=sleeping_apps.FLOAT) as running:
+        console = running.boards.wait_for("node1", "ENDS")
+        assert "REJECTED" in console, console

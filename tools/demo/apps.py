@@ -217,7 +217,7 @@ class SimulatedPlatform:
         """Implement time.sleep_ms as a board does: the node runs meanwhile, if that is needed."""
         chip, runner = self._chip, self._runner
         assert runner is not None and runner.run is not None
-        end_us = chip.ticks_us() + 1000 * ms
+        end_us = chip.ticks_us() + 1000 * operator.index(ms)
         is_safe = not (self._is_in_handler or chip.interrupts or chip.halted)
         tasks, run = self._tasks, runner.run
         if tasks and is_safe and must_serve(ms, chip.busy_us // 1000):
