@@ -1,5 +1,7 @@
 """Apps that call time.sleep. Simulated nodes and virtual boards run the same ones."""
 
+from rigs import lock_apps
+
 # From MicroPython's quick reference for the ESP32, inside a loop.
 DS18B20 = """
 from machine import Pin
@@ -43,6 +45,12 @@ async def main(cluster):
     finally:
         print("ENDS")
 """
+
+# No timer can interrupt a handler.
+HANDLER_SLEEPS = lock_apps.source("careful").replace(
+    "pump.on()",
+    "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",
+)
 
 # The core's clock advances only when its node runs.
 SPELLINGS = """

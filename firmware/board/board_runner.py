@@ -161,18 +161,29 @@ class BoardPlatform:
     def _sleep_ms(self, ms: int) -> None:
         """Replace time.sleep_ms: step the node meanwhile, if that is needed and safe."""
         watch = self._stopper
-        if (
-            watch.is_running
-            and isinstance(ms, int)  # the TypeError for a float must reach the app, not the node
-            and must_serve(ms, watch.slice_ms())
-            and not watch.is_interrupting
-            and micropython.stack_use() <= STACK_BYTES
-            and not stopper.is_in_handler()  # it may have interrupted a call of `cluster`
-        ):
+        # The TypeError for a float must reach the app, not the node.
+        if isinstance(ms, int) and must_serve(ms, watch.slice_ms()):
             now_ms = supervisor.clock.now_ms()
-            self._runner.run.cancel_if_late(now_ms)
-            ms = self._serve_until(now_ms + ms + 1)  # the clock's resolution must not shorten it
+            end_ms = now_ms + ms + 1  # the clock's resolution must not shorten it
+            if stopper.is_in_handler():  # it may have interrupted the node, or a call of `cluster`
+                ms = min(ms, self._watch_until(end_ms))
+            elif (
+                watch.is_running
+                and not watch.is_interrupting
+                and micropython.stack_use() <= STACK_BYTES
+            ):
+                self._runner.run.cancel_if_late(now_ms)
+                ms = self._serve_until(end_ms)
         time.sleep_ms(ms)
+
+    def _watch_until(self, end_ms: int) -> int:
+        """Watch the locks, as the timer cannot in a handler. Return the ms left until `end_ms`."""
+        while True:
+            now_ms = supervisor.clock.now_ms()
+            self._runner.watch_locks(now_ms)
+            if end_ms - now_ms <= WAIT_MAX_MS + TICK_MS:
+                return max(0, end_ms - now_ms)
+            time.sleep_ms(WAIT_MAX_MS)
 
     def _serve_until(self, end_ms: int) -> int:
         """Step the node between two time slices, at least once. Return the ms left until `end_ms`.

@@ -132,3 +132,10 @@ def test_sleep_ms_with_a_float_raises_in_the_app_and_not_in_the_node():
     with VirtualCluster("sleeping", nodes=1, app=sleeping_apps.FLOAT) as running:
         console = running.boards.wait_for("node1", "ENDS")
         assert "REJECTED" in console, console
+
+
+def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():
+    with Pumps(sleeping_apps.HANDLER_SLEEPS, nodes=3) as pumps:
+        [holder] = pumps.on()
+        wait_until(lambda: set(pumps.on()) - {holder})
+        assert holder not in pumps.on()
