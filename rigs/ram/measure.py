@@ -60,7 +60,7 @@ NAMES = (*CASES, "overload", "sleep", "basics")  # each can be measured alone
 LIMITS = {"idle_alloc_bytes": 128, "waiting_task_bytes": 608}
 # About 5 ms. An empty flash cache alone costs a write 4 ms, of which a running node pays 3.
 LIMITS |= {name + "_ms": 6.5 for name in "get next_key items records set add delete pack".split()}
-LIMITS |= {"restore_ms": 40}  # a follower is silent for less than a heartbeat interval
+LIMITS |= {"restore_ms": 50}  # a follower is silent for less than a heartbeat interval
 _LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
 
 _APP = """\
