@@ -5,7 +5,14 @@ unbuffered, so a killed process loses exactly what it has not written yet. A tim
 16 steps, so killing the process can leave a sector partially erased, as a power cut does.
 """
 
-import time
+try:
+    from time import sleep_us  # on an ESP32, time.sleep rounds down to milliseconds
+except ImportError:
+    from time import sleep
+
+    def sleep_us(us):
+        sleep(us / 1e6)
+
 
 SECTOR = 4096
 PAGE = 256
@@ -47,7 +54,7 @@ class NorFlash:
                 both = int.from_bytes(old, "little") & int.from_bytes(page, "little")
                 page = both.to_bytes(len(page), "little")
             if self.program_us:
-                time.sleep(self.program_us / 1e6)
+                sleep_us(self.program_us)
             self._file.seek(address + at)
             self._file.write(page)
 
@@ -63,6 +70,6 @@ class NorFlash:
             self._file.write(_ERASED)
             return
         for at in range(0, SECTOR, PAGE):
-            time.sleep(self.erase_us * PAGE / SECTOR / 1e6)
+            sleep_us(self.erase_us * PAGE // SECTOR)
             self._file.seek(address + at)
             self._file.write(_ERASED[:PAGE])
