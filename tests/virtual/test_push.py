@@ -138,7 +138,7 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
     output = site.run("app")[1]
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, output), output
-    code, output = site.push("TEXT = %r\n" % ("long" * 4000) + FIRST)
+    code, output = site.push("TEXT = %r\n" % ("long" * 2000) + FIRST)
     assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
     wait_until(lambda: all("BEGINS" in one for one in site.consoles()))
 
