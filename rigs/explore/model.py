@@ -50,7 +50,7 @@ _LONG = 1_000_000
 _FIELDS = {
     APPEND: ("prev_index", "prev_term", "commit_index", "durable_index"),
     ACK: ("dst", "flags", "index", "entry_term", "overheard"),
-    VOTE_REQUEST: ("last_index", "last_term", "flags"),
+    VOTE_REQUEST: ("last_index", "last_term", "flags", "data"),
     VOTE: ("flags",),
     CATCH_UP: ("prev_index", "prev_term", "last_index", "last_term"),
 }

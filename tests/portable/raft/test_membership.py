@@ -236,14 +236,18 @@ def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
     assert network[4].vote == name(2) and network[4].configuration.voters[-1] == name(4)
 
 
-def test_learner_with_the_same_log_as_the_candidate_does_not_vote():
-    """It cannot have been promoted, and votes from many learners would congest the channel."""
-    network = with_leader()
-    network.join(1, 4)
-    network.isolate(1)
-    network.elect(2)
-    assert network[3].vote == name(2) and network[4].vote == NOBODY
-    assert network[4].term == network[2].term
+def test_learner_that_the_candidate_does_not_count_does_not_vote():
+    """Even if it lags behind. The votes of many learners would keep every node too busy to win."""
+    for is_behind in (False, True):
+        network = with_leader()
+        network.join(1, 4)
+        if is_behind:
+            network.isolate(4)
+            network.write(1, set_command(0, 1))
+        network.isolate(1)
+        network.elect(2)
+        assert network[3].vote == name(2) and network[4].vote == NOBODY
+        assert network[4].term == network[2].term
 
 
 # Removal.
