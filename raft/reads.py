@@ -142,6 +142,11 @@ class ReadQueue:
                 read.term = message.term
         self.tick()
 
+    def resend(self) -> None:
+        """Repeat all requests in the next tick, because the node has been unable to receive."""
+        for read in self._reads:
+            read.resend_at_ms = 0
+
     def has_pending(self) -> bool:
         """Return True while a read awaits its result."""
         return len(self._reads) > 0

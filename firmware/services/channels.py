@@ -204,6 +204,7 @@ class Channels:
             text = "raftnow: this node's Wi-Fi %s: it cannot reach the cluster on channel %d"
             print(text % (why, self.home))
         self.is_held = is_held
+        self._replica.reads.resend()  # a lock's renewal cannot wait for its timeout
 
     def _can_leave(self, raft: "RaftView", now_ms: int):
         """Return True if this node can miss one heartbeat, and no ack or result is pending.

@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.holders import Keeper, require_lock_retention
 from rigs.fuzz import campaign
@@ -75,6 +76,34 @@ def test_lock_fails_over_before_the_gateway_that_has_died_with_it():
     world.set_router(1)
     assert world.run_until_true(lambda: world.holders[1].token, 2200)
     assert world.run_until_true(world.has_gateway, 2000)
+
+
+def test_gateway_leaves_a_lost_router_even_while_it_waits_for_a_read():
+    """Otherwise Wi-Fi would search for the router on its own, while no TTL is extended."""
+    world = with_a_gateway()
+    gateway = world.nodes[world.nodes[1].running.replica.metadata()[GATEWAY] & 0xFF]
+    holder = world.keep_own_lock(gateway.id, 1000)
+    world.run(15_000)  # until the TTLs are normal again
+    token = holder.token
+    world.broker.disconnect(0x8B)
+    assert world.run_until_true(gateway.running.replica.reads._count_local, 2000)
+    world.set_router(0)
+    world.run(2000)
+    assert holder.token == token > 0
+
+
+def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once():
+    world = with_a_gateway()
+    node = world.nodes[
+        min(set(world.nodes) - {world.leader()}, key=lambda i: world.nodes[i].router.tries)
+    ]
+    holder = world.keep_own_lock(node.id, 1000)
+    world.run(8000)  # until the TTLs are normal again
+    token = holder.token
+    node.running.replica.reads.renewing_nodes = 20  # so that a retry waits for 500 ms
+    node.running.replica.find(Channels).collector_ms = node.raft.now_ms  # visits are now frequent
+    world.run(12_000)
+    assert holder.token == token > 0
 
 
 @pytest.mark.slow

@@ -27,7 +27,7 @@ from raftnow.raft.sessions import metadata_fence
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Generator, Sequence
 
     from raftnow.firmware.config.gateway import GatewaySettings
     from raftnow.firmware.interfaces import Router
@@ -104,6 +104,7 @@ class Gateway(Appointer):
         self._review_ms = 0
         # State while this node is appointed.
         self._task = None  # the generator `run`
+        self._is_joined = False  # to the router's network
         self.retry_at_ms = 0  # when to retry after a failure
         self._since_ms = 0  # when it became active
         self.own_report = None  # its report to the leader
@@ -157,9 +158,12 @@ class Gateway(Appointer):
             state = "active" if kind == ACTIVE else "not active: error %d, %d" % (kind, number)
             print("raftnow: the MQTT gateway is", state)
 
-    def _advance(self, task: "Iterator[None]", now_ms: int):
+    def _advance(self, task: "Generator", now_ms: int):
         """Run the gateway task until it next yields, and report any failure."""
         try:
+            # Wi-Fi now scans for the router on its own, so leave it whatever the task waits for.
+            if self._is_joined and not self._router.is_connected():
+                task.throw(GatewayError(NO_ROUTER, self._router.failure_reason()))
             next(task)
             return
         except StopIteration:
@@ -184,11 +188,13 @@ class Gateway(Appointer):
             return
         try:
             yield from self._join()
+            self._is_joined = True
             yield from self._wait(self.is_appointed, _CONNECT_MS)  # the scan has left us behind
             while self.is_appointed():
                 yield from self._catch_up()
                 yield from self.run_connection()
         finally:
+            self._is_joined = False
             self._router.leave(self._channels.home)
 
     def _catch_up(self):
@@ -291,11 +297,7 @@ class Gateway(Appointer):
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
             # Checking the appointment first ensures that `connection` never sees the result FENCED,
             # so the broker keeps that command for the next gateway.
-            while (
-                self._appointment() == appointment
-                and self.is_appointed()
-                and self._router.is_connected()
-            ):
+            while self._appointment() == appointment and self.is_appointed():
                 connection.poll(replica.now_ms())
                 if connection.is_online and self.own_report != ACTIVE:
                     self._since_ms = replica.now_ms()
@@ -310,8 +312,6 @@ class Gateway(Appointer):
                 connection.close()
             if stream is not None:
                 stream.close()
-        if not self._router.is_connected():
-            raise GatewayError(NO_ROUTER, self._router.failure_reason())
         if self.is_appointed():
             # Another node may have taken over the session: wait for news of its appointment.
             yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)
