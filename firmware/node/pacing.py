@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 _PERIOD_MS = const(250)
-_VALID_MS = const(750)  # a follower obeys a gap for this long
+_VALID_MS = const(750)  # a follower applies a gap for this long
 _LATE_MAX = const(3)  # in one period; if there are fewer, requests are not what keeps it busy
 _GAP_MIN_MS = const(50)
 _GAP_MAX_MS = const(300)  # leaves time for a write and a read to be retried before they time out

@@ -17,9 +17,10 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import BUSY, COMMITTED, id_of
 from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.sim.faults import LIVENESS_MS
-from raftnow.tools.sim.holders import Holder, require_lock_retention
+from raftnow.tools.sim.holders import Holder
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
+from rigs.fuzz.healthy_runs import HealthyRun
 
 SERVICE = "service"
 
@@ -34,41 +35,25 @@ _CONTENDERS = 3
 _POLL_MS = 50
 
 
-class Overload:
+class Overload(HealthyRun):
     """The load and the faults of one run. The arguments are those of RandomFaults.
-
-    They begin once all nodes have joined, and end `seconds` after the start of the run.
 
     Raises:
         ValueError: `only` names an unknown kind.
     """
 
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
-        self._world = world
-        self._random = random = Random("%d/overload" % world.seed)
-        self._end_us = int(1e6 * seconds)
-        self._term = 0  # in which the load began
+        random = Random("%d/overload" % world.seed)
+        super().__init__(world, seconds, random)
         self._load = 0  # the number of the present load: the tasks of earlier ones end
         self._writes = 0
         self._away: set[int] = set()  # the nodes that are off, or have yet to catch up
-        self.kinds = only.split(",") if only else [k for k in _KINDS if random.random() < 0.7]
-        if not set(self.kinds) <= set(_KINDS):
-            raise ValueError("unknown kind of fault; choose from: " + ",".join(_KINDS))
+        self.kinds = [kind for kind in _KINDS if random.random() < 0.7]
+        self._restrict(only, _KINDS)
         world.radio()
-        self._later(0, self._begin)
-
-    def _later(self, ms: float, function, *arguments) -> None:
-        at_us = self._world.now_us + int(1000 * ms)
-        if at_us < self._end_us:
-            self._world.at(at_us, lambda _: function(*arguments), None)
 
     def _begin(self) -> None:
         world = self._world
-        if not (world.leader() and world.checks.all_equal()):
-            self._later(100, self._begin)
-            return
-        self._term = max(world.checks.leaders)
-        require_lock_retention(world)
         for node in self._random.sample(world.alive(), _CONTENDERS):
             world.holders.append(Holder(world, node, (default_ttl_ms(node.raft.settings),)))
         self._change_load()

@@ -16,7 +16,8 @@ from random import Random
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.faults import demand, settle
-from raftnow.tools.sim.holders import TTLS_MS, Holder, require_lock_retention
+from raftnow.tools.sim.holders import TTLS_MS, Holder
+from rigs.fuzz.healthy_runs import HealthyRun
 from rigs.router_world import RouterWorld
 
 HOUSEKEEPING = "housekeeping"
@@ -27,52 +28,37 @@ _ROUTER_S = (2, 15)  # the range of the time between two changes of the router
 _FAULT_S = (1, 8)  # and of a node's fault, and of the pause after it
 _WRITE_MS = (50, 1000)  # and of the mean time between two writes
 _CONTENDERS = 3
-_TTL_PER_NODE_MS = 300  # if all hold locks: a leader cannot serve 50 renewals per second
+# The shortest TTLs that docs/how-to/one-active-controller.md advises.
+_TTL_PER_MEMBER_MS = 80  # a leader of 20 nodes can take 250 ms to answer
+_TTL_PER_HOLDER_MS = 300  # and it cannot serve 50 renewals per second
 _SEARCH_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s
 
 
-class RouterFaults:
+class RouterFaults(HealthyRun):
     """The faults of one run, and its last phase. The arguments are those of RandomFaults.
-
-    They begin once all nodes have joined, and end `seconds` after the start of the run.
 
     Raises:
         ValueError: `only` names an unknown kind.
     """
 
     expired = ()  # the profile "apps" covers the gateway's timers
+    _world: "FaultyRouterWorld"
 
     def __init__(self, world: "FaultyRouterWorld", seconds: float, only: str = "") -> None:
-        self._world = world
-        self._random = random = Random("%d/router" % world.seed)
-        self._end_us = int(1e6 * seconds)
+        random = Random("%d/router" % world.seed)
+        super().__init__(world, seconds, random)
         self._writes = 0
-        self._term = 0  # in which the faults began; 0 until then
         self._sensors: set[str] = set()  # the ephemeral keys that have been seen
         self.kinds = [kind for kind in _KINDS[:2] if random.random() < 0.5]
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))
-        if only:
-            self.kinds = only.split(",")
-        if not set(self.kinds) <= set(_KINDS):
-            raise ValueError("unknown kind of fault; choose from: " + ",".join(_KINDS))
+        self._restrict(only, _KINDS)
         self._node_faults = [kind for kind in self.kinds if kind in _KINDS[2:]]
         world.faults = self
-        self._later(0, self._begin)
-
-    def _later(self, ms: float, function, *arguments) -> None:
-        at_us = self._world.now_us + int(1000 * ms)
-        if at_us < self._end_us:
-            self._world.at(at_us, lambda _: function(*arguments), None)
 
     def _begin(self) -> None:
         world, random = self._world, self._random
-        if not (world.leader() and world.checks.all_equal()):
-            self._later(100, self._begin)
-            return
-        self._term = max(world.checks.leaders)
-        require_lock_retention(world)
         for node in random.sample(world.alive(), _CONTENDERS):
-            world.holders.append(Holder(world, node))
+            world.holders.append(Holder(world, node, self._ttls_ms(_TTL_PER_MEMBER_MS)))
             command = set_command("sensor %d" % node.id, 1)
             world.recorded(node).propose(node.leases.as_ephemeral(command), lambda *result: None)
         if "own_locks" in self.kinds:
@@ -85,9 +71,11 @@ class RouterFaults:
             self._check_housekeeping()
         self._later(1000, self._change_router)
 
+    def _ttls_ms(self, per_node_ms: int) -> tuple[int, ...]:
+        return tuple(max(ttl_ms, per_node_ms * len(self._world.nodes)) for ttl_ms in TTLS_MS)
+
     def _lock_all(self) -> list[Holder]:
-        world = self._world
-        ttls_ms = [max(ttl_ms, _TTL_PER_NODE_MS * len(world.nodes)) for ttl_ms in TTLS_MS]
+        world, ttls_ms = self._world, self._ttls_ms(_TTL_PER_HOLDER_MS)
         return [world.keep_own_lock(each, self._random.choice(ttls_ms)) for each in world.nodes]
 
     def _change_router(self) -> None:
