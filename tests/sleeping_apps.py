@@ -52,6 +52,22 @@ HANDLER_SLEEPS = lock_apps.source("careful").replace(
     "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",
 )
 
+# The holder awaits, and another task of its app reads a sensor.
+_WITH_SENSOR = lock_apps.source("careful").replace("pump.on()", "pump.on(); start_sensor()")
+_WITH_SENSOR += """
+async def sensor(ms):
+    while True:
+        time.sleep_ms(ms)
+        await asyncio.sleep(0)
+
+def start_sensor():
+    %s
+"""
+KEEPS_MEASURING = _WITH_SENSOR % "asyncio.create_task(sensor(%d))"
+MEASURES_WHILE_LEAVING = (_WITH_SENSOR % "pass").replace(
+    "  pump.off()", "  pump.off(); asyncio.create_task(sensor(750)); await asyncio.sleep(0.02)"
+)
+
 # The core's clock advances only when its node runs.
 SPELLINGS = """
 from time import *

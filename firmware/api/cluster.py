@@ -374,8 +374,8 @@ def overdue_lock(cluster: Cluster, now_ms: int) -> "Lock | None":
 
 
 def lost_locks(cluster: Cluster, now_ms: int) -> "list[Lock]":
-    """Return the locks that are lost, and whose bodies have yet to be cancelled."""
-    return [lock for lock in cluster._locks if lock._is_lost(now_ms) and not lock._is_cancelled]
+    """Return the locks that are lost, and whose bodies have yet to leave."""
+    return [lock for lock in cluster._locks if lock._is_lost(now_ms)]
 
 
 def awaits(task: "Any", other: "Any") -> bool:
@@ -385,13 +385,6 @@ def awaits(task: "Any", other: "Any") -> bool:
             return True
         task = getattr(task, "_fut_waiter" if hasattr(task, "uncancel") else "data")
     return False
-
-
-def cancel_sleeper(locks: "list[Lock]", sleeper: "Any") -> None:
-    """Raise the cancellation of the lost `locks` if the current task, `sleeper`, is inside all."""
-    if all([awaits(lock._task, sleeper) for lock in locks]):
-        cancellations = [lock._cancel_in_sleep() for lock in locks]
-        raise cancellations[0]
 
 
 def begin_stopping(cluster: Cluster) -> bool:

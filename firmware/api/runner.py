@@ -34,7 +34,6 @@ from raftnow.firmware.api.cluster import (
     abandoned_lock,
     awaits,
     begin_stopping,
-    cancel_sleeper,
     count_calls,
     end_leases,
     held_lock,
@@ -78,7 +77,7 @@ _BLOCKED_RATIO = const(3)  # in the long run, an app may block this much longer 
 _WARN_MS = const(10_000)  # minimum interval between warnings about blocking
 _EXACT_MS = const(20)  # a shorter sleep does not step the node, so that it stays exact,
 _OVERDUE_MS = const(30)  # unless the node has already waited this long
-_PATIENCE_MS = const(50)  # a task sleeps on this long before it is cancelled: it may await by then
+_PATIENCE_MS = const(50)  # a task may finish sleeps this short before it is cancelled: it may await
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
 _FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
 _UPDATE_MS = const(30_000)  # how long a node postpones deep sleep to fetch a newer app
@@ -111,7 +110,7 @@ class Run:
         violation: The violation for which the platform raised that exception, otherwise None.
         interrupt: The first exception that the platform raised to stop the app, or None.
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
-        cancel_ms: When to cancel the current task if it still sleeps then, or None.
+        cancel_ms: The current task is cancelled if it would sleep until then. None: never.
         is_out_of_memory: True once the node lacks memory until this run has ended.
     """
 
@@ -236,29 +235,34 @@ class Run:
         if is_late and held_lock(self.cluster) is None:
             raise asyncio.CancelledError
 
-    def cancel_sleep_if_due(self, must_stop: bool, now_ms: int) -> None:
-        """Raise in the current task, which sleeps, what it would get at an `await`.
+    def cancel_sleep_if_due(self, must_stop: bool, now_ms: int, end_ms: int) -> None:
+        """Raise in the current task, which sleeps until `end_ms`, what it would get at an `await`.
 
         As there, a task is cancelled only once, so that its `finally` blocks can sleep too.
         """
         self.cancel_if_late(now_ms)
-        lost = lost_locks(self.cluster, now_ms)
-        if self._deadline_ms is not None or not (must_stop or lost):
+        sleeper, lost = asyncio.current_task(), lost_locks(self.cluster, now_ms)
+        own = [lock for lock in lost if awaits(lock._task, sleeper)]
+        is_leaving = self._deadline_ms is not None or any([lock._is_cancelled for lock in own])
+        if is_leaving or not (must_stop or lost):
             self.cancel_ms = None
-        elif self.cancel_ms is None:
-            self.cancel_ms = now_ms + _PATIENCE_MS
-        elif now_ms >= self.cancel_ms:
-            self.cancel_ms, sleeper = None, asyncio.current_task()
-            if not must_stop:
-                cancel_sleeper(lost, sleeper)
-                # The body cannot leave until this sleep ends, and a sleep must not return early.
-                self.fail(LockLost("the lock %r was lost during time.sleep" % lost[0].name))
-            self.wind_down(now_ms, sleeper)
-            if self._deadline_ms is None or isinstance(self.error, (_SleepRequest, _ResetRequest)):
-                return  # this may be the sleep of a `finally` block that is already running
-            if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
-                raise self.interrupt  # its traceback shows where
-            raise asyncio.CancelledError
+            return
+        self.cancel_ms = self.cancel_ms or now_ms + _PATIENCE_MS
+        if end_ms < self.cancel_ms:
+            return
+        self.cancel_ms = None
+        if own:
+            cancellations = [lock._cancel_in_sleep() for lock in own]
+            raise cancellations[0]
+        if not must_stop:
+            # The body cannot leave until this sleep ends, and a sleep must not return early.
+            self.fail(LockLost("the lock %r was lost during time.sleep" % lost[0].name))
+        self.wind_down(now_ms, sleeper)
+        if isinstance(self.error, (_SleepRequest, _ResetRequest)):
+            return  # this may be the sleep of a `finally` block that is already running
+        if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
+            raise self.interrupt  # its traceback shows where
+        raise asyncio.CancelledError
 
     def stuck_lock(self, now_ms: int) -> "Lock | None":
         """Return a lock whose body has had its time to leave, or has ended without leaving."""
@@ -428,8 +432,8 @@ class Runner:
             self._apps.mark_stable()
             self._platform.on_stable()
 
-    def check_sleep(self) -> None:
-        """Do the work of `check_locks` and `supervise` in a task that is inside time.sleep.
+    def check_sleep(self, end_ms: int) -> None:
+        """Do the work of `check_locks` and `supervise` in a task that sleeps until `end_ms`.
 
         Raises:
             asyncio.CancelledError: The task must leave a lock, or the app must stop.
@@ -445,7 +449,7 @@ class Runner:
         must_stop = self._must_stop()
         if not must_stop:
             self._note_progress(now_ms)
-        run.cancel_sleep_if_due(must_stop, now_ms)
+        run.cancel_sleep_if_due(must_stop, now_ms, end_ms)
 
     def note_blocking(self, began_ms: int, took_ms: int) -> None:
         """Account for a time slice of at least SLOW_MS, and warn of it."""

@@ -129,12 +129,9 @@ class BoardPlatform:
     async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task does not belong to the app."""
         while True:
-            violation = watch.end_slice()
-            _chdir_root()
+            self._end_slice(run)
             if self._ending is not None:
                 raise self._ending
-            if violation is not None:
-                run.fail(KeyboardInterrupt(), violation)
             self._runner.check_locks()
             # Sending needs the memory that a greedy app holds.
             if not self._is_halting and not run.is_out_of_memory:
@@ -145,6 +142,13 @@ class BoardPlatform:
             watch.begin_slice()
             wake_tasks(run.cluster)
             await asyncio.sleep_ms(0)
+
+    def _end_slice(self, run: Run) -> None:
+        """Make way for the node, and fail the app if the stopper has found a violation."""
+        violation = self._stopper.end_slice()
+        os.chdir("/")  # the app may have left it, and the firmware uses relative paths
+        if violation is not None:
+            run.fail(KeyboardInterrupt(), violation)
 
     def _run_node(self, pause_ms: int) -> None:
         """Step the node until the app may have work: a turn of asyncio costs as much as a frame."""
@@ -193,12 +197,9 @@ class BoardPlatform:
         run, folder, left_ms = self._runner.run, os.getcwd(), 0
         assert run is not None
         try:
-            violation = self._stopper.end_slice()
-            _chdir_root()
-            if violation is not None:
-                run.fail(KeyboardInterrupt(), violation)
             while True:
-                self._runner.check_sleep()
+                self._end_slice(run)  # each time: a handler may use up the memory meanwhile
+                self._runner.check_sleep(end_ms)
                 self._step_in_sleep(run, left_ms - TICK_MS)
                 left_ms = end_ms - supervisor.clock.now_ms()
                 if left_ms <= TICK_MS:
@@ -436,8 +437,3 @@ def _replace(
 def _app_modules():
     """Return the names of the loaded modules that are not part of the firmware."""
     return {name for name in sys.modules if name.split(".")[0] not in _FIRMWARE_MODULES}
-
-
-def _chdir_root():
-    """Return to the root directory, in case the app left it: the firmware uses relative paths."""
-    os.chdir("/")

@@ -188,9 +188,10 @@ class Stopper:
 def is_in_handler() -> bool:
     """Return True inside a pin or timer handler, where no other scheduled function can run."""
     if not _probes:  # a handler that sleeps often must not fill the scheduler's queue
+        remove = _probes.remove  # this allocates: a MemoryError must not leave the element behind
         _probes.append(None)
         try:
-            micropython.schedule(_probes.remove, None)
+            micropython.schedule(remove, None)
         except RuntimeError:  # the queue is full
             _probes.clear()
             return True

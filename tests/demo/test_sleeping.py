@@ -1,5 +1,7 @@
 """Apps that sleep or block on simulated nodes. tests/virtual/test_sleeping.py has the boards."""
 
+import itertools
+
 import pytest
 
 from raftnow.tools.demo import apps
@@ -47,7 +49,33 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     assert world.run_until_true(lambda: not world.on(), 3000)
     left_ms = world.now_ms
     world.await_next_holder()
-    assert world.now_ms - left_ms >= 300 and boots(world) == [1, 1, 1]
+    assert world.now_ms - left_ms >= 300 and "restarts by force" not in world.lines
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        sleeping_apps.MEASURES_WHILE_LEAVING,
+        *[sleeping_apps.KEEPS_MEASURING % ms for ms in range(400, 560, 20)],
+    ],
+    ids=itertools.count(),
+)
+def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps(source):
+    world = Pumps(source)
+    world.cut_off()
+    world.await_next_holder()
+    assert "restarts by force" not in world.lines
+
+
+def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
+    def leaves_after_ms(work: str) -> float:
+        world = Pumps(lock_apps.source("careful").replace("await forever()", work))
+        world.cut_off()
+        began_ms = world.now_ms
+        assert world.run_until_true(lambda: not world.on(), 3000)
+        return world.now_ms - began_ms
+
+    assert leaves_after_ms("time.sleep(100)") <= leaves_after_ms("await forever()") + apps.STEP_MS
 
 
 def test_every_finally_runs_when_an_app_is_replaced_during_a_sleep():

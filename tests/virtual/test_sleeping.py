@@ -80,6 +80,14 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
         pumps.boards.wait_for(holder, "lost")
 
 
+def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
+    with Pumps(sleeping_apps.MEASURES_WHILE_LEAVING, nodes=3) as pumps:
+        [holder] = pumps.on()
+        pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
+        wait_until(lambda: set(pumps.on()) - {holder})
+        assert holder not in pumps.on() and pumps.boards.boots(holder) == 1
+
+
 def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
     source = lock_apps.source("blocks").replace("  pump.off()", "  print('FINALLY')")
     with Pumps(source) as pumps:
@@ -139,3 +147,41 @@ def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():
         [holder] = pumps.on()
         wait_until(lambda: set(pumps.on()) - {holder})
         assert holder not in pumps.on()
+
+
+def test_sleep_without_memory_does_not_make_later_sleeps_block():
+    source = """
+import micropython, time
+async def main(cluster):
+    micropython.heap_lock()
+    try:
+        time.sleep_ms(30)
+    except MemoryError:
+        pass
+    micropython.heap_unlock()
+    core_ms = cluster._raft.now_ms
+    time.sleep_ms(200)
+    print("runs" if cluster._raft.now_ms > core_ms else "waits", "ENDS")
+"""
+    with VirtualCluster("sleeping", nodes=1, app=source) as running:
+        assert "runs ENDS" in running.boards.wait_for("node1", "ENDS")
+
+
+def test_memory_shortage_during_a_sleep_stops_only_the_app():
+    """Wi-Fi can still send here. If it cannot, the node is stuck in that call, and must restart."""
+    source = """
+import esp32, machine, time
+async def main(cluster):
+    heap_info = esp32.idf_heap_info
+    def shorten(timer):
+        esp32.idf_heap_info = lambda kind: [(100_000, 8000, 8000, 8000)]
+    try:
+        machine.Timer(0).init(mode=machine.Timer.ONE_SHOT, period=100, callback=shorten)
+        time.sleep(10)
+    finally:
+        esp32.idf_heap_info = heap_info
+        print("FINALLY")
+"""
+    with VirtualCluster("sleeping", nodes=1, app=source) as running:
+        console = running.boards.wait_for("node1", "restarts in")
+        assert "FINALLY" in console and running.boards.boots("node1") == 1, console

@@ -223,7 +223,7 @@ class SimulatedPlatform:
         if tasks and is_safe and must_serve(ms, chip.busy_us // 1000):
             run.cancel_if_late(chip.now_ms())
             while True:
-                runner.check_sleep()
+                runner.check_sleep(chip.now_ms() + (end_us - chip.ticks_us()) // 1000)
                 tasks.pause()
                 if chip.halted is not None:
                     raise chip.halted
