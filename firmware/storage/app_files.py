@@ -157,7 +157,6 @@ class Download:
             return False
         self._write(self._slots)
         self._write(self._total.to_bytes(2, "little"))
-        self._file.close()
         return True
 
     def check(self):
@@ -166,7 +165,11 @@ class Download:
         Yields:
             None until the result is known. Then True if the app is ready for use, or False if it
             was damaged and has been deleted.
+
+        Raises:
+            OSError: The flash is full.
         """
+        self._file.close()  # not with the last write: each of the two may erase a sector
         for is_valid in _check(self._files, _NEW, self._number):
             if is_valid:
                 self._files.rename(_NEW, _FILES + str(self._number))
