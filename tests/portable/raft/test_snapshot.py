@@ -303,8 +303,10 @@ def test_damaged_snapshot_is_requested_again():
     network = with_leader()
     raft = network[2]
     before = raft.state_machine.snapshot()
+    network[1].state_machine.apply(set_command("lamp", "on"))
     snapshot = Snapshot(50, 1, network[1].pack_snapshot().parts)
-    raft.step(chunk(snapshot, 0, b"x" * snapshot.size), network.now_ms)
+    damaged = bytes(data_of(snapshot)).replace(b"lamp", b"lump")  # only the checksum can tell
+    raft.step(chunk(snapshot, 0, damaged), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
     assert raft.state_machine.snapshot() == before and raft.commit_index == 1
     raft.step(chunk(snapshot, 0, data_of(snapshot)), network.now_ms)
