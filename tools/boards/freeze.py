@@ -9,7 +9,7 @@ unexpected layout is rejected.
 import re
 import struct
 from array import array
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from raftnow.tools.boards import ImageError
 from raftnow.tools.boards.application import Application
@@ -49,7 +49,8 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     # never adds strings to it.
     length = image.read(found.pool, _POOL.format)[3]
     moved = tables.add(*image.read(found.pool, "%ds" % (_POOL.size + 4 * length)))
-    pool = tables.add_strings(set().union(*[module.texts for module in parsed]), moved)
+    texts = set().union(*[module.texts for module in parsed])
+    pool = tables.add_strings(texts.union(*map(_import_strings, [*modules, *found.modules])), moved)
     image.write(found.pool, _words(pool, len(tables.strings), 0, 0))
 
     # Redirect the code to the new module lists.
@@ -65,6 +66,15 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     image.write(found.region, _words(start + taken, end, size - taken))
     image.add(tables.data + b"\xff" * (-len(tables.data) % _STEP))
     return image.pack()
+
+
+def _import_strings(path: str) -> Iterator[str]:
+    """Yield the strings that MicroPython would put on the heap when it imports this module."""
+    parts = path.removesuffix(".py").removesuffix("/__init__").split("/")
+    yield parts[-1]
+    yield ".".join(parts)
+    if path.endswith("/__init__.py"):
+        yield "/".join([".frozen", *parts])  # its `__path__`
 
 
 class Interpreter:
