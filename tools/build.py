@@ -25,6 +25,9 @@ HOST_ONLY = tuple(folder + "/interfaces.py" for folder in FOLDERS)  # only for t
 # invariant broken must restart, not carry on.
 _LEVEL = "-O0"
 _LITERALS = (int, str, bytes)  # the types of the constants that are inlined
+# MicroPython puts `__name__` and `__file__` into each module, and `__module__` and `__qualname__`
+# into each class. Only packages need them: tracebacks and `type(x).__name__` have other sources.
+_FORGET_NAMES = "locals().clear()"
 _TABLE_MIN = 4  # fewer names take less heap than this function
 _TABLE = """
 def __getattr__(name):
@@ -92,7 +95,8 @@ def inlined_sources(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
 
     Each global name costs a node 9 bytes of heap, and MicroPython folds `const` only within one
     module. Private and imported constants lose their names here. If a module has many public ones,
-    its `__getattr__` serves them from a tuple, which stays in flash. Line numbers do not change.
+    its `__getattr__` serves them from a tuple, which stays in flash. Docstrings give way to
+    _FORGET_NAMES. Line numbers do not change.
 
     Raises:
         ValueError: An inlined name is also a variable, an argument or the like.
@@ -130,9 +134,17 @@ def _inlined(sources: tuple[tuple[str, bytes], ...]) -> dict[str, bytes]:
     for path, tree in trees.items():
         _check_names(path, tree, constants(path))
     return {
-        path: _inline(source, trees[path], constants(path)) if path in trees else source
+        path: _inline(path, source, trees[path], constants(path)) if path in trees else source
         for path, source in sources
     }
+
+
+def _docstrings(path: str, tree: ast.Module) -> Iterator[ast.stmt]:
+    """Yield the docstrings of the classes, and of the module unless it is a package or a script."""
+    is_plain = path not in start_files() and not path.endswith("/__init__.py")
+    for node in ast.walk(tree):
+        if isinstance(node, ast.ClassDef) or isinstance(node, ast.Module) and is_plain:
+            yield from node.body[: ast.get_docstring(node) is not None]
 
 
 def _defined_constant(node: ast.AST) -> str | None:
@@ -185,9 +197,10 @@ def _attributes(scope: ast.AST, name: str) -> set[str]:
     return {text for text in found if text.startswith(name + ".")}
 
 
-def _inline(source: bytes, tree: ast.Module, constants: dict) -> bytes:
+def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> bytes:
     """Replace the `constants` in a module, and remove the names that it no longer needs."""
-    edits, used = [], set()
+    edits: list = [(node, _FORGET_NAMES) for node in _docstrings(path, tree)]
+    used = set()
 
     def visit(node: ast.AST) -> None:
         value = None

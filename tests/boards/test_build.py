@@ -32,6 +32,13 @@ def test_constants_are_inlined_without_moving_a_line(root):
     ]
 
 
+@pytest.mark.parametrize("name, first_line", [("a", "locals().clear()"), ("__init__", '"Doc."')])
+def test_classes_and_modules_but_no_packages_forget_their_names(root, name, first_line):
+    (root / "raft" / (name + ".py")).write_text('"Doc."\nclass A:\n    """Doc.\n"""\n    x = 1')
+    lines = build.inlined_sources(root)["/raftnow/raft/%s.py" % name].decode().split("\n")
+    assert lines == [first_line, "class A:", "    locals().clear()", "", "    x = 1"]
+
+
 @pytest.mark.parametrize(
     "source",
     [
