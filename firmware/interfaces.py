@@ -343,6 +343,10 @@ class Platform(Protocol):
         """Return the bytes that the app may still allocate; below 0 if it has taken too many."""
         ...
 
+    def is_heap_full(self) -> bool:
+        """Return True if the app has just filled the heap. This is cheaper than `free_memory`."""
+        ...
+
     def create_task(self, coroutine: Any) -> Any:
         """Start a task in that event loop."""
         ...

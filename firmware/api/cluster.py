@@ -193,6 +193,7 @@ class Cluster(StoreApi):
             StoreFull: From `async with`: the store has no space for the lock.
             RuntimeError: Another task was to enter it, as in `wait_for(lock.__aenter__(), 5)`.
         """
+        self._before_call()  # modules that are imported into a full heap could never be freed
         from raftnow.firmware.api.lock import Lock
 
         return Lock(self, name, ttl)

@@ -47,6 +47,7 @@ from raftnow.raft.message import NOBODY, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from typing import Any
 
     from raftnow.firmware.api.lock import Lock
@@ -154,7 +155,8 @@ class Run:
         """
         if self.is_out_of_memory:
             raise asyncio.CancelledError
-        if len(self._tasks) + count_calls(self.cluster) >= self._load_max:
+        load = len(self._tasks) + count_calls(self.cluster)
+        if load >= self._load_max or self._platform.is_heap_full():
             self.check_memory()
             if self.is_out_of_memory:
                 raise self._no_memory  # its traceback shows where
@@ -489,7 +491,7 @@ class Runner:
             return False
         lock = overdue_lock(run.cluster, now_ms - WATCH_MS)
         if lock is not None:
-            self._end_by_force(lock, [])
+            self._end_by_force(lock, ())
         return True
 
     def halt(self, crash: Exception | None) -> None:
@@ -505,7 +507,7 @@ class Runner:
         run = self.run
         lock = held_lock(run.cluster) if run.interrupted is None else run.interrupted[0]
         if lock is not None:
-            self._end_by_force(lock, [])
+            self._end_by_force(lock, ())
 
     def finish(self) -> None:
         """Unload the app, report why it terminated, and decide whether to restart it."""
@@ -537,7 +539,10 @@ class Runner:
     def stop_by_force(self, violation: str) -> None:
         """Restart the node, because its app could not be stopped."""
         self._raise_backoff(violation)
-        self._force_restart(_RETRY, "%s %s and could not be stopped", self.file, violation)
+        try:
+            self._force_restart(_RETRY, "%s %s and could not be stopped", self.file, violation)
+        except MemoryError:  # even without a note, the pins must be released
+            self._platform.force_restart(violation)
 
     def _raise_backoff(self, violation: str) -> None:
         """Leave the node as much time as the app may block it, or it could not get a new app."""
@@ -547,14 +552,17 @@ class Runner:
     def _end_interrupted(self, interrupted: "tuple[Lock, str, int]") -> None:
         lock, violation, _ = interrupted
         interrupt = self.run.interrupt
-        frames = [] if interrupt is None else self._platform.traceback(interrupt)
-        if isinstance(interrupt, asyncio.CancelledError):  # it has slept, not blocked
-            self._end_by_force(lock, frames)
-        if violation == LOCK_OVERDUE:
-            self._force_restart(_RETRY, "%s " + violation, self._line_of(frames), lock.name)
-        self._raise_backoff(violation)
-        text = "%s %s inside the lock %r"
-        self._force_restart(_RETRY, text, self._line_of(frames), violation, lock.name)
+        try:
+            frames = [] if interrupt is None else self._platform.traceback(interrupt)
+            if isinstance(interrupt, asyncio.CancelledError):  # it has slept, not blocked
+                self._end_by_force(lock, frames)
+            if violation == LOCK_OVERDUE:
+                self._force_restart(_RETRY, "%s " + violation, self._line_of(frames), lock.name)
+            self._raise_backoff(violation)
+            text = "%s %s inside the lock %r"
+            self._force_restart(_RETRY, text, self._line_of(frames), violation, lock.name)
+        except MemoryError:
+            self.stop_by_force(OUT_OF_MEMORY)
 
     def _end_stuck(self, lock: "Lock") -> None:
         if lock._task.done():
@@ -563,12 +571,15 @@ class Runner:
         self.run.on_interrupt(LOCK_OVERDUE, self._replica.now_ms())  # the task may block now
         self._end_by_force(lock, self._platform.suspended_at(lock._task))
 
-    def _end_by_force(self, lock: "Lock", frames: list[tuple[str, int]]) -> None:
+    def _end_by_force(self, lock: "Lock", frames: "Sequence[tuple[str, int]]") -> None:
         """Restart the node, whose app is still inside `lock` at `frames`."""
         error = self.run.error
         # What would happen again after each boot needs a backoff.
         action = _REPORT if error is None or isinstance(error, _OUTAGES) else _RETRY
-        self._force_restart(action, "%s " + LOCK_OVERDUE, self._line_of(frames), lock.name)
+        try:
+            self._force_restart(action, "%s " + LOCK_OVERDUE, self._line_of(frames), lock.name)
+        except MemoryError:
+            self.stop_by_force(OUT_OF_MEMORY)
 
     def _force_restart(self, action: int, text: str, *details: str) -> None:
         """Release the pins and restart the node, which then does `action` with `text % details`."""
@@ -642,7 +653,7 @@ class Runner:
         """Return the location in the app where `error` was raised, like "app.py line 6"."""
         return self._line_of(self._platform.traceback(error))
 
-    def _line_of(self, frames: list[tuple[str, int]]) -> str:
+    def _line_of(self, frames: "Sequence[tuple[str, int]]") -> str:
         for file, line in reversed(frames):
             if file[:-3] in self._modules:
                 return "%s line %d" % (file, line)

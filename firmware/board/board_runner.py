@@ -233,6 +233,7 @@ class BoardPlatform:
         if not stopper.is_wifi_short():
             return
         asyncio.new_event_loop()  # the last one was made while the heap was full
+        self._node.garbage.forget_lowest()  # so was this record
         self._node.driver.replica.drop_cancelled()
         # Without memory, MicroPython reuses one static exception, which keeps its last traceback.
         micropython.heap_lock()
@@ -272,7 +273,10 @@ class BoardPlatform:
         free_bytes = self._node.measure_heap()
         pause_ms = _MEASURE_MS if free_bytes > RESERVE_BYTES else _MEASURE_LOW_MS
         self._measure_ms = time.ticks_add(time.ticks_ms(), pause_ms)
-        return free_bytes
+        return -1 if stopper.is_wifi_short() else free_bytes  # a new area does not count
+
+    def is_heap_full(self) -> bool:
+        return self._stopper is not None and self._stopper.is_heap_full()
 
     def create_task(self, coroutine: "Any") -> "asyncio.Task":
         return _create_task(coroutine)
@@ -280,6 +284,8 @@ class BoardPlatform:
     def import_module(self, name: str):
         self._stopper.begin_slice()
         module = __import__(name)
+        if self._stopper.is_heap_full():
+            self._runner.run.check_memory()
         self._stopper.begin_slice()  # compiling takes long, but deserves no warning
         return module
 

@@ -127,8 +127,12 @@ def free_for_app() -> int:
 
     Call it after a collection. The result is negative if the node's reserve is in use.
     """
-    # mem_free also counts ESP-IDF's largest free block, which Wi-Fi needs.
-    largest = max([region[2] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])
-    free_bytes = gc.mem_free() - largest
+    free_bytes = unused_heap()
     gc.threshold(garbage_max(free_bytes))
     return free_bytes - RESERVE_BYTES
+
+
+def unused_heap() -> int:
+    """Return the bytes of the heap that hold neither objects nor garbage. Takes about 1 ms."""
+    # mem_free also counts ESP-IDF's largest free block, which Wi-Fi needs.
+    return gc.mem_free() - max([region[2] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])

@@ -24,6 +24,8 @@ from raftnow.firmware.api.runner import (
     Runner,
 )
 from raftnow.firmware.board import supervisor
+from raftnow.firmware.board.housekeeping import RESERVE_BYTES
+from raftnow.firmware.board.loop import unused_heap
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -37,6 +39,9 @@ _WAITS_MAX = const(7)  # consecutive checks during which the node does not let t
 _WIFI_NEEDS = const(12_000)
 _SCHEDULER_DEPTH = const(8)
 _COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
+_FILLS_MS = const(5)  # filling the heap at once takes longer, as it causes a collection
+_GROWTH_PER_MS = const(100)  # in bytes; an app that grows more slowly is stopped in time
+_RESCUE_BYTES = const(768)  # enough to stop an app that has left no byte free
 
 
 class _CtrlC(io.IOBase):
@@ -97,6 +102,9 @@ class Stopper:
         self._waits = 0
         self._runner = runner
         self._began_ms = 0
+        # In ticks: the last call of `is_heap_full` in this time slice, and when it must look next.
+        self._asked = self._look = time.ticks_ms()
+        self._rescue: bytearray | None = bytearray(_RESCUE_BYTES)  # freed when the app must stop
         self._feed = feed
         self.is_running = False
         self._timer = _last_timer()
@@ -108,7 +116,7 @@ class Stopper:
 
     def begin_slice(self):
         """Begin a time slice of the app."""
-        self._began_ms = time.ticks_ms()
+        self._began_ms = self._asked = time.ticks_ms()
         self.is_running = True
 
     def slice_ms(self) -> int:
@@ -144,9 +152,25 @@ class Stopper:
         why = self._why
         if why is not None:
             self._earlier_why = why
-            self._why = None
+            self._why = self._rescue = None
             self._interrupts = self._waits = 0
+        elif self._earlier_why is None and self.is_heap_full():
+            self._runner.run.check_memory()
         return why
+
+    def is_heap_full(self) -> bool:
+        """Look at the heap if the app may have filled it since the last call, and tell if it has.
+
+        Call this before the node allocates: its objects would spill into a new area, which could
+        then never be returned to Wi-Fi. Garbage alone leaves half of the reserve (`garbage_max`).
+        """
+        now, asked = time.ticks_ms(), self._asked
+        self._asked = now
+        if time.ticks_diff(now, asked) < _FILLS_MS and time.ticks_diff(now, self._look) < 0:
+            return False
+        unused_bytes = unused_heap()
+        self._look = time.ticks_add(now, unused_bytes // _GROWTH_PER_MS)
+        return unused_bytes < RESERVE_BYTES // 2 or is_wifi_short()
 
     def _check(self, timer: object):
         """Check the app. This timer callback may run between any two bytecode instructions."""
@@ -171,6 +195,7 @@ class Stopper:
             return  # lack of memory can wait for `end_slice`: an interrupt could hit a lock
         self._interrupts += 1
         if self._interrupts > INTERRUPTS_MAX:
+            self._rescue = None
             self._runner.stop_by_force(self._why)
         self._runner.run.on_interrupt(self._why, now_ms)
         self.begin_slice()

@@ -1,6 +1,7 @@
 """The app of `make ram`. It holds a lock, and its tasks keep writing.
 
-The rig sets the keys `tasks`, `pause` (ms) and `held` (bytes). It sees the progress in the store.
+The rig sets the keys `tasks`, `pause` (ms), `held` (bytes) and `leak` (bytes per 10 ms).
+It sees the progress in the store.
 """
 
 import asyncio
@@ -31,8 +32,13 @@ async def keep_lock(cluster):
             pass
 
 
-async def main(cluster):
+def hold(size):
     global held
+    for _ in range(0, size, OBJECT_BYTES):
+        held = held, bytearray(OBJECT_BYTES - 32)  # both headers have 16 bytes
+
+
+async def main(cluster):
     asyncio.create_task(keep_lock(cluster))
     pause_ms = await cluster.get("pause", 0, stale=True)
     started = held_bytes = 0
@@ -42,7 +48,12 @@ async def main(cluster):
             asyncio.create_task(write(cluster, "sensor %03d" % number, pause_ms))
         started = tasks
         wanted_bytes = await cluster.get("held", stale=True)
-        while held_bytes < wanted_bytes:
-            held = held, bytearray(OBJECT_BYTES - 32)  # both headers have 16 bytes
-            held_bytes += OBJECT_BYTES
+        if held_bytes < wanted_bytes:
+            hold(wanted_bytes - held_bytes)
+            held_bytes = wanted_bytes
+            await cluster.get("held")  # the node must keep nothing of a call in a full heap
+        leak_bytes = await cluster.get("leak", stale=True)
+        while leak_bytes:
+            hold(leak_bytes)
+            await asyncio.sleep(0.01)
         await asyncio.sleep(0.5)

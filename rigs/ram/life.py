@@ -7,7 +7,7 @@ tasks pause: they would otherwise leave the board behind.
 
 import pathlib
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from statistics import median_low
 from typing import Any, NamedTuple
 
@@ -167,7 +167,7 @@ class _Life(Workload):
         for node in self._world.alive():
             node.leases.claim(LOCK + b"pump %d" % node.id, _LOCK_MS)
         self._prepare(lambda: len(self._store.leases()) == len(self._world.alive()))
-        self._commit([set_command("tasks", 0), set_command("held", 0)])
+        self._commit([set_command("tasks", 0), set_command("held", 0), set_command("leak", 0)])
         self._commit([set_command("pause", self._case.pause_ms)])
         for first in range(0, _KEYS, 20):
             self._commit([set_command(_KEY % key, 1 << 20) for key in range(first, first + 20)])
@@ -317,19 +317,27 @@ class BusyLife(_Life):
 class Overload(_Life):
     """The app wants too much, in one way after another. It is stopped, and started again.
 
+    Args:
+        ways: (key of the app, its value), each of which asks for too much. A negative value stands
+            for all of the free heap except that many bytes.
+
     Attributes:
-        ways: (key of the app, its value), each of which asks for too much.
         messages: {way: the node's report}.
     """
 
-    ways: tuple[tuple[str, int], ...] = ("tasks", 32), ("tasks", 200), ("held", 1_000_000)
+    def __init__(
+        self, case: Case, ways: Sequence[tuple[str, int]], on_progress: Callable[[str], object]
+    ) -> None:
+        self._ways = ways
+        self.messages: dict[str, str] = {}
+        super().__init__(case, on_progress)
 
     def _play(self) -> Script:
-        self.messages: dict[str, str] = {}
-        for key, value in self.ways:
+        for key, value in self._ways:
             self._on_progress("%s = %d" % (key, value))
             usual, printed = self._store.get(key), len(self.chip.output())
-            yield from self._set(key, value)
+            free_bytes = median_low(free for free, _ in self.chip.collections[-_SAMPLES:])
+            yield from self._set(key, value if value >= 0 else free_bytes + value)
             yield lambda printed=printed: OUT_OF_MEMORY in self.chip.output()[printed:]
             yield from self._set(key, usual)
             yield from self._keep_writing()

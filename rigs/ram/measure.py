@@ -51,10 +51,15 @@ CASES = {
     "weather": Case(0, is_gateway=True, tasks=1, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=CODE.with_name("web_app.py")),
 }
+# The ways of an Overload of the gateway. There are two lives, because each way doubles the backoff.
+_OVERLOADS = {
+    "overload": (("tasks", 32), ("tasks", 200), ("held", 1_000_000)),
+    "hoard": (("held", -1500), ("held", 25_000), ("leak", 3000)),
+}
 _SLEEPER = Case(0, tasks=1, also_runs=CODE.with_name("sleeping_app.py"))
 # For what this emulator lacks: a handler that interrupts the deepest step, and an ESP32's frames.
 _SPARE_STACK_BYTES = 1500
-NAMES = (*CASES, "overload", "sleep", "basics")  # each can be measured alone
+NAMES = (*CASES, *_OVERLOADS, "sleep", "basics")  # each can be measured alone
 
 # Upper limits. An idle heartbeat's garbage is the tuples of its unpacked frames.
 LIMITS = {"idle_alloc_bytes": 128, "waiting_task_bytes": 608}
@@ -136,8 +141,8 @@ def _measure_one(name: str) -> tuple[dict, list[str]]:
     try:
         if name == "basics":
             return measure_basics(lines.append), lines
-        if name == "overload":
-            return Overload(CASES["gateway"], lines.append).messages, lines
+        if name in _OVERLOADS:
+            return Overload(CASES["gateway"], _OVERLOADS[name], lines.append).messages, lines
         if name == "sleep":
             return {
                 "spare_stack_bytes": DeepSleeper(_SLEEPER, lines.append).spare_stack_bytes

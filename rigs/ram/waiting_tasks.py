@@ -21,6 +21,9 @@ class Platform:
     def free_memory(self):
         return 100_000
 
+    def is_heap_full(self):
+        return False
+
 
 def used():
     gc.collect()

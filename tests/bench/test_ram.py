@@ -26,11 +26,7 @@ def test_replay_on_the_official_image_matches_the_simulator(simulation):
 
 def test_app_with_200_writing_tasks_is_stopped_and_runs_again_without_a_restart_of_its_node():
     """`Overload` raises if the board restarts, or if the app does not write again."""
-
-    class ManyTasks(Overload):
-        ways = (("tasks", 200),)
-
-    life = ManyTasks(Case(0, tasks=1), lambda text: None)
+    life = Overload(Case(0, tasks=1), [("tasks", 200)], lambda text: None)
     assert re.match(r"app.py line \d+ ran out of memory", life.messages["tasks = 200"])
 
 

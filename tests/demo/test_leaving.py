@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.firmware.api.runner import Runner
 from raftnow.raft.message import LEARNER, REMOVED
 from raftnow.tools.demo.world import AppWorld, Unchecked
 from rigs import lock_apps
@@ -114,6 +115,19 @@ def test_body_that_stays_is_reported_with_its_line(body, statement):
     world.await_next_holder()
     line = lock_apps.line_of(statement, body)
     assert world.report().startswith("app.py line %d %s" % (line, _LATE))
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("body", ["bare except", "busy when cancelled"])
+def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, ending):
+    def fail(runner, frames):
+        raise MemoryError
+
+    monkeypatch.setattr(Runner, "_line_of", fail)
+    world = Pumps(lock_apps.source(body, ttl=1))
+    world.cut_off()
+    ENDINGS[ending](world)
+    world.await_next_holder()
 
 
 def test_app_runs_again_however_often_an_outage_ends_it_by_force():

@@ -311,6 +311,9 @@ class SimulatedPlatform:
     def free_memory(self) -> int:
         return sys.maxsize  # CPython's objects say nothing about a board's heap
 
+    def is_heap_full(self) -> bool:
+        return False
+
     def create_task(self, coroutine) -> asyncio.Task:
         return asyncio.Task(coroutine, loop=self._loop)
 
