@@ -29,15 +29,13 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
         return Reading(0, node, 0, state=DONE, values=values)
 
     link = SimpleNamespace(
-        admin_request=lambda *request: None,
         run=lambda *until: None,
         now_ms=lambda: 0,
-        members=lambda: ROLES,
         read=read,
         client=SimpleNamespace(read=read, names={}),
     )
     with pytest.raises((typer.Exit, SystemExit)) as ended:
-        apps.change(link, list(ROLES), list(holders), NEW)
+        apps.await_switch(link, ROLES, list(holders), NEW)
     code = ended.value.code if ended.type is SystemExit else ended.value.exit_code
     return code, "".join(capsys.readouterr())
 

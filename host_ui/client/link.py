@@ -38,6 +38,7 @@ DATAGRAMS_PER_POLL = 2000  # so that a flood of frames does not block the caller
 TICK_S = 0.02
 AGAIN_S = 0.2
 MEMBERS_S = 5
+MEMBERS_TRIES = 3  # a leader may fail, or be blocked by its app, just when it is asked
 _T = TypeVar("_T")
 NAMES_S = 2
 LEADER_S = 20
@@ -537,11 +538,13 @@ class Link:
         Raises:
             LinkError: If there is no leader, or it does not respond.
         """
-        reading = self.read(self.wait_leader(LEADER_S), MEMBERS_S, part=MEMBERS)
-        members = reading.values_as(tuple)
-        if members is None:
-            raise LinkError("the members could not be read: " + reading.reason)
-        return {member: role for member, _, role, _ in members}
+        reason = ""
+        for _ in range(MEMBERS_TRIES):
+            reading = self.read(self.wait_leader(LEADER_S), MEMBERS_S, part=MEMBERS)
+            members, reason = reading.values_as(tuple), reading.reason
+            if members is not None:
+                return {member: role for member, _, role, _ in members}
+        raise LinkError("the members could not be read: " + reason)
 
     def present(self) -> list[int]:
         """Return the ids of the voters and learners. Raises LinkError, like `members`."""

@@ -1,7 +1,7 @@
 """Commands for the app that all nodes run: docs/tutorial/writing-an-app.md."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -10,10 +10,10 @@ import typer
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client.apps import AppStatus, app_error_texts
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.model.node_state import node_label
-from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
+from raftnow.raft.message import LINEARIZABLE, REMOVED, STALE, VOTER
 from raftnow.tools.cli.common import (
     ClusterFile,
     ClusterName,
@@ -23,7 +23,7 @@ from raftnow.tools.cli.common import (
     find_cluster,
     progress,
 )
-from raftnow.tools.cluster.apps import load
+from raftnow.tools.cluster.apps import PackedApp, load
 from raftnow.tools.cluster.apps import push as send
 from raftnow.tools.cluster.budget import Footprint
 
@@ -31,6 +31,7 @@ group = typer.Typer()
 commands = typer.Typer()
 group.add_typer(commands, name="app")
 ANSWER_S = 10
+DEPLOY_TRIES = 3
 FAILS_S = 4  # most errors in a new app appear within this time
 POLLS = 3  # waits of FAILS_S each: enough for crashed nodes to restart
 
@@ -67,8 +68,7 @@ def push(
     """Deploy an app to all nodes by radio, and start it on all at once."""
     config = ClusterConfig.load(cluster)
     with Link.to(config) as link:
-        members = link.present()
-        link.wait_leader(ANSWER_S)
+        members = _roles(link)
         app = load(file, is_source=link.is_simulated)
         footprint = Footprint(file)
         if link.is_simulated:
@@ -79,38 +79,60 @@ def push(
             progress(line)
         size_kb = len(app.bundle) / 1024
         progress("sending %s (%.1f KB) to %d nodes" % (app.name, size_kb, len(members)))
+        await_switch(link, members, _deploy(link, app, members), app.number)
+
+
+def _roles(link: Link) -> dict[int, int]:
+    """Return {id: role} of the voters and learners."""
+    return {node: role for node, role in link.members().items() if role != REMOVED}
+
+
+def _deploy(link: Link, app: PackedApp, members: Collection[int]) -> list[int]:
+    """Send `app` and activate it. Return the members that have it.
+
+    The old app may block the leader just then, and the next leader may have missed the transfer.
+    """
+    tries_left = DEPLOY_TRIES
+    while True:
         holders = send(link, app, list(members))
-        change(link, members, holders, app.number)
+        try:
+            link.admin_request(ADMIN_RUN, app.number, ANSWER_S)
+            return holders
+        except LinkError:
+            tries_left -= 1
+            if not tries_left:
+                raise
+            progress("the leader has not switched to it: sending it again")
 
 
 @commands.command()
 def back(cluster: ClusterFile = ""):
     """Roll back to the previous app. Run it again to undo the rollback."""
     with connect(cluster) as link:
-        members = link.present()
-        reports = read_running(link, members)
+        members = _roles(link)
+        reports = read_running(link, list(members))
         status = reports[link.wait_leader(ANSWER_S)]
         if status is None or status.before == status.desired_app:
             fail("there is no previous app: use 'raftnow app push' to run another one")
-        change(link, members, [node for node in members if reports[node]], status.before)
+        link.admin_request(ADMIN_RUN, status.before, ANSWER_S)
+        await_switch(link, members, [node for node in members if reports[node]], status.before)
 
 
-def change(link: Link, members: list[int], holders: list[int], number: int):
-    """Make all nodes run app `number`, show the result, and exit.
+def await_switch(link: Link, members: dict[int, int], holders: list[int], number: int):
+    """Wait until all nodes run app `number`, show the result, and exit.
 
     Args:
+        members: {id: role}, from before the switch: the new app may keep the nodes from answering.
         holders: The members that are up and have the app. It counts as a failure if a voter among
             them goes silent; a learner may be asleep.
     """
-    roles = link.members()
-    expected = [node for node in holders if roles.get(node) == VOTER]
-    link.admin_request(ADMIN_RUN, number, ANSWER_S)
+    expected = [node for node in holders if members[node] == VOTER]
     reports: dict[int, AppStatus | None] = {}
     for _ in range(POLLS):
         link.run(lambda: False, FAILS_S)
         # A node whose app has failed may be blocked by it again.
         failed = {node: report for node, report in reports.items() if report and report.error}
-        latest = read_running(link, members)
+        latest = read_running(link, list(members))
         reports = {node: report or failed.get(node) for node, report in latest.items()}
         if _runs_another_app(link, reports, number):
             _fail_as_replaced(reports, number)
