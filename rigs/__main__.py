@@ -233,6 +233,19 @@ def soak(
 
 
 @group.command()
+def sleeping(
+    minutes: Annotated[float, typer.Option(min=0.1, help="Simulated minutes of each run.")] = 10,
+):
+    """Run virtual boards whose apps call time.sleep: no election, and no lost lock.
+
+    The last line is a JSON object.
+    """
+    from rigs.virtual import sleeping as sleeping_rig
+
+    report(sleeping_rig.run(minutes, progress))
+
+
+@group.command()
 def mqtt(
     deaths: Annotated[int, typer.Option(min=1, help="The number of power cuts.")] = 20,
     minutes: Annotated[
