@@ -52,6 +52,14 @@ HANDLER_SLEEPS = lock_apps.source("careful").replace(
     "pump.on(); machine.Timer(0).init(period=1500, callback=lambda timer: time.sleep(10))",
 )
 
+# So the leader holds one, whichever node that is. The argument is the body of an endless loop.
+EACH_HOLDS_A_LOCK = (
+    lock_apps.source("careful")
+    .replace('lock("pump"', "lock(cluster.node.name")
+    .replace("pump.on()", "pump.on(); print('HOLDS')")
+    .replace("await forever()", "while True: %s")
+)
+
 # The holder awaits, and another task of its app reads a sensor.
 _WITH_SENSOR = lock_apps.source("careful").replace("pump.on()", "pump.on(); start_sensor()")
 _WITH_SENSOR += """
@@ -80,6 +88,9 @@ def check(cluster, name, ms, wait):
     late = ticks_diff(ticks_ms(), began) - ms
     print(name, "runs" if cluster._raft.now_ms > core_ms else "waits", 0 <= late <= ms // 2)
 
+def nested(calls):
+    return nested(calls - 1) if calls > 1 else sleep_ms(60)
+
 async def other_task():
     print("other task")
 
@@ -93,6 +104,10 @@ async def main(cluster):
     check(cluster, "loop", 200, lambda: [sleep_ms(5) for _ in range(40)])
     await asyncio.sleep(0.1)
     check(cluster, "short", 5, lambda: sleep_ms(5))
+    check(cluster, "6 calls deep", 60, lambda: nested(4))
+    await asyncio.sleep(0.1)
+    check(cluster, "20 calls deep", 60, lambda: nested(18))
+    await asyncio.sleep(0.1)
     handled = []
     def handler(timer):
         check(cluster, "handler", 60, lambda: sleep_ms(60))
@@ -104,4 +119,5 @@ async def main(cluster):
     print("handled", len(handled))
 """
 SPELLINGS_OUTPUT = [name + " runs True" for name in ("sleep", "utime", "imported", "star", "loop")]
-SPELLINGS_OUTPUT += ["other task", "short waits True", *2 * ["handler waits True"], "handled 2"]
+SPELLINGS_OUTPUT += ["other task", "short waits True", "6 calls deep runs True"]
+SPELLINGS_OUTPUT += ["20 calls deep waits True", *2 * ["handler waits True"], "handled 2"]

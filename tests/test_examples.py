@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 import raftnow
+from raftnow.firmware.api.runner import BLOCKED_MS
 from raftnow.testing import Simulation
 
 EXAMPLES = Path(__file__).parent.parent / "examples"
@@ -206,7 +207,11 @@ async def main(cluster):
 
 @pytest.mark.parametrize(
     "ending, timeout",
-    [("1 / 0", 2), ("raise SystemExit", 2), ("__import__('time').sleep_us(20_000_000)", 10)],
+    [
+        ("1 / 0", 2),
+        ("raise SystemExit", 2),
+        ("__import__('time').sleep_us(20_000_000)", BLOCKED_MS / 1000 + 2),
+    ],
 )
 def test_leases_end_with_their_app_long_before_the_ttl(tmp_path, ending, timeout):
     (tmp_path / "app.py").write_text(ENDS % ending)

@@ -58,7 +58,10 @@ if TYPE_CHECKING:
 # The violations for which a platform stops an app.
 BLOCKED = "blocked this node for too long"
 OUT_OF_MEMORY = "ran out of memory"
-LOCK_OVERDUE = "did not leave the lock %r in time: look for a bare `except:` or a slow `finally`"
+LOCK_OVERDUE = (
+    "did not leave the lock %r in time:"
+    " look for a blocking call, a bare `except:` or a slow `finally`"
+)
 WATCH_MS = const(100)  # between two calls of `watch_locks`; two fit into half of a lock's margin
 INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
 BLOCKED_MS = const(8000)  # the longest time slice: a socket may have a timeout of 5 s
@@ -453,14 +456,15 @@ class Runner:
             self._note_progress(now_ms)
         run.cancel_sleep_if_due(must_stop, now_ms, end_ms)
 
-    def note_blocking(self, began_ms: int, took_ms: int) -> None:
-        """Account for a time slice of at least SLOW_MS, and warn of it."""
+    def note_blocking(self, began_ms: int, took_ms: int, frames: list[tuple[str, int]]) -> None:
+        """Account for a time slice of at least SLOW_MS, and warn of it, at `frames` if known."""
         self.run.charge(began_ms, took_ms)
         if self._must_stop():
             return
         is_repeated = self._apps.note_blocking()
         if self._warned_ms is None or began_ms - self._warned_ms >= _WARN_MS:
-            text = "%s blocked this node for %d ms: use await" % (self.file, took_ms)
+            text = "%s blocked this node for %d ms: look for a slow call, or a loop without await"
+            text %= self._line_of(frames), took_ms
             if is_repeated:
                 self._warned_ms = began_ms
                 self._apps.failed(text)

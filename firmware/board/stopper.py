@@ -142,7 +142,8 @@ class Stopper:
         if self._why is None and took_ms >= _COLLECTS_MS:
             self._check_memory()  # before the node sends, which needs memory
             if self._why is None and took_ms >= SLOW_MS:
-                self._runner.note_blocking(supervisor.clock.now_ms() - took_ms, took_ms)
+                # Only an exception could tell the line, and that would end the call.
+                self._runner.note_blocking(supervisor.clock.now_ms() - took_ms, took_ms, [])
         if self.is_interrupting:
             try:
                 time.sleep_ms(_ARRIVES_MS)  # a pending Ctrl-C must not interrupt the node

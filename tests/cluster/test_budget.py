@@ -63,7 +63,8 @@ def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
 @pytest.mark.filterwarnings("error")
 def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
     Simulation(write(tmp_path, {"lamp.py": "import big\n" + MAIN, "big.py": FONT}))
-    assert "takes about 0.2 KB of heap if it is flashed" in capsys.readouterr().out
+    estimate, advice = capsys.readouterr().out.splitlines()
+    assert "takes about 0.2 KB of heap if it is flashed" in estimate and "flash --app" in advice
     with pytest.warns(UserWarning, match="too large for an ESP32, mostly because of big.py"):
         Simulation(write(tmp_path, {"big.py": FUNCTIONS}))
 

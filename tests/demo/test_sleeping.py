@@ -3,7 +3,11 @@
 import itertools
 
 import pytest
+from typer.testing import CliRunner
 
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.cli import main as cli
+from raftnow.tools.cluster.apps import pack
 from raftnow.tools.demo import apps
 from rigs import lock_apps
 from rigs.bench.sleeping import SLEEPS, measure
@@ -11,7 +15,9 @@ from tests import app_endings, sleeping_apps
 from tests.demo.test_app_life_cycle import IDLE, boots, push, reports, texts
 from tests.demo.test_apps import runs
 from tests.demo.test_leaving import Pumps
+from tests.demo_cluster import DemoCluster
 
+ADVICE = "look for a slow call, or a loop without await"
 BLOCKS = """
 import asyncio, time
 async def main(cluster):
@@ -94,6 +100,32 @@ def test_app_that_never_yields_is_replaced(slow_chip):
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 5000)
 
 
+@pytest.mark.parametrize("work", ["pass", "time.sleep(1)"])
+def test_holders_that_never_await_are_replaced(slow_chip, work):
+    world, output = runs(sleeping_apps.EACH_HOLDS_A_LOCK % work, 3)
+    assert world.run_until_true(lambda: texts(output).count("HOLDS") >= 3, 10_000)
+    world.push(pack("idle.py", {"idle": IDLE.encode()}).bundle)
+    assert world.run_until_true(lambda: texts(output).count("idle") == 3, 20_000), output
+    assert not any(node.outputs.get(lock_apps.OUTPUT, {}).get("level") for node in world.alive())
+
+
+@pytest.mark.parametrize(
+    "delays, wait_s",
+    [((0.5, 3.9, 2.8), 3.4), ((0.7, 1.7, 2.6), 0.4), ((1.3, 4.8, 1.8), 18.4)],
+    ids=["while it reads the members", "while it activates", "a new leader lacks the app"],
+)
+def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
+    monkeypatch.setattr(Link, "is_simulated", True)
+    (tmp_path / "idle.py").write_text(IDLE)
+    source = BLOCKS % ("%r[cluster.node.id - 1]" % (delays,), True, 20_000)
+    with DemoCluster(3) as cluster:
+        cluster.world.own_app = {"app": source.encode()}
+        cluster.sleep(wait_s)
+        words = ["app", "push", str(tmp_path / "idle.py"), "--cluster", str(cluster.cluster.path)]
+        done = CliRunner().invoke(cli.app, words)
+        assert done.exit_code == 0, done.exception
+
+
 def test_app_that_sleeps_in_a_bare_except_is_replaced():
     world, output = runs(sleeping_apps.BARE_EXCEPT)
     world.run(500)
@@ -119,7 +151,7 @@ def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
     monkeypatch.setattr(apps, "HAS_THREADS", False)
     world, output = runs("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
     world.run(100)
-    assert texts(output) == ["app.py blocked this node for 750 ms: use await"]
+    assert texts(output) == ["app.py line 3 blocked this node for 750 ms: " + ADVICE]
 
 
 def test_app_may_block_for_seconds_while_the_cluster_goes_on():
@@ -129,7 +161,15 @@ def test_app_may_block_for_seconds_while_the_cluster_goes_on():
     world.run(12_000)
     assert "stopped" not in str(output) and boots(world) == [1, 1, 1]
     errors = [report.error for report in reports(world)]
-    assert errors == ["app.py blocked this node for 5000 ms: use await", "", ""]
+    assert errors == ["app.py line 7 blocked this node for 5000 ms: " + ADVICE, "", ""]
+
+
+@pytest.mark.parametrize("seconds", [1, 5])
+def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
+    work = "while True: await asyncio.sleep(2); time.sleep_us(%d_000_000)" % seconds
+    world = Pumps(lock_apps.source("careful", 2 * seconds + 1).replace("await forever()", work))
+    world.run(2000 * (2 + seconds))
+    assert world.on() == [world.first] and all("blocked this node" in line for line in world.lines)
 
 
 def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():

@@ -329,7 +329,7 @@ async def main(cluster):
 """
     with ClusterWithApp(source) as running:
         running.leader()
-        found = running.wait_for(1, "use await")
+        found = running.wait_for(1, "a loop without await")
         held_ms = int(re.search(r"app.py blocked this node for (\d+) ms", found).group(1))
         assert held_ms >= 400
         running.commits(2, 2, 34)

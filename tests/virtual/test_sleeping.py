@@ -1,20 +1,16 @@
 """Apps that sleep or block on virtual boards. tests/demo/test_sleeping.py has more cases."""
 
-import re
-
 import pytest
 from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import clock_ms
 from raftnow.tools.cli.main import app
-from raftnow.tools.cluster.status import collect
 from rigs import lock_apps
-from rigs.bench.sleeping import APP
+from rigs.virtual import sleeping
 from rigs.virtual.cluster import VirtualCluster
 from tests import app_endings, sleeping_apps
-from tests.virtual.test_apps import ClusterWithApp
 from tests.virtual.test_leaving import Pumps
-from tests.waiting import WAIT_S, wait_until
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -25,17 +21,10 @@ def printed(running: VirtualCluster, until: str) -> list[str]:
     return [line.strip() for line in lines if not line.startswith("raftnow:")]
 
 
-def test_sleeping_apps_cause_no_election_and_keep_their_locks():
-    source = (APP % 0).replace("sleep_ms(0)", "sleep_ms((5000, 750, 750)[cluster.node.id - 1])")
-    with ClusterWithApp(source) as running, running.link() as link:
-        nodes = running.cluster.nodes
-        leader = link.wait_leader(WAIT_S)
-        link.run(lambda: False, 6)
-        assert "slept" in running.console(1)
-        assert link.leader() == leader and not collect(running.cluster)["problems"]
-        for node in nodes:
-            assert "leaves" not in running.console(node) and "blocked" not in running.console(node)
-        assert all(750 <= int(ms) < 800 for ms in re.findall(r"slept (\d+)\s", running.console(2)))
+@pytest.mark.parametrize("sleep_ms", sleeping.SLEEPS)
+def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
+    row = sleeping.measure(sleep_ms, seconds=6)
+    assert not any(row["faults"].values()) and 0 <= row["least_late"] <= row["most_late"] < 50, row
 
 
 def test_the_usual_ds18b20_recipe_runs_unchanged():
@@ -117,6 +106,19 @@ def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path
         assert done.exit_code == 0, done.output
         lines = printed(running, "NEXT")
         assert not cleans_up or app_endings.cleaned_up(lines) == app_endings.TASKS
+
+
+@pytest.mark.parametrize("work", ["time.ticks_ms()", "time.sleep(1)"], ids=["computes", "sleeps"])
+def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
+    """Reading the clock stands for `pass`: it lets a virtual board's time pass quickly."""
+    (tmp_path / "next.py").write_text("async def main(cluster):\n    print('NEXT')\n")
+    with Pumps(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3) as pumps:
+        for node in pumps.cluster.nodes:
+            pumps.boards.wait_for(pumps.board(node), "HOLDS")
+        pumps.command("app", "push", str(tmp_path / "next.py"))
+        for node in pumps.cluster.nodes:
+            pumps.boards.wait_for(pumps.board(node), "NEXT")
+        assert not pumps.on()
 
 
 def test_error_of_the_node_during_a_sleep_is_not_raised_in_the_app():

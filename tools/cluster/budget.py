@@ -110,6 +110,8 @@ class Footprint:
         text += " pushed; an app may hold %d KB on %s"
         sizes = _kb(self.flashed_bytes), _kb(self.pushed_bytes), target.app_bytes // 1024
         yield text % (self._name, *sizes, target)
+        if self.flashed_bytes <= target.app_bytes < self.pushed_bytes:
+            yield "so use 'raftnow flash --app' once: a push then loads only the changed modules"
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:

@@ -20,6 +20,7 @@ from raftnow.tools.demo.fake_chip import Blocked, FakeChip, Modules, Reset
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
 _ROUNDS = 8  # maximum number of asyncio loop iterations per step
+_CALLS_MAX = 8  # below `main`: in a deeper sleep, a board may lack the stack to step its node
 _NAMES_TIME = re.compile(rb"\bu?time\b")  # no other app can sleep
 
 
@@ -117,7 +118,8 @@ class SimulatedPlatform:
         with self._restarting_by_force():
             self._run_tasks(runner)
             if self._chip.busy_us >= 1000 * SLOW_MS:
-                runner.note_blocking(self._node.clock_ms(), self._chip.busy_us // 1000)
+                took_ms = self._chip.busy_us // 1000
+                runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
             # sys.exit(), a reset and deep sleep end a run too, but are not failures.
             if not had_failed and (run.violation or isinstance(run.error, Exception)):
                 self._node.world.app_failed(self._node, run.error)
@@ -220,7 +222,8 @@ class SimulatedPlatform:
         end_us = chip.ticks_us() + 1000 * operator.index(ms)
         is_safe = not (self._is_in_handler or chip.interrupts or chip.halted)
         tasks, run = self._tasks, runner.run
-        if tasks and is_safe and must_serve(ms, chip.busy_us // 1000):
+        is_needed = must_serve(ms, chip.busy_us // 1000)
+        if tasks and is_safe and is_needed and len(chip.frames()) <= 1 + _CALLS_MAX:
             run.cancel_if_late(chip.now_ms())
             while True:
                 runner.check_sleep(chip.now_ms() + (end_us - chip.ticks_us()) // 1000)

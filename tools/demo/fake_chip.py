@@ -18,6 +18,7 @@ from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from random import Random
+from traceback import walk_stack
 from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
 
@@ -93,6 +94,7 @@ class FakeChip:
         self._app_files: set[str] = set()
         self._began_ms = 0  # the step, on the clock of the firmware
         self.busy_us = 0  # what the step would have taken on a chip so far
+        self.busy_at: list[tuple[str, int]] = []  # the app's `frames` when it was last checked
         self._interrupted_us = 0  # its value at the last interrupt
         self._hands = hands
         self._now_us = now_us
@@ -188,6 +190,11 @@ class FakeChip:
         """Return the time that the step has reached, on the clock of the firmware."""
         return self._began_ms + self.busy_us // 1000
 
+    def frames(self) -> list[tuple[str, int]]:
+        """Return the (file, line) of each of the app's calls that is running, outermost first."""
+        calls = [(frame.f_code.co_filename, line) for frame, line in walk_stack(sys._getframe())]
+        return [call for call in reversed(calls) if call[0] in self._app_files]
+
     def _until_watch_us(self) -> int:
         return 1000 * WATCH_MS - self.busy_us % (1000 * WATCH_MS)
 
@@ -199,6 +206,7 @@ class FakeChip:
             return
         if self.halted is not None:
             raise self.halted
+        self.busy_at = self.frames()
         is_overdue = self.runner.watch_locks(self.now_ms())
         assert self.runner.run is not None
         if self.busy_us - self._interrupted_us >= 1000 * self.runner.run.allowed_ms(self._began_ms):
