@@ -240,7 +240,7 @@ FACTS = (
     ),
     ("lost, %", "The share of the node's frames that did not reach this host.", _loss),
     (
-        "free, KB",
+        "free heap, KB",
         "The memory that the node's app may still allocate. Simulated nodes cannot tell.",
         lambda b: b.free_kb,
     ),
