@@ -6,7 +6,8 @@ unbuffered, so a killed process loses exactly what it has not written yet. A tim
 """
 
 try:
-    from time import sleep_us  # on an ESP32, time.sleep rounds down to milliseconds
+    # On an ESP32, time.sleep rounds down to milliseconds.
+    from time import sleep_us  # pyright: ignore[reportAttributeAccessIssue]  # only MicroPython
 except ImportError:
     from time import sleep
 
