@@ -137,7 +137,9 @@ class Stopper:
 
         The stopper keeps watching, because the app's `finally` blocks may block too.
         """
-        took_ms = time.ticks_diff(time.ticks_ms(), self._began_ms) if self.is_running else 0
+        if not self.is_running:  # as in each step of a sleep: the app has taken no time
+            self._began_ms = self._asked = time.ticks_ms()
+        took_ms = self.slice_ms()
         self.is_running = False
         if self._why is None and took_ms >= _COLLECTS_MS:
             self._check_memory()  # before the node sends, which needs memory
