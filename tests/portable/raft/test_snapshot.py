@@ -380,6 +380,13 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
     assert is_busy.index(False) == 29 and sum(is_busy) <= 61
 
 
+def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
+    network, _ = paused()
+    network[1].expect_late_acks(300)
+    network.run_heartbeats(1, 19)
+    network.write(1, set_command(0, 0))
+
+
 def test_leader_does_not_pause_under_light_load():
     network = lagging(300)
     deliver = network.deliver
