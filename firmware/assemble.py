@@ -20,6 +20,7 @@ from raftnow.firmware.services import add_leases
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.restarts import Restarts
+from raftnow.firmware.services.time_of_day import TimeOfDay
 from raftnow.firmware.storage.journal import Journal
 from raftnow.raft.auth import SecretRing, cluster_hash, network_name
 from raftnow.raft.message import incarnation_of
@@ -72,16 +73,18 @@ def assemble(
         inject = radio.inject
     channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
 
+    # This one comes early too, because it must hear of other nodes' HELLOs.
+    status = Status(replica, raft, hardware.free_heap)
+    time_of_day = TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc)
+
     # What a node needs to elect and commit. Each part depends only on those above it.
     persistence = Persistence(replica, raft, journal, identity, lost)
     peers = Peers(codec, settings.election_max_ms, raft.random_below)
-    joining = Joining(
-        replica, raft, peers, persistence, join_state, identity.chip, channels.postpone_scan
-    )
+    on_peer = channels.postpone_scan, time_of_day.on_peer
+    joining = Joining(replica, raft, peers, persistence, join_state, identity.chip, on_peer)
     airtime = Airtime(settings.airtime_percent, radio.rate)
     neighbours = Neighbours()
     replica.on_poll(admin.NEIGHBOURS, neighbours.encode)
-    status = Status(replica, raft, hardware.free_heap)
     corruption = CorruptionCheck(replica, raft, identity.numbers, hardware.restart)
     transport = Transport(
         replica,
@@ -109,12 +112,16 @@ def assemble(
     replica.add(channels)
     replica.add(AppManager(replica, status, hardware.files, identity.numbers))
     replica.add(Restarts(replica, identity.numbers, hardware.restart))
+    replica.add(time_of_day)
     replica.on_first_lease = add_leases
     router, nodes = hardware.new_router(), config.gateway_nodes
     if router is not None and config.gateway is not None:
         from raftnow.firmware.services.gateway.gateway import Gateway
 
-        replica.add(Gateway(replica, channels, neighbours, config.gateway, router, nodes))
+        random_bytes = hardware.random_bytes
+        replica.add(
+            Gateway(replica, channels, neighbours, config.gateway, router, random_bytes, nodes)
+        )
     elif nodes:
         from raftnow.firmware.services.gateway.appointer import Appointer
 

@@ -223,7 +223,7 @@ class Files(Protocol):
 
 
 class Stream(Protocol):
-    """A non-blocking TCP connection, such as firmware.board.stream.Stream. It raises OSError."""
+    """A non-blocking socket, such as firmware.board.stream.Stream. It raises OSError."""
 
     def is_open(self) -> bool:
         """Return True once the peer has answered the connection attempt."""
@@ -262,10 +262,16 @@ class Router(Protocol):
         ...
 
     def make_room(self) -> None:
-        """Prepare the heap for the MQTT client, which is about to be loaded."""
+        """Prepare the heap for the MQTT or SNTP client, which is about to be loaded."""
         ...
 
-    def connect(self, host: str, port: int, /) -> Stream: ...
+    def dns_server(self) -> str:
+        """Return the IP address of the network's DNS server."""
+        ...
+
+    def connect(self, host: str, port: int, /, is_udp: bool = False) -> Stream:
+        """Open a stream to the IP address `host`. With UDP, each read or write is one datagram."""
+        ...
 
 
 class Hardware(Protocol):
@@ -292,6 +298,10 @@ class Hardware(Protocol):
 
     def clock_ms(self) -> int:
         """Return the time in milliseconds. It never wraps."""
+        ...
+
+    def set_rtc(self, ms: int, /) -> None:
+        """Set the real-time clock, which only apps read, to `ms` after 2000-01-01 00:00 UTC."""
         ...
 
     def random_below(self, n: int, /) -> int:

@@ -14,14 +14,17 @@ threads, ports or files, and depends only on its seed. This module exists on hos
 
 import warnings
 from collections.abc import Callable, Iterable, Sequence
+from datetime import date, datetime
 from os import PathLike
 from pathlib import Path
 from typing import Any, Self
 
 from raftnow.firmware.api.runner import BLOCKED
+from raftnow.firmware.services.time_of_day import TimeOfDay, check_unix_time
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.cluster_config import check_names, check_size
 from raftnow.host_ui.client.printing import echo
+from raftnow.host_ui.client.time_of_day import encode_zone, zone_named
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FULL
 from raftnow.raft.results import RESULT_TEXTS
@@ -33,6 +36,7 @@ from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
 from raftnow.tools.sim.checks import Violation
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
 from raftnow.tools.sim.histories import check_linearizability
+from raftnow.tools.sim.world import BOOT_SPREAD_MS
 
 __all__ = ["SimulationNode", "Simulation", "SimulationFailure"]
 
@@ -106,6 +110,11 @@ class SimulationNode:
         value = self._node.running.state_machine.get(key) if self.alive else None
         return default if value is None else value
 
+    def time(self) -> int | None:
+        """Return what `cluster.time()` is on this node, or None if it is off."""
+        unix_ms = self._node.service(TimeOfDay).unix_ms() if self.alive else None
+        return None if unix_ms is None else unix_ms // 1000
+
     def press(self, pin: int) -> None:
         """Hold the button at `pin` down. That inverts the input: with a pull-up, it reads 0."""
         self.set_sensor(pin, 1)
@@ -131,11 +140,14 @@ _Which = SimulationNode | int | str  # a node, its id or its name
 class _World(AppWorld):
     """A checked world that tells its simulation about failing apps and about changes."""
 
-    def __init__(self, simulation: "Simulation", seed: int, voters: int, own: dict[int, dict]):
+    def __init__(
+        self, simulation: "Simulation", seed: int, voters: int, own: dict[int, dict], zone: str
+    ):
         self._simulation = simulation
         self._applied: dict[int, int] = {}  # node id -> its applied index
         options = {"drift_ppm": DRIFT_MAX_PPM, "watcher": self, "replay": "the same test"}
         options |= {"voters": min(voters, VOTERS_MAX), "own_settings": own}
+        options["settings"] = {"zone_rules": encode_zone(zone).hex()}
         super().__init__(simulation._on_output, seed, len(own), **options)
 
     def app_failed(self, node: LiveNode, error: BaseException) -> None:
@@ -172,13 +184,15 @@ class Simulation:
             after `raftnow flash --no-vote`.
         seed: Determines every random choice, also those of the app's `random` module.
         allow: The exceptions that the app may raise. It is then restarted, as on a board.
+        timezone: The cluster's time zone, as an IANA name like `"Europe/Berlin"`.
 
     Attributes:
         nodes: The nodes, in the order of their ids. They boot within the first 0.2 s.
         seed: The seed.
 
     Raises:
-        ValueError: There are no nodes or too many, or a name is invalid or used twice.
+        ValueError: There are no nodes or too many, a name is invalid or used twice, or the time
+            zone is unknown.
         UserError: A board could not run the app. The message names the file and line.
     """
 
@@ -190,6 +204,7 @@ class Simulation:
         learners: int | Sequence[str] = 0,
         seed: int = 1,
         allow: type[BaseException] | tuple[type[BaseException], ...] = (),
+        timezone: str = "UTC",
     ):
         voters = _settings_of("nodes", nodes)
         own = dict(enumerate(voters + _settings_of("learners", learners, vote=False), 1))
@@ -202,7 +217,9 @@ class Simulation:
         self._failure: SimulationFailure | None = None
         self._console: list[str] = []
         self._chaos_calls = 0
-        self._world = _World(self, seed, len(voters), own)
+        self._date = date(2026, 1, 1)  # of the last `set_time`
+        self._world = _World(self, seed, len(voters), own, timezone)
+        self._zone = zone_named(timezone)
         self._world.own_app = sources(Path(app))
         _report_heap(Footprint(Path(app)))
         self.nodes: list[SimulationNode] = [
@@ -274,6 +291,30 @@ class Simulation:
         raise self._fail("the write was not committed within %g s: is there a quorum?" % timeout)
 
     # Time
+
+    def set_time(self, when: str | datetime | int) -> None:
+        """Set the time of day of all running nodes. Until then, it is unknown.
+
+        Only `cluster.time()` and the RTC jump: `now` and the apps' sleeps are not affected. At the
+        very start, this first runs until the nodes have booted.
+
+        Args:
+            when: A local time like `"2026-06-01 05:59"` or `"05:59"`, a `datetime`, or Unix
+                seconds. Without a date, it is on the day of the last call, at first 2026-01-01.
+
+        Raises:
+            ValueError: It is malformed, or not in the years 2025 to 2058.
+        """
+        if isinstance(when, str):
+            has_date = "-" in when[:5]
+            when = datetime.fromisoformat(when if has_date else "%s %s" % (self._date, when))
+        if isinstance(when, datetime):
+            when = int(when.replace(tzinfo=when.tzinfo or self._zone).timestamp())
+        check_unix_time(when)
+        self._date = datetime.fromtimestamp(when, self._zone).date()
+        if self._world.now_ms < BOOT_SPREAD_MS:
+            self._do(self._world.run_until, BOOT_SPREAD_MS)
+        self._do(self._world.set_time, when)
 
     def always(self, condition: Callable[[], object]) -> None:
         """Require `condition()` to be true now, and whenever a pin, a store or the power changes.

@@ -86,8 +86,36 @@ class MemoryRouter:
     def make_room(self):
         pass
 
-    def connect(self, host, port):
-        return _Stream(self.broker)
+    def dns_server(self):
+        return "10.0.0.1"
+
+    def connect(self, host, port, is_udp=False):
+        return _Datagrams(self.broker, host, port) if is_udp else _Stream(self.broker)
+
+
+class _Datagrams:
+    """A UDP socket to a server behind the router of `broker`."""
+
+    def __init__(self, broker, host, port):
+        self._broker = broker
+        self._to = host, port
+        self._responses = []
+        broker.udp_sockets += 1
+
+    def is_open(self):
+        return True
+
+    def write(self, data):
+        self._responses = self._broker.serve_udp(self._to, bytes(data))
+        return len(data)
+
+    def read(self):
+        if self._responses and self._responses[0][0] <= self._broker.clock():
+            return self._responses.pop(0)[1]
+        return b""
+
+    def close(self):
+        self._broker.udp_sockets -= 1
 
 
 class MemoryBroker:
@@ -99,6 +127,9 @@ class MemoryBroker:
         reason: The CONNACK reason code; 0 accepts connections.
         rejection: The reason for which the router rejects stations; 0 accepts them.
         subscription_reason: The SUBACK reason code; 0 accepts subscriptions.
+        serve_udp: `serve_udp((host, port), datagram)` stands for the other servers. It returns a
+            list of (time of arrival in ms, response). By default, none of them answers.
+        udp_sockets: The number of open UDP sockets.
     """
 
     def __init__(self, clock):
@@ -109,6 +140,8 @@ class MemoryBroker:
         self.rejection = 0
         self.reason = 0
         self.subscription_reason = 0
+        self.serve_udp = lambda to, datagram: []
+        self.udp_sockets = 0
         self.kept = {}
         self.said = []  # published (topic, payload), in order
         self.most_at_once = 0  # the most bytes that a node has sent without a following ping

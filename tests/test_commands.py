@@ -7,6 +7,7 @@ import re
 import socket
 import subprocess
 import sys
+import time
 
 import pytest
 import typer
@@ -18,6 +19,7 @@ from raftnow.host_ui.client import link
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
+from raftnow.raft.message import ADMIN_REQUEST
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import apps, faults, store, view
@@ -424,3 +426,31 @@ def test_interrupted_write_says_that_its_result_is_unknown(garden):
     garden.network.loses = interrupt
     code, output = raftnow("add", "n", "1", "--cluster", "cluster.toml")
     assert code == 1 and "may or may not be committed" in output
+
+
+def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkeypatch):
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    assert "set by a host" in raftnow("status")[1], "the demo starts with the host's time"
+    for action in garden.kill, garden.revive:
+        for node in garden.nodes:
+            action(node)
+    garden.kill(2)
+    garden.kill(3)  # it needs no quorum
+    assert "the time of day is unknown: 'raftnow time set'" in raftnow("status")[1]
+
+    garden.cluster.timezone = "Europe/Berlin"
+    garden.cluster.save("cluster.toml")
+    began_s = time.monotonic()
+    monkeypatch.setattr(time, "time", lambda: 1780315200 + time.monotonic() - began_s)
+    # The retransmissions must not carry the time of the first attempt.
+    garden.network.loses = lambda datagram: (
+        datagram[protocol.CONTENT_AT + 1 :][:1] == bytes([ADMIN_REQUEST])
+        and time.monotonic() < began_s + 4
+    )
+    code, output = raftnow("time", "set")
+    assert code == 0 and output.startswith("the time is 2026-06-01 14:00:04 CEST, set by a host")
+    assert abs(json.loads(raftnow("status", "--json")[1])["time"]["ahead_s"]) <= 1
+
+    monkeypatch.setattr(time, "time", lambda: 946684800)
+    code, output = raftnow("time", "set")
+    assert code == 1 and "this host's clock is not in the years 2025 to 2058" in output

@@ -9,6 +9,7 @@ import asyncio
 from raftnow.firmware.api.errors import raise_unless_committed
 from raftnow.firmware.api.store import StoreApi
 from raftnow.firmware.node.cluster_clock import difference
+from raftnow.firmware.services import time_of_day
 from raftnow.firmware.store import kvstore
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -168,6 +169,54 @@ class Cluster(StoreApi):
             self._clock_ms = now_ms
         return self._clock_ms
 
+    def time(self) -> int | None:
+        """Return the time of day in Unix seconds, or None while this node does not know it.
+
+        The time comes from the gateway, from `set_time` or from `raftnow time set`, and lasts as
+        long as one node that knows it stays awake. It needs no quorum. It can step forwards and
+        backwards, so measure durations with `time.ticks_ms()`. docs/how-to/time-of-day.md says how
+        exact it is.
+        """
+        unix_ms = self._time_of_day().unix_ms()
+        return None if unix_ms is None else unix_ms // 1000
+
+    def localtime(self, seconds: int | None = None) -> "tuple[int, ...] | None":
+        """Return the time in the cluster's time zone, or None while this node does not know it.
+
+        Args:
+            seconds: A Unix time to convert instead, such as an earlier result of `time`.
+
+        Returns:
+            (year, month, day, hour, minute, second, weekday, day of the year), like MicroPython's
+            `time.localtime()`. Monday is 0. Daylight saving time can skip or repeat an hour.
+
+        Raises:
+            TypeError, ValueError: As for `set_time`.
+        """
+        if seconds is None:
+            seconds = self.time()
+            if seconds is None:
+                return None
+        time_of_day.check_unix_time(seconds)
+        return self._time_of_day().localtime(seconds)
+
+    async def set_time(self, seconds: int) -> None:
+        """Set the time of day, for example from a clock chip or a GPS receiver.
+
+        This node has it at once, and passes it on. The most recent setting wins, whatever its
+        source. It needs no quorum.
+
+        Args:
+            seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.
+
+        Raises:
+            TypeError: `seconds` is not an int.
+            ValueError: It is not in the years 2025 to 2058, as when it is counted from 2000.
+        """
+        time_of_day.check_unix_time(seconds)
+        self._time_of_day().set(self._raft.id, seconds - time_of_day.FIRST_S)
+        await asyncio.sleep(0)
+
     def lock(self, name: str, *, ttl: float | None = None) -> "Lock":
         """Return a lock for `async with`, which waits until no other task of any node holds it.
 
@@ -255,6 +304,11 @@ class Cluster(StoreApi):
 
             command = guarded(command, lock)
         return await self._write_if(command)
+
+    def _time_of_day(self) -> "time_of_day.TimeOfDay":
+        service = self._replica.find(time_of_day.TimeOfDay)
+        assert service is not None
+        return service
 
     def _load_leases(self) -> "Leases":
         if self._leases is None:

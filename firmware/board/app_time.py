@@ -4,9 +4,21 @@ firmware.board.board_runner replaces `sleep_ms`. The built-in module itself is r
 """
 
 from time import *  # noqa: F403
+from time import gmtime as _gmtime
 from time import sleep_ms
+
+from raftnow.firmware.services.time_of_day import check_board_time
 
 
 def sleep(seconds: float) -> None:  # type: ignore[replaces the imported function]
     """Sleep for `seconds`, with the resolution of MicroPython's own function on an ESP32."""
     sleep_ms(int(1000 * seconds))
+
+
+def gmtime(*seconds: int):  # type: ignore[replaces the imported function]
+    """Convert as MicroPython does, but reject a Unix time, whose date would be 30 years off."""
+    check_board_time(*seconds)
+    return _gmtime(*seconds)
+
+
+localtime = gmtime  # type: ignore[replaces the imported function]

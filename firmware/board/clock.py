@@ -8,6 +8,8 @@ break a lease; a scheduled restart would interrupt the app.
 
 import time
 
+import machine
+
 
 class MonotonicClock:
     """Milliseconds since boot. Call `now_ms` at least every 6 days, half the ticks period."""
@@ -22,3 +24,11 @@ class MonotonicClock:
         self._total_ms += time.ticks_diff(ticks, self._last)
         self._last = ticks
         return self._total_ms
+
+
+def set_rtc(ms: int) -> None:
+    """Set the real-time clock to `ms` after 2000-01-01 00:00 UTC. The ticks are not affected."""
+    now = time.gmtime(ms // 1000)
+    machine.RTC().datetime(
+        (now[0], now[1], now[2], now[6], now[3], now[4], now[5], ms % 1000 * 1000)
+    )

@@ -9,6 +9,7 @@ import esp32
 from machine import Pin, freq
 
 from raftnow.firmware.board import supervisor
+from raftnow.firmware.board.clock import set_rtc
 from raftnow.firmware.board.espnow import EspNowRadio, random_below
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.board.housekeeping import IdleGc
@@ -48,6 +49,7 @@ class Board:
         self.garbage = IdleGc(gc.collect, free_for_app)  # before the journal leaves its garbage
         self.garbage.anchor = anchor
         self.clock_ms = supervisor.clock.now_ms
+        self.set_rtc = set_rtc
         self.random_below = random_below
         self.random_bytes = os.urandom
         self.free_heap = self.garbage.free

@@ -1,4 +1,4 @@
-"""The active gateway's TCP connection to the broker."""
+"""The active gateway's sockets: TCP to the broker, and UDP for the time."""
 
 import select
 import socket
@@ -14,10 +14,11 @@ _READ = const(512)
 
 
 class Stream:
-    """A non-blocking TCP connection to the IP address `host`. Methods raise OSError if it fails."""
+    """A non-blocking connection to the IP address `host`. Methods raise OSError if it fails."""
 
-    def __init__(self, host: str, port: int):
-        self._socket = socket.socket()
+    def __init__(self, host: str, port: int, is_udp: bool = False):
+        kind = socket.SOCK_DGRAM if is_udp else socket.SOCK_STREAM
+        self._socket = socket.socket(socket.AF_INET, kind)
         self._socket.setblocking(False)
         try:
             self._socket.connect(socket.getaddrinfo(host, port)[0][-1])

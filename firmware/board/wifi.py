@@ -51,8 +51,12 @@ class Router:
         """Collect the garbage, or what is allocated next would split the free heap for good."""
         gc.collect()
 
-    def connect(self, host: str, port: int):
-        """Open a Stream to the broker."""
+    def dns_server(self) -> str:
+        """Return the IP address of the network's DNS server."""
+        return self._wlan.ifconfig()[3]
+
+    def connect(self, host: str, port: int, is_udp: bool = False):
+        """Open a Stream to a server."""
         from raftnow.firmware.board.stream import Stream  # only the active gateway loads it
 
-        return Stream(host, port)
+        return Stream(host, port, is_udp)

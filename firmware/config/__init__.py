@@ -57,6 +57,7 @@ class Config:
             node that joins an existing one.
         bytes_max: The capacity of a new store. A node with a journal keeps the one that it has.
         ephemeral_s: How long this node's ephemeral keys outlive its contact with the leader.
+        zone_rules: The time zone, encoded for firmware.services.time_of_day. Empty means UTC.
         gateway: A firmware.config.gateway.GatewaySettings, or None if this node cannot be the
             MQTT gateway.
         gateway_nodes: The ids of the nodes that may be the gateway. Empty means any node.
@@ -103,6 +104,7 @@ class Config:
         self.initial_configuration = _initial_configuration(values.pop("voters", []), self.id)
         self.bytes_max = pop_int(values, "bytes_max", 100, 16384, BYTES_MAX)
         self.ephemeral_s = pop_int(values, "ephemeral_s", 1, 3600, 5)
+        self.zone_rules = _zone_rules(values.pop("zone_rules", ""))
         self.gateway = None
         gateway_values = values.pop("gateway", None)
         if gateway_values:
@@ -186,6 +188,16 @@ def _gateway_nodes(nodes: object) -> list[int]:
     ):
         raise ConfigError("gateway_nodes must be a list of node ids, like [2, 3]")
     return nodes
+
+
+def _zone_rules(text: str) -> bytes:
+    """Decode the setting `zone_rules`, which has three bytes for each period."""
+    try:
+        if len(text) % 6 == 0:
+            return unhexlify(text)
+    except (ValueError, TypeError):
+        pass
+    raise ConfigError("zone_rules is damaged: set up the board again with 'raftnow flash'")
 
 
 def parse_secret(name: str, text: str) -> bytes:

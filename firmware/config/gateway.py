@@ -12,6 +12,7 @@ class GatewaySettings:
         wifi, wifi_password: The SSID and password of the router's network.
         broker, port: The broker's IP address and port.
         user, password: The credentials for the broker.
+        ntp_server: The name or IP address of the time server, or "" for none. The host checks it.
         entities: {key, or prefix followed by "*": {option: value}}, with Home Assistant's options,
             `component` and `exclude`. Only the host checks them (host_ui.client.cluster_schema).
 
@@ -29,13 +30,16 @@ class GatewaySettings:
         self.broker = pop_string(values, "broker", 1, 63)
         parts = self.broker.split(".")
         if len(parts) != 4 or not all([is_decimal(part) and int(part) < 256 for part in parts]):
-            text = "broker must be an IP address, like 192.168.1.5, not %r: boards do not use DNS"
+            text = (
+                "broker must be an IP address, like 192.168.1.5, not %r: boards do not look it up"
+            )
             raise ConfigError(text % self.broker)
         self.port = pop_int(values, "port", 1, 65535, 1883)
         if self.port == 8883:
             raise ConfigError("port 8883 needs TLS, for which boards lack the memory: use 1883")
         self.user = pop_string(values, "user", 1, 64, "")
         self.password = pop_string(values, "password", 1, 64, "")
+        self.ntp_server = pop_string(values, "ntp_server", 0, 63, "pool.ntp.org")
         self.entities = values.pop("entities", {})
         for name in values:
             raise ConfigError("unknown setting %r of gateway" % name)

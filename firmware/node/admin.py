@@ -15,6 +15,7 @@ WEAR = const(4)  # firmware.node.counts
 APP_STATUS = const(5)  # firmware.services.apps
 GATEWAY_STATUS = const(6)  # firmware.services.gateway.appointer
 CORRUPTION = const(7)  # u8: 1 if the store has diverged (firmware.node.corruption), otherwise 0
+TIME = const(8)  # firmware.services.time_of_day
 
 # The operations that an ADMIN_REQUEST asks the leader to perform.
 ADMIN_TRANSFER = const(1)
@@ -31,6 +32,7 @@ ADMIN_DIVERGED = const(10)
 ADMIN_REPAIR = const(11)
 ADMIN_PACE = const(12)
 ADMIN_RELIEVE = const(13)
+ADMIN_SET_TIME = const(14)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message.

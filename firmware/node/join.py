@@ -30,7 +30,7 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from raftnow.firmware.node.peers import Peers
     from raftnow.firmware.node.persistence import Persistence
@@ -57,7 +57,7 @@ class Joining:
         persistence: Its journal's writer.
         state: The initial state according to the journal: NEW, LOST or JOINED.
         chip: The 30-bit chip id.
-        on_peer: `on_peer(now_ms)` is called for each HELLO of another node.
+        on_peer: Functions that are called with the time for each HELLO of another node.
 
     Attributes:
         is_participating: True if the core may vote, ack and follow a leader: in READY and JOINED.
@@ -74,7 +74,7 @@ class Joining:
         persistence: "Persistence",
         state: int,
         chip: int,
-        on_peer: "Callable[[int], object]",
+        on_peer: "Sequence[Callable[[int], object]]",
     ) -> None:
         settings, bytes_max = raft.settings, persistence.journal.bytes_max
         self._settings = bytes_max, settings.election_min_ms, settings.drift_percent
@@ -155,7 +155,8 @@ class Joining:
         if message.src >= codes.FIRST_CLIENT_ID:
             return  # it has only completed a client's handshake
         now_ms = self.raft.now_ms
-        self._on_peer(now_ms)
+        for on_peer in self._on_peer:
+            on_peer(now_ms)
         self._replica.schedule(self)
         is_from_leader = message.src == self.raft.leader
         self._clock.on_hello(message.time_ms, message.base_term, is_from_leader, now_ms)

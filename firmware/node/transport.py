@@ -65,7 +65,7 @@ _FOR_THE_CORE = (
     codes.MEMBER_TIMERS,
 )
 # These need no handler, but count towards airtime. The relay sees its requests before any handler.
-_UNHANDLED = (codes.STATUS, codes.RESULT, codes.RELAY_REQUEST)
+_UNHANDLED = (codes.RESULT, codes.RELAY_REQUEST)
 
 
 class Transport:

@@ -17,6 +17,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",
     admin.ADMIN_PACE: "tell all followers to send fewer requests",
     admin.ADMIN_RELIEVE: "ask a voter to take over from a leader whose app keeps blocking",
+    admin.ADMIN_SET_TIME: "set the time of day",
 }
 
 # The meaning of the `argument` field for each operation.
@@ -34,6 +35,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_REPAIR: "node id",
     admin.ADMIN_PACE: "mean gap between two requests of a node, ms",
     admin.ADMIN_RELIEVE: "0",
+    admin.ADMIN_SET_TIME: "seconds since 2025-01-01 00:00 UTC, when this frame is sent",
 }
 
 PART_TEXTS = {
@@ -45,6 +47,7 @@ PART_TEXTS = {
     admin.APP_STATUS: "app status",
     admin.GATEWAY_STATUS: "MQTT gateway status",
     admin.CORRUPTION: "one byte: 1 if the store has diverged",
+    admin.TIME: "the time of day; empty if it is unknown",
 }
 
 # Every code that a RESULT frame can carry.

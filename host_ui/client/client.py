@@ -19,9 +19,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from raftnow.collector import protocol
-from raftnow.firmware.node.admin import ADMIN_RESTART, ADMIN_RUN, STORE
+from raftnow.firmware.node.admin import ADMIN_RESTART, ADMIN_RUN, ADMIN_SET_TIME, STORE
 from raftnow.firmware.node.peers import name_in
 from raftnow.firmware.services import faults
+from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.storage.app_files import APP_CHUNK_MAX
 from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
@@ -267,6 +268,23 @@ class Client:
             check_node(target)
         words = "%s: %d" % (ADMIN_TEXTS[operation], target)
         return self._start(node, now_ms, words, target=target, operation=operation)
+
+    def set_time(self, unix_s: float, now_ms: int) -> Command:
+        """Tell the leader, or else the node that was seen last, that it is now `unix_s`.
+
+        Raises:
+            ValueError: The time is out of range, or no node has been seen.
+        """
+        if not FIRST_S <= unix_s < END_S:
+            raise ValueError("this host's clock is not in the years 2025 to 2058: correct it")
+        seen = {node: known.last_seen_ms for node, known in self.nodes.items()}
+        if not seen:
+            raise ValueError("no node is reachable, so the time was not set")
+        node = max(seen, key=lambda node: seen[node])
+        if self.leader and now_ms - seen[self.leader[1]] < LEADER_SPEAKS_MS:
+            node = self.leader[1]
+        words, target = ADMIN_TEXTS[ADMIN_SET_TIME], round(1000 * (unix_s - FIRST_S))
+        return self._start(node, now_ms, words, target=target, operation=ADMIN_SET_TIME)
 
     def send_app_chunk(self, app: int, bundle: bytes, offset: int, now_ms: int) -> int:
         """Broadcast the chunk of `bundle` at `offset`. Return the frame's length in bytes."""

@@ -21,6 +21,7 @@ from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
+from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
 from raftnow.raft.auth import SecretRing, network_name
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.settings import Settings
@@ -79,6 +80,7 @@ class ClusterConfig:
     nodes: list[int]  # node ids of the initial configuration
     channel: int = 1  # 1 to 13
     rate: str = FAST  # radio data rate: a slower one has a longer range
+    timezone: str = ""  # an IANA name; empty for the zone of whichever host flashes a board
     host: str = "127.0.0.1"  # the collector's address; empty to discover it
     port: int = PORT
     # Incremented each time the cluster is re-created (raft.auth.network_name).
@@ -114,7 +116,8 @@ class ClusterConfig:
 
     @classmethod
     def create(cls, name: str, nodes: Iterable[int], **settings) -> "ClusterConfig":
-        """Create a cluster config with a new random secret."""
+        """Create a cluster config with a new random secret, by default in the host's zone."""
+        settings.setdefault("timezone", host_zone_name())
         return cls(name, secrets.token_bytes(32), list(nodes), **settings)
 
     @classmethod
@@ -277,6 +280,7 @@ class ClusterConfig:
             "channel": self.channel,
             "rate": self.rate,
             "faults": self.faults,
+            "zone_rules": encode_zone(self.timezone).hex(),
             **self._gateway_config(node),
             **self.own_settings(node),
         } | self.settings

@@ -4,6 +4,7 @@ Ranges are not checked here: the firmware's `Config` does that, on the host as o
 """
 
 import difflib
+import ipaddress
 import json
 import re
 from collections.abc import Iterable
@@ -37,6 +38,7 @@ TOP = Section(
         "nodes": (list, "The ids of the nodes that formed the cluster." + _AUTOMATIC),
         "channel": (int, "The initial radio channel. To change it: `raftnow cluster move 6`."),
         "rate": (str, "The radio's data rate. A slower one has a longer range."),
+        "timezone": (str, 'An IANA name, like `"Europe/Berlin"`. Default: the host\'s zone.'),
         "faults": (bool, "Whether a host may inject faults into the nodes."),
         "fast_flash": (bool, "Whether a plain ESP32 runs its flash at 80 MHz instead of 40."),
         "link": (str, "How the collector connects to the host."),
@@ -86,6 +88,7 @@ GATEWAY = Section(
         "port": (int, "The broker's TCP port. TLS is not supported."),
         "user": (str, "The user name for the broker, if it needs one."),
         "password": (str, "That user's password."),
+        "ntp_server": (str, "The name or IPv4 address of the time server. Empty for none."),
         "nodes": (list, "The ids of the nodes that may be the gateway. Default: any node."),
         "entities": (dict, 'The options of a key, or of a prefix: `[gateway.entities."temp/*"]`.'),
     },
@@ -147,6 +150,7 @@ def check(values: dict[str, Any]) -> None:
     _check_table(values.get("created_with", {}), CREATED_WITH)
     gateway = values.get("gateway", {})
     _check_table(gateway, GATEWAY)
+    _check_ntp_server(gateway.get("ntp_server", ""))
     if gateway.get("nodes") == []:
         raise ConfigError("nodes under [gateway] is empty: name some, or remove it to allow all")
     for key, options in gateway.get("entities", {}).items():
@@ -177,6 +181,18 @@ def _check_type(what: str, value: object, expected: type[_T]) -> _T:
     if type(value) is not expected:  # not isinstance(): a bool is an int
         raise ConfigError("%s must be %s" % (what, _TYPE_NAMES[expected]))
     return value
+
+
+def _check_ntp_server(server: str) -> None:
+    """Check what a board does not: for a malformed address, it would block in a DNS lookup."""
+    try:
+        if server.replace(".", "").isdigit():
+            ipaddress.IPv4Address(server)
+        elif server and not re.fullmatch(r"[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*", server):
+            raise ValueError
+    except ValueError:
+        text = 'ntp_server must be like "pool.ntp.org" or "192.168.1.1", or "" for none'
+        raise ConfigError(text) from None
 
 
 def _check_options(key: str, options: object) -> None:

@@ -510,6 +510,19 @@ class Link:
         if command.state != DONE:
             raise LinkError(command.text)
 
+    def set_time(self, timeout_s: float) -> int:
+        """Give the cluster this host's time of day. Return the id of the node that passes it on.
+
+        Raises:
+            LinkError: If no node answers within `timeout_s`.
+            ValueError: If this host's clock is out of range.
+        """
+        self.wait_node(timeout_s)
+        command = self._end(self.client.set_time(time.time(), self.now_ms()), timeout_s)
+        if command.state != DONE or command.node is None:
+            raise LinkError(command.text)
+        return command.node
+
     def repair(self, node: int, timeout_s: float) -> None:
         """Let `node` replace its data with the leader's, and wait until it has them.
 

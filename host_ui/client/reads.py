@@ -17,6 +17,7 @@ from raftnow.firmware.node.admin import (
     MEMBERS,
     NEIGHBOURS,
     STORE,
+    TIME,
     WEAR,
 )
 from raftnow.firmware.node.airtime import airtime_us
@@ -27,6 +28,7 @@ from raftnow.host_ui.client.apps import AppStatus
 from raftnow.host_ui.client.mirror import KeyRange, Mirror
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Chunks, Reading, check_node
 from raftnow.host_ui.client.store_text import contents, store_of
+from raftnow.host_ui.client.time_of_day import read_time
 from raftnow.raft.membership import decode
 from raftnow.raft.message import POLL, STALE, Message
 from raftnow.raft.wire import FRAME_MAX
@@ -50,6 +52,7 @@ _READ = {
     APP_STATUS: AppStatus.read,
     GATEWAY_STATUS: read_status,
     CORRUPTION: any,
+    TIME: read_time,
 }
 
 

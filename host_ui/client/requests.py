@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from raftnow.firmware.node.admin import NOT_NOW, STORE
+from raftnow.firmware.node.admin import ADMIN_SET_TIME, NOT_NOW, STORE
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.mirror import Mirror
 from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
@@ -35,7 +35,8 @@ class Command:
         words: A description for the user.
         data: The state machine command of a write.
         operation: The operation of an admin request, one of ADMIN_TEXTS.
-        target: The node id, channel or app number that an admin request applies to.
+        target: The node id, channel or app number that an admin request applies to. For
+            ADMIN_SET_TIME, the time at `started_ms`, in ms since 2025.
     """
 
     request: int
@@ -91,6 +92,8 @@ class Command:
             return "in the leader's log as entry %d of term %d" % (self.log_index, self.log_term)
         if self.fault is not None:
             return "node %d: %s" % (self.node, "done" if self.state == DONE else self.reason)
+        if self.state == DONE and self.operation == ADMIN_SET_TIME:
+            return "node %d has it, and passes it on" % self.node
         if self.state == DONE and self.operation:
             return "node %d begins to %s" % (self.node, ADMIN_TEXTS[self.operation])
         if self.state == DONE:

@@ -6,6 +6,7 @@ drawing, so the drawing cost does not depend on the frame rate.
 
 import os
 import pathlib
+import time
 from collections import deque
 from collections.abc import Callable
 from html import escape
@@ -237,6 +238,7 @@ class Window(QMainWindow):
             Row("still", TIME, "Stop the nodes' &time", "Shift+S", lambda: self._run_nodes_at(0)),
             Row("first", TIME, "To the be&ginning", "Home", lambda: player.go(0)),
             Row("live", TIME, "To the &end", "End", player.go_live),
+            Row("clock", TIME, "Set the time of &day from this computer", "", self._set_time),
             Row("power", NODE, "Kill", "K", lambda: faults.offered("power")),
             Row("split", NODE, "Split off", "P", lambda: faults.offered("split")),
             Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.offered("stall")),
@@ -276,7 +278,7 @@ class Window(QMainWindow):
             action.triggered.connect(lambda _, node=node: self.select(node))
             self.addAction(action)
         if self.link is None:
-            names = "tour", "slow", "still", "press", "menu", "heal", "write"
+            names = "tour", "slow", "still", "clock", "press", "menu", "heal", "write"
             others = [self.actions_by_name[name] for name in names]
             for action in (*self.menus[NODE].actions(), *others):
                 action.setEnabled(False)
@@ -441,6 +443,15 @@ class Window(QMainWindow):
             self.show_error("Only simulated nodes can be slowed down or stopped.")
         else:
             self._simulated.run_at(1 if state.speed == speed else speed)
+
+    def _set_time(self) -> None:
+        """Give the cluster this host's time of day. The result appears among the events."""
+        assert self.link is not None  # else the action is disabled
+        try:
+            self.link.client.set_time(time.time(), self.now_ms())
+        except ValueError as error:
+            self.show_error(str(error))
+        self.link.flush()
 
     def _press(self) -> None:
         """Press the first button of the selected node, or else of the leader."""

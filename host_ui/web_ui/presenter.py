@@ -1,8 +1,10 @@
 """The web UI's presenter. View states and commands are plain, JSON-serializable data."""
 
 import inspect
+import time
 from collections.abc import Callable
 
+from raftnow.firmware.node.admin import ADMIN_SET_TIME
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
@@ -177,7 +179,8 @@ class Presenter:
         """Return and clear the pending notices, including the results of finished commands."""
         for command in [command for command in self._commands if command.finished]:
             self._commands.remove(command)
-            if command.is_admin_request and command.state == DONE:
+            is_time = command.fault is None and command.operation == ADMIN_SET_TIME
+            if command.is_admin_request and command.state == DONE and not is_time:
                 continue  # a fault shows in the topology view and in the events
             kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
             self._notices.append((kind, "%s: %s" % (command.words, command.text)))
@@ -217,6 +220,10 @@ class Presenter:
             "delete", None, read_key(typed_key), [], self._link.now_ms()
         )
         self._commands.append(command)
+
+    def do_set_time(self) -> None:
+        """Give the cluster the time of day of the host that serves the page."""
+        self._commands.append(self._link.client.set_time(time.time(), self._link.now_ms()))
 
     def do_fault(self, words: str) -> None:
         """Inject a fault in command line syntax, such as "kill 3". Only for simulated nodes."""

@@ -60,7 +60,8 @@ def pack(archive: Path, ours: Iterable[str], others: Iterable[str]) -> None:
             files[str(file)] = Path(file.locate())
     with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED, compresslevel=9) as pack:
         for name, file in files.items():
-            if file.suffix in KINDS and file.is_file():
+            is_zone = name.startswith("tzdata/zoneinfo/") and not file.suffix
+            if (file.suffix in KINDS or is_zone) and file.is_file():
                 pack.write(file, name)
 
 

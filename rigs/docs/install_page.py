@@ -18,7 +18,7 @@ PAGE = ROOT / "tools" / "install"
 OURS = ("boot.py", "tools/boards", "tools/cluster", "tools/install")
 # Packages that tools/boards imports. esptool cannot be imported without those of its command line.
 PACKAGES = ("esptool", "mpremote", "pyserial", "esp-pylib", "intelhex")
-PACKAGES += ("rich-click", "click", "rich")
+PACKAGES += ("rich-click", "click", "rich", "tzdata")
 
 
 def make(folder: Path) -> None:

@@ -11,6 +11,7 @@ are checked, in addition to those of every run:
     api watch       A watcher that has nothing to yield agrees with its node's store.
     api clock       `clock_ms` steps back and jumps only as documented, and all nodes agree on it
                     once the faults have ended.
+    api time        See rigs.fuzz.time_runs.
     api lock        No task enters a lock while another is inside, unless that one has been paused
                     beyond the margin. Tokens increase. A cancellation from outside stays one.
     api fence       An `update` with a lock is not applied once a later holder has entered, and
@@ -50,6 +51,7 @@ from raftnow.tools.sim.holders import TTLS_MS, Holder
 from raftnow.tools.sim.linearizability import NotLinearizable, Read, Write, check
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
+from rigs.fuzz.time_runs import TimeChecker
 
 _TURN_US = 5000  # between two turns of an app's event loop, so the store can change at each await
 _SAMPLE_US = 5 * _TURN_US  # between two readings of a clock
@@ -58,9 +60,11 @@ _CONTENTION_MS = 6000  # of calls in quick succession, summed over all nodes
 _JUMP_MS = 1000
 _CLOCK_SETTLES_MS = 2000  # a clock may pause for a second
 _CLOCK_ERROR_MS = 25  # the delay of a frame, and the drift during a few heartbeats
+_SET_TIME_S = 5  # the mean time between two calls of `set_time` in the cluster
 _EPHEMERAL_S = 2
 _QUORUM_MS, _ONLINE_MS = 2000, 4000  # as in the docstrings of `has_quorum` and `online`
 _ELECTION_MS = 3000
+_SPREAD_MS = 15_000  # a follower's pause and the leader's, twice, because frames can collide
 
 _LOCK, _FENCED, _EPHEMERAL = "pump", "fenced", "here"
 _PREFIX = "api/"
@@ -88,6 +92,7 @@ class _ApiApp:
         self._tasks = self._callers + [
             self._loop.create_task(self._watch(*one)) for one in self._watchers
         ]
+        self.start(self._set_time_at_random())
         if node.holder is not None:
             self.start(node.holder.run(self.cluster))
 
@@ -130,6 +135,14 @@ class _ApiApp:
             with contextlib.suppress(Unavailable, Indeterminate, Rejected, TimeoutError):
                 await asyncio.wait_for(self._one_call(), timeout_s)
             await asyncio.sleep(random.expovariate(1 / self._world.pause_s))
+
+    async def _set_time_at_random(self) -> None:
+        world = self._world
+        random = Random("%d/api time %d %d" % (world.seed, *self._boot))
+        while True:
+            await asyncio.sleep(random.expovariate(1 / _SET_TIME_S / len(world.nodes)))
+            if world.are_apps_calling:
+                await world.time_checker.set_time(self.cluster, random)
 
     async def _one_call(self) -> None:
         cluster, random, write = self.cluster, self._random, self._write
@@ -402,6 +415,7 @@ class ApiWorld(World):
         tickets: What `add(_TICKET)` has returned.
         leaders: The ids of the nodes that have led.
         clocks_differ: True once local clocks may have moved apart by a second.
+        time_checker: The check of the time of day.
     """
 
     nodes: dict[int, _ApiNode]
@@ -415,6 +429,7 @@ class ApiWorld(World):
         self.writes: list[Write] = []
         self.tickets: list[int] = []
         self.clocks_differ = False
+        self.time_checker = TimeChecker(self)
         self.leaders: set[int] = set()
         self._fenced = None  # the value of _FENCED at the last turn
         options["settings"] = options["settings"] | {"ephemeral_s": _EPHEMERAL_S}
@@ -441,6 +456,7 @@ class ApiWorld(World):
 
     def _shift_clock(self, node: SimulatedNode, ms: float) -> None:
         self.clocks_differ = True
+        self.time_checker.jumped_s += abs(ms) / 1000
         super()._shift_clock(node, ms)
 
     def _turn(self, _=None) -> None:
@@ -451,6 +467,7 @@ class ApiWorld(World):
                 if self.now_us % _SAMPLE_US == 0:
                     node.cluster_ms()
                     node.check_leader()
+                    self.time_checker.check(node, node.cluster)
                 node.turned_us = self.real_us()
                 if node.app.turn():
                     self._wake(node)
@@ -467,6 +484,7 @@ class ApiWorld(World):
         self.pause_s = 0.01  # under faults, few calls succeed, and fewer overlap
         self.run(_CONTENTION_MS // len(self.nodes))
         self.are_apps_calling = False
+        self.time_checker.note_kept()
         self._cut_off_a_node()
         self.run(_CLOCK_SETTLES_MS)
         settle(self)
@@ -477,6 +495,7 @@ class ApiWorld(World):
 
         demand(self, is_finished, "the result of each call, and the last value of each watcher")
         self._check_clocks()
+        self._check_time_of_day()
         if len(set(self.tickets)) < len(self.tickets):
             raise self.violation("api tickets", "add has returned %s" % sorted(self.tickets))
         self._check_history()
@@ -568,6 +587,16 @@ class ApiWorld(World):
         times = {node.id: node.cluster_ms() for node in free}
         if any(difference(a, b) > _CLOCK_ERROR_MS for a in times.values() for b in times.values()):
             raise self.violation("api clock", "the clocks of the nodes differ: %s" % times)
+
+    def _check_time_of_day(self) -> None:
+        def has_spread() -> bool:
+            is_free = all(node.busy_until_us <= self.now_us for node in nodes)
+            return is_free and self.time_checker.has_spread([node.cluster for node in nodes])
+
+        nodes = list(self.nodes.values())
+        if not self.run_until_true(has_spread, _SPREAD_MS):
+            times = {node.id: node.cluster.time() for node in nodes}
+            raise self.violation("api time", "the most recent setting has not spread: %s" % times)
 
     def _check_history(self) -> None:
         """Check the history in which the apps' calls replace what their nodes made of them."""

@@ -1,4 +1,4 @@
-"""The hardware of on_board.py: that of rigs/costs, plus ESP-IDF's memory, Wi-Fi, MQTT and I2C."""
+"""The hardware of on_board.py: that of rigs/costs, plus ESP-IDF's memory, sockets and I2C."""
 
 import sys
 
@@ -40,6 +40,9 @@ class WLAN:
     def isconnected(self):
         return WLAN.is_connected
 
+    def ifconfig(self):
+        return "10.0.0.2", "255.0.0.0", "10.0.0.1", "10.0.0.1"
+
 
 class StubSocket:
     """The socket to a broker that accepts the connection, and answers each ping."""
@@ -57,6 +60,25 @@ class StubSocket:
     def recv(self, size):
         data, self.unread = self.unread, b""
         return data
+
+
+class StubUdpSocket(StubSocket):
+    """The socket to a DNS server or a time server, for which it is always 2026-01-01."""
+
+    def __init__(self):
+        self.unread = b""
+
+    def send(self, data):
+        if len(data) == 48:
+            self.unread = b"\x24\2" + bytes(22) + data[40:] + b"\xed\x00\x37\x80\0\0\0\0" * 2
+        else:
+            answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x0a\0\0\1"
+            self.unread = data[:2] + b"\x81\x80\0\1\0\1" + data[8:] + answer
+        return len(data)
+
+
+def _socket(family=2, kind=1):
+    return StubSocket() if kind == 1 else StubUdpSocket()
 
 
 class Poller:
@@ -94,5 +116,6 @@ def install():
     modules["machine"].I2C, modules["machine"].Pin = I2C, nothing
     modules["network"].WLAN = WLAN
     modules["select"] = Fake(poll=Poller, POLLIN=1, POLLOUT=4)
-    modules["socket"] = Fake(socket=StubSocket, getaddrinfo=lambda *address: [[address]])
+    modules["socket"] = Fake(socket=_socket, getaddrinfo=lambda *address: [[address]])
+    modules["socket"].AF_INET, modules["socket"].SOCK_STREAM, modules["socket"].SOCK_DGRAM = 2, 1, 2
     return disk

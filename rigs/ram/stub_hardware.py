@@ -77,7 +77,7 @@ def put_modules(mac, journal, espnow_class, ipoll, idf_bytes=0):
             reset_cause=lambda: 1,
             reset=_restart,
             WDT=Fake(feed=lambda: None),
-            RTC=Fake(memory=lambda *data: b""),
+            RTC=Fake(memory=lambda *data: b"", datetime=nothing),
             Timer=Fake(PERIODIC=1, init=nothing, deinit=nothing),
             Pin=None,
             freq=nothing,

@@ -7,7 +7,7 @@ import runpy
 import pytest
 
 import raftnow
-from raftnow.raft.message import FIRST_CLIENT_ID, OPEN_SESSION, RESULT, STATUS
+from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT, STATUS
 from raftnow.raft.sessions import SESSIONS_MAX, client_name
 from raftnow.tools import connect
 from raftnow.tools.build import ROOT
@@ -99,7 +99,7 @@ def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
         await cluster.sleep(3)
 
     run(script)
-    assert len(statuses) == 1
+    assert len([one for one in statuses if one.dst != EVERYONE]) == 1  # not the time of day
 
 
 def test_calls_fail_over_when_the_leader_dies(demo):
@@ -146,7 +146,7 @@ def test_calls_use_only_the_chosen_node(demo):
         assert await cluster.get(2) == 34 and cluster.last_write.node == 3
 
     run(script, node=3)
-    assert {one.src for one in results + statuses if one.dst >= FIRST_CLIENT_ID} == {3}
+    assert {one.src for one in results + statuses if FIRST_CLIENT_ID <= one.dst < EVERYONE} == {3}
 
 
 def test_cancelled_write_is_not_sent_again(demo):

@@ -2,6 +2,7 @@
 
 import gc
 import re
+from datetime import datetime
 from pathlib import Path
 from random import Random
 
@@ -407,6 +408,7 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world, _ = runs(source.replace('"fan"', '"node1"'))  # the only node runs the greenhouse's fan
     world.propose(1, set_command("temp/node1", 35.5))  # too warm for the greenhouse
     world.run(1500)
+    world.set_time(int(datetime(2026, 6, 1, 6).timestamp()))  # for the irrigation
     world.set_input(1, 34, 1)  # the knob of the thermostat
     world.set_input(1, 0, 1)  # the button of the lamp and of the quiz buzzer
     chip = world.nodes[1].platform.chip

@@ -110,6 +110,9 @@ class DriverNode:
     def clock_ms(self):
         return self.testbed.now_ms
 
+    def set_rtc(self, ms):
+        self.rtc_offset_ms = ms - self.testbed.now_ms
+
     def random_below(self, n):
         return self.number * 40 % n
 
@@ -125,7 +128,7 @@ class DriverNode:
     def random_bytes(self, n):
         """Return `n` deterministic bytes that differ between calls, nodes and boots."""
         self.drawn += 1
-        return bytes([self.number, self.boots, self.drawn & 0xFF] + [0] * (n - 3))
+        return bytes([self.number, self.boots, self.drawn & 0xFF] + [0] * (n - 3))[:n]
 
     def off(self):
         self.driver = None

@@ -142,3 +142,9 @@ def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     monkeypatch.setattr(view, "has_screen", lambda: False)
     ended = CliRunner().invoke(cli.app, ["replay", str(tmp_path / "x")])
     assert ended.exit_code == 1 and "--lines" in ended.stderr
+
+
+def test_menu_sets_the_time_of_day(recorded, qtbot):
+    recorded.actions_by_name["clock"].trigger()
+    done = "set the time of day: node 1 has it"
+    qtbot.waitUntil(lambda: any(done in event.text for event in recorded.model.events))

@@ -493,6 +493,27 @@ def test_examples_with_peripherals_run_on_micropython(name):
     assert ", up" in console and "Error" not in console
 
 
+def test_time_from_the_host_reaches_the_app_and_the_rtc(tmp_path):
+    (tmp_path / "app.py").write_text("""
+import asyncio, time
+
+async def main(cluster):
+    while cluster.time() is None:
+        await asyncio.sleep(0.05)
+    print("epochs", (cluster.time() - time.time() + 1) // 10)
+    try:
+        time.localtime(cluster.time())
+    except ValueError as error:
+        await cluster.set("error", str(error))
+""")
+    with VirtualCluster("clock", nodes=1, app=tmp_path / "app.py") as running:
+        with Link.to(running.cluster) as link:
+            link.set_time(WAIT_S)
+            assert link.run(lambda: "error" in link.stores().get(1, (0, {}))[1], WAIT_S)
+            assert "use cluster.localtime" in link.stores()[1][1]["error"]
+        assert "epochs 94668480" in running.boards.log("node1").read_text()
+
+
 def test_slow_step_of_the_node_is_not_blamed_on_an_app_that_has_just_started():
     source = """
 import asyncio, time

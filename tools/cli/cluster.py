@@ -26,6 +26,7 @@ from raftnow.tools.cli.common import (
 
 group = typer.Typer()
 members = typer.Typer(no_args_is_help=True)
+clock = typer.Typer(no_args_is_help=True)
 Node = Annotated[str, typer.Argument(help="The id or name of a node.")]
 ADMIN_TIMEOUT_S = 10
 REPAIR_TIMEOUT_S = 60
@@ -68,6 +69,23 @@ def transfer(node: Node, cluster: ClusterFile = ""):
         except ValueError as error:
             fail(error)
     echo("%s is the leader" % node_label(node_id, link.client.names.get(node_id)))
+
+
+@clock.command("set")
+def set_time(cluster: ClusterFile = ""):
+    """Give the cluster this host's time of day.
+
+    It lasts as long as one node stays awake. 'raftnow status' shows it.
+    """
+    from raftnow.tools.cluster.status import ask_time, time_line
+
+    with connect(cluster) as link:
+        try:
+            node_id = link.set_time(ADMIN_TIMEOUT_S)
+        except ValueError as error:
+            fail(error)
+        found = ask_time(link, node_id, ClusterConfig.load(cluster).timezone)
+    echo(time_line(found) if found else "the time is set")
 
 
 def send_admin_request(what, about, cluster):
@@ -202,4 +220,5 @@ def _list(boards):
     return ", ".join(str(board.id or "the collector") for board in boards)
 
 
+group.add_typer(clock, name="time", help="Set the cluster's time of day.")
 group.add_typer(members, name="cluster", help="Change the cluster's nodes, channel or secret.")

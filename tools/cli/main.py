@@ -42,6 +42,7 @@ SECTIONS = {
         "status": "cluster",
         "app": "apps",
         "radio": "cluster",
+        "time": "cluster",
         "transfer": "cluster",
         "cluster": "cluster",
         "fault": "faults",

@@ -1,5 +1,6 @@
 """The `raftnow status` report: the leader, each node's state, and problems with advice."""
 
+import time
 from datetime import timedelta
 
 from raftnow.firmware.node.admin import (
@@ -8,6 +9,7 @@ from raftnow.firmware.node.admin import (
     GATEWAY_STATUS,
     MEMBERS,
     NEIGHBOURS,
+    TIME,
     WEAR,
 )
 from raftnow.host_ui.client import gateway_status
@@ -16,6 +18,8 @@ from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.names import MEMBER_NAMES
 from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.time_of_day import NodeTime, local_datetime
 from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import LOW_MEMORY, node_label
@@ -33,6 +37,7 @@ WEAK_DBM = -85  # slightly below this RSSI, most of the leader's frames are lost
 LOSS_HIGH = 0.2  # above this loss rate, a node starts spurious elections
 LOSS_FRAMES = 40  # with fewer frames, the loss rate is not assessed
 BEHIND = 16  # entries; in a busy cluster, a healthy node may lag by up to this many
+CLOSE_S = 3  # a smaller difference from this host's clock is not worth mentioning
 
 HEALTHY = "healthy"
 DEGRADED = "degraded"
@@ -50,7 +55,8 @@ def collect(cluster, seconds=LISTEN_S):
     Returns:
         A JSON-serializable dict. `state` is HEALTHY, DEGRADED (available, but with problems) or
         DOWN (no leader, so no writes). `problems` lists each problem with advice. `locks` and
-        `ephemeral_keys` map each name to the id of the node that holds it.
+        `ephemeral_keys` map each name to the id of the node that holds it. `time` is the result
+        of `ask_time`.
 
     Raises:
         LinkError: The cluster is unreachable from this host.
@@ -100,6 +106,8 @@ def collect(cluster, seconds=LISTEN_S):
         for node_id in reachable:
             for part in (WEAR, APP_STATUS):
                 link.read(node_id, PART_S, STALE, part)  # the responses update the model
+        asked = leader or min(reachable, default=None)
+        counts["time"] = asked and ask_time(link, asked, cluster.timezone)
         counts["diverged"] = [
             node_id for node_id in reachable if link.read(node_id, PART_S, STALE, CORRUPTION).values
         ]
@@ -116,6 +124,33 @@ def collect(cluster, seconds=LISTEN_S):
     if leader is not None and model.nodes[leader].silent:
         leader = None
     return build_summary(model, leader, members, counts, now_ms, cluster.names)
+
+
+def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
+    """Return the time of day of a node as a JSON-serializable dict, or None if it does not answer.
+
+    `unix_s` is None if the time is unknown. Otherwise there are also the fields of NodeTime,
+    `local` (the time as text in `zone`), and `ahead_s` (by how much it is ahead of this host).
+    """
+    reading = link.read(node_id, READ_S, STALE, TIME)
+    found = reading.values_as(NodeTime)
+    if found is None:
+        return {"unix_s": None} if reading.state == DONE else None
+    local = local_datetime(found.unix_s, zone).strftime("%Y-%m-%d %H:%M:%S %Z")
+    return found._asdict() | {"local": local, "ahead_s": round(found.unix_s - time.time())}
+
+
+def time_line(found: dict) -> str:
+    """Format the result of `ask_time` as one sentence."""
+    if found["unix_s"] is None:
+        return "the time of day is unknown: 'raftnow time set' sets it"
+    source = {"host": "a host", "app": "the app of node %s" % found["node"]}.get(found["source"])
+    age = timedelta(seconds=round(found["age_s"]))
+    text = "the time is %s, set by %s %s ago" % (found["local"], source or found["source"], age)
+    if abs(found["ahead_s"]) > CLOSE_S:
+        side = "ahead of" if found["ahead_s"] > 0 else "behind"
+        text += ", and %s %s this host's" % (timedelta(seconds=abs(found["ahead_s"])), side)
+    return text
 
 
 def _leader(link: Link, model: Model) -> int | None:
@@ -406,6 +441,8 @@ def lines(status):
     gateway = status.get("gateway")
     if gateway and not gateway["what"]:
         yield gateway_status.line(gateway)
+    if status.get("time"):
+        yield time_line(status["time"])
     if status.get("dropped_frames"):
         text = "the collector dropped %d overheard frames, for which its serial line is too slow"
         yield text % status["dropped_frames"]

@@ -291,6 +291,7 @@ class SimulatedPlatform:
         self.chip = FakeChip(node.mac, node.hands, node.rtc, lambda: node.now_us, self._later)
         self.chip.sleep_ms = self._sleep_ms
         self.chip.runner, self.chip.i2c = self._runner, node.i2c
+        self.chip.rtc_time = node.rtc_time
         self.chip.random, self.chip.on_output = node.app_random, node.set_output
         self.chip.settings["high_pins"] = [
             pin for pin, output in node.outputs.items() if output.get("level") == 1

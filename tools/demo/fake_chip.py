@@ -23,6 +23,7 @@ from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
 
 from raftnow.firmware.api.runner import BLOCKED, INTERRUPTS_MAX, LOCK_OVERDUE, WATCH_MS, Runner
+from raftnow.firmware.services.time_of_day import check_board_time
 from raftnow.tools.demo import framebuf
 from raftnow.tools.demo.part_names import name_in_caller
 
@@ -65,6 +66,7 @@ class FakeChip:
         on_output: Called with the message of `tell` after an output has changed.
         sources: The app, in which parts get their names.
         i2c: The user's I2C devices, by address.
+        rtc_time: Once the RTC has been set, its "offset_us" from `ticks_us`.
         runner: The supervisor of the app, if there is one.
         sleep_ms: Implements time.sleep_ms and time.sleep.
     """
@@ -83,6 +85,7 @@ class FakeChip:
         self.on_output: Callable[[dict], object] = lambda message: None
         self.sources: dict[str, bytes] = {}
         self.i2c: dict[int, Any] = {}
+        self.rtc_time: dict[str, int] = {}
         self.runner: Runner | None = None
         self.sleep_ms: Callable[[int], object] = lambda ms: self.sleep_us(1000 * ms)
         self.settings: dict = {}
@@ -278,7 +281,7 @@ class Modules:
         )
         # The fake is built on that `utime`. For the app, both names are the same module.
         self._loaded["utime"] = self.load("time")
-        self._loaded["time"].sleep_ms = chip.sleep_ms
+        _as_for_apps(self._loaded["time"], chip)
 
     def load(self, name: str) -> Any:
         """Import and return the module `name`. Exceptions from its code propagate."""
@@ -342,6 +345,17 @@ class Modules:
 
     def _print(self, *values, sep=" ", end="\n", **options):
         self._on_output(sep.join(map(str, values)))
+
+
+def _as_for_apps(clock: Any, chip: FakeChip) -> None:
+    """Change the fake module `time` as firmware.board.app_time changes the real one."""
+    convert = clock.gmtime
+
+    def gmtime(*seconds: int):
+        check_board_time(*seconds)
+        return convert(*seconds)
+
+    clock.sleep_ms, clock.gmtime, clock.localtime = chip.sleep_ms, gmtime, gmtime
 
 
 def _compile_app(source: bytes, file: str) -> CodeType:

@@ -33,7 +33,7 @@ def gateway_settings_at(broker: str) -> dict:
         what = "cannot find the broker %s (%s): write user:password@address"
         raise DemoError(what % (broker, error)) from None
     user = {"user": parts.username, "password": parts.password or ""} if parts.username else {}
-    return gateway_settings(address, port, **user)
+    return gateway_settings(address, port, ntp_server="", **user)
 
 
 class HostStream:
@@ -91,5 +91,10 @@ class SimulatedRouter:
     def make_room(self):
         pass
 
-    def connect(self, host, port):
+    def dns_server(self):
+        raise OSError("simulated nodes have no Internet")
+
+    def connect(self, host, port, is_udp=False):
+        if is_udp:
+            raise OSError("simulated nodes have no Internet")
         return HostStream(host, port)

@@ -6,6 +6,7 @@
 It also runs in a browser, so it uses no threads or sockets.
 """
 
+import time
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -14,10 +15,11 @@ from random import Random
 
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
+from raftnow.firmware.services.time_of_day import END_S, FIRST_S, TimeOfDay
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
-from raftnow.raft.message import COMMITTED
+from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.apps import STEP_MS, SimulatedPlatform
 from raftnow.tools.demo.fake_chip import RTC_BYTES
@@ -51,6 +53,7 @@ class LiveNode(SimulatedNode):
         is_resetting: True while `power_off` stands for a reset.
         app_random: The source of the app's random numbers.
         rtc: The RTC memory, which survives a reset.
+        rtc_time: The RTC's time (FakeChip), which does too.
         crashes: Counts consecutive crashes.
         platform: Runs the app.
     """
@@ -65,6 +68,7 @@ class LiveNode(SimulatedNode):
         self.outputs: dict[int, dict] = {}
         self.app_random = Random("%d/app %d" % (self.world.seed, self.id))
         self.rtc = BytesIO(bytes(RTC_BYTES))
+        self.rtc_time: dict[str, int] = {}
         self.crashes = Crashes(self.identity.numbers)
         self.platform = SimulatedPlatform(self)
 
@@ -74,6 +78,9 @@ class LiveNode(SimulatedNode):
         from raftnow.tools.demo.gateway import SimulatedRouter
 
         return SimulatedRouter(self)
+
+    def set_rtc(self, ms: int) -> None:
+        self.rtc_time["offset_us"] = 1000 * ms - self.time_us
 
     def run_app(self, driver):
         """Run one step of the app."""
@@ -174,6 +181,16 @@ class AppWorld(World):
                 if node.alive:  # the app may have restarted the node, or put it to sleep
                     self._wake(node)
 
+    def set_time(self, unix_s: int) -> None:
+        """Set the time of day of all running nodes, as a host that reaches each of them would."""
+        for node in self.alive():
+            set_time = partial(node.service(TimeOfDay).set, FIRST_CLIENT_ID, unix_s - FIRST_S)
+            self._call(node, lambda driver, call=set_time: call())
+
+    def _set_time_of_host(self, _=None) -> None:
+        if FIRST_S <= time.time() < END_S:
+            self.set_time(round(time.time()))
+
     # Power
 
     def kill(self, node_id: int, lasts_s: float = 0) -> None:
@@ -183,6 +200,7 @@ class AppWorld(World):
         self.nodes[node_id].outputs.clear()  # it may be in the middle of a reset
         self.crash(node_id)
         self.nodes[node_id].rtc = BytesIO(bytes(RTC_BYTES))
+        self.nodes[node_id].rtc_time.clear()
         if lasts_s:
             self._return_after(node_id, 1000 * lasts_s)
 
@@ -229,7 +247,7 @@ class AppWorld(World):
 
 
 class LiveWorld(AppWorld):
-    """A simulated cluster that follows real time.
+    """A simulated cluster that follows real time. It starts with the host's time of day.
 
     Args:
         cluster: The cluster's configuration.
@@ -276,6 +294,7 @@ class LiveWorld(AppWorld):
             node.random_range = random_range
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last one chosen
         self.at(self.now_us, self._write_first_values, NO_APP)
+        self.at(1000 * spread_ms, self._set_time_of_host, None)
 
     @property
     def example(self) -> str:

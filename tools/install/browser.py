@@ -16,6 +16,7 @@ from pyodide.ffi import run_sync, to_js
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.time_of_day import host_zone_name
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, firmware, flash, images
 from raftnow.tools.boards.ports import Port
@@ -83,8 +84,10 @@ class Installer:
         build.compiled = compiled
 
     def begin(self, name):
-        """Create a cluster called `name`."""
-        return _run_and_report(lambda: _validate_and_save(flash.new_cluster(name)))
+        """Create a cluster called `name`, in the browser's time zone."""
+        cluster = flash.new_cluster(name)
+        cluster.timezone = host_zone_name(page.timezone)
+        return _run_and_report(lambda: _validate_and_save(cluster))
 
     def open(self, text):
         """Load a cluster file from its content, `text`."""

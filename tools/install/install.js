@@ -65,6 +65,7 @@ const page = {
     return response?.ok ? new Uint8Array(await response.arrayBuffer()) : null;
   },
   compile,
+  timezone: Intl.DateTimeFormat().resolvedOptions().timeZone,
 };
 
 async function start() {

@@ -402,6 +402,9 @@ class SimulatedNode:
     def random_bytes(self, n: int) -> bytes:
         return self.random.randbytes(n)
 
+    def set_rtc(self, ms: int) -> None:
+        """Do nothing: only apps read the RTC, and only the demo's nodes run them."""
+
     def free_heap(self) -> None:
         """Return None: a simulated node has no heap to measure."""
 

@@ -82,6 +82,7 @@ class Gateway(Appointer):
         replica, channels, neighbours: The node's parts of these names.
         settings: The settings of the gateway.
         router: The network that the broker is in.
+        random_bytes: That of the node's Hardware.
         nodes: As for Appointer.
 
     Its public attributes are for observers: the fuzzer counts with them which timers have expired.
@@ -94,17 +95,20 @@ class Gateway(Appointer):
         neighbours: "Neighbours",
         settings: "GatewaySettings",
         router: "Router",
+        random_bytes: "Callable[[int], bytes]",
         nodes: "Sequence[int]" = (),
     ):
         super().__init__(replica, channels, nodes)
         self._neighbours = neighbours
         self._settings = settings
         self._router = router
+        self._random_bytes = random_bytes
         self.writer = GatewayWriter(replica)
         self._review_ms = 0
         # State while this node is appointed.
         self._task = None  # the generator `run`
         self._is_joined = False  # to the router's network
+        self._sntp = None  # the generator that sets the time, while it is in the router's network
         self.retry_at_ms = 0  # when to retry after a failure
         self._since_ms = 0  # when it became active
         self.own_report = None  # its report to the leader
@@ -115,6 +119,8 @@ class Gateway(Appointer):
         """Advance the gateway without blocking, and return when to do that again (ms)."""
         if self._task is not None:
             self._advance(self._task, now_ms)
+        if self._sntp is not None:
+            next(self._sntp)
         if now_ms >= self._review_ms:
             self._review(now_ms)
         if self._task is None:
@@ -190,12 +196,24 @@ class Gateway(Appointer):
             yield from self._join()
             self._is_joined = True
             yield from self._wait(self.is_appointed, _CONNECT_MS)  # the scan has left us behind
+            self._start_sntp()
             while self.is_appointed():
                 yield from self._catch_up()
                 yield from self.run_connection()
         finally:
             self._is_joined = False
+            if self._sntp is not None:
+                self._sntp.close()
+                self._sntp = None
             self._router.leave(self._channels.home)
+
+    def _start_sntp(self) -> None:
+        server = self._settings.ntp_server
+        if server:
+            self._router.make_room()  # for this module, which stays loaded
+            from raftnow.firmware.services.gateway.sntp import synchronise
+
+            self._sntp = synchronise(self.replica, self._router, server, self._random_bytes)
 
     def _catch_up(self):
         """Wait until everything that was committed before this call is applied."""

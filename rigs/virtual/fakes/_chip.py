@@ -25,6 +25,7 @@ settings = {}
 flash = None
 partitions = []  # (type, subtype, address, bytes, label)
 rtc = None
+rtc_time = {}  # "offset_us", once the RTC has been set. Unlike on a chip, a reset loses it
 supervisor = None
 router = None  # a file with the router's channel, if it has moved
 link = None

@@ -18,6 +18,8 @@ VALID_ARGUMENTS = {
     "get": ("key", "default"),
     "items": ("k",),
     "watch": ("key",),
+    "localtime": (1_780_315_200,),
+    "set_time": (1_780_315_200,),
     "lock": ("pump",),
 }
 ODD_VALUES = (

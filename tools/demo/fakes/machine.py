@@ -157,7 +157,7 @@ class Timer:
 
 
 class RTC:
-    """Memory that survives a reset, but not a power cut. The supervisor keeps it in a file."""
+    """The clock, and memory that survives a reset, but not a power cut."""
 
     def __repr__(self):
         return "<RTC>"
@@ -174,7 +174,10 @@ class RTC:
         store.seek(0)
         store.write(len(data).to_bytes(2, "little") + data)
 
-    def datetime(self):
+    def datetime(self, new=None):
+        if new is not None:
+            time._set_rtc(time.mktime(tuple(new[:3]) + tuple(new[4:7]) + (0, 0)) * 1000000 + new[7])
+            return None
         now = time.gmtime()
         return now[:3] + (now[6],) + now[3:6] + (time.time_ns() // 1000 % 1000000,)
 

@@ -5,6 +5,7 @@ wraparound. asyncio is imported before this module and uses the host's clock: it
 but its behaviour at the wraparound is not tested.
 """
 
+import _chip
 import utime as _host
 from micropython import const
 
@@ -65,11 +66,15 @@ def sleep_us(us):
 
 
 def time():
-    return _uptime_us() // 1000000
+    return time_ns() // 1000000000
 
 
 def time_ns():
-    return _uptime_us() * 1000
+    return (_host.ticks_us() + _chip.rtc_time.get("offset_us", -_start_us)) * 1000
+
+
+def _set_rtc(us):
+    _chip.rtc_time["offset_us"] = us - _host.ticks_us()
 
 
 def gmtime(seconds=None):

@@ -1,0 +1,207 @@
+"""The time of day, which the nodes keep in RAM and pass on to each other.
+
+A *setting* is what a source has said: "it is now this Unix time". A node keeps the most recent one
+that it knows of, and counts its *age* on its own clock. Their sum is the time. Neither is ever
+written to flash or to the log, or read from the RTC, because nobody could tell for how long the
+node was off: the time is unknown rather than wrong. It needs no quorum, and Raft never uses it.
+
+The leader broadcasts its setting. As in the Trickle algorithm (RFC 6206), another node sends its
+own only if it has not heard that one, or a newer one, for a while.
+
+    the status part TIME   setting, age in ms i64, and the sender's `seq` clock at that age u32
+    a setting              serial number u32, source u8, seconds since FIRST_S u32
+    the time zone          from FIRST_S on, for each period: its length u16 and its offset from UTC
+                           i8, both in quarters of an hour. The last period never ends
+
+Integers are big-endian, so settings can be compared as bytes.
+"""
+
+from struct import pack, unpack_from
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.replica import FROM_NODES, IDLE_MS
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.node.status import Status
+    from raftnow.raft.message import Message
+    from raftnow.raft.wire import Codec
+
+# The valid Unix times. Until 2055, they differ from all values of MicroPython's time.time().
+FIRST_S = const(1_735_689_600)  # 2025-01-01
+END_S = const(2_808_604_800)  # 2059-01-01; an admin request has 30 bits for seconds since FIRST_S
+BOARD_EPOCH_S = const(946_684_800)  # 2000-01-01, from which MicroPython counts on an ESP32
+
+SNTP = const(0)  # a source. The others are the id of a client, or that of an app's node
+SETTING = ">IBI"
+AGE = ">qI"
+AGE_AT = const(9)
+PERIOD = ">Hb"
+QUARTER_S = const(900)
+
+_PERIOD_SIZE = const(3)
+_SIZE = const(21)
+_SERIALS = const(1 << 30)
+_SOON_MS = const(100)  # this also limits the rate of a node's frames
+_LEADER_MS = const(2000)  # between two broadcasts of the leader
+_SILENCE_MS = const(5000)
+_STAGGER_MS = const(500)  # so that the first follower to speak can suppress the others
+_DAY_S = const(86_400)
+
+
+class TimeOfDay:
+    """One node's time of day.
+
+    Args:
+        replica, status, codec: The node's parts of these names.
+        zone: The time zone.
+        set_rtc: That of the node's Hardware.
+    """
+
+    due_ms = wakes_on = 0
+
+    def __init__(
+        self,
+        replica: "Replica",
+        status: "Status",
+        codec: "Codec",
+        zone: bytes,
+        set_rtc: "Callable[[int], object]",
+    ) -> None:
+        self._replica = replica
+        self._status = status
+        self._codec = codec
+        self._zone = zone
+        self._set_rtc = set_rtc
+        self._setting = b""  # empty while the time is unknown
+        self._set_at_ms = 0  # when the setting was made, on this node's clock
+        self._send_ms = 0
+        replica.route(codes.STATUS, FROM_NODES, self._on_status)
+        replica.on_poll(admin.TIME, self._encode)
+        replica.on_admin(admin.ADMIN_SET_TIME, self.set)
+
+    def unix_ms(self) -> int | None:
+        """Return the Unix time in ms, or None if it is unknown."""
+        if not self._setting:
+            return None
+        _, _, seconds = unpack_from(SETTING, self._setting)
+        unix_ms = 1000 * (FIRST_S + seconds) + self._replica.now_ms() - self._set_at_ms
+        return unix_ms if 1000 * FIRST_S <= unix_ms < 1000 * END_S else None
+
+    def localtime(self, unix_s: int) -> tuple[int, int, int, int, int, int, int, int]:
+        """Convert a valid Unix time to the tuple of MicroPython's time.localtime."""
+        seconds = unix_s - FIRST_S
+        quarters, offset = seconds // QUARTER_S, 0
+        for at in range(0, len(self._zone), _PERIOD_SIZE):
+            length, offset = unpack_from(PERIOD, self._zone, at)
+            quarters -= length
+            if quarters < 0:
+                break
+        days, seconds = divmod(seconds + QUARTER_S * offset, _DAY_S)
+        days += 366  # since 2024-01-01, a Monday in a leap year
+        year = 2024 + 4 * days // 1461  # until 2100, four years have 1461 days
+        yearday = day = 4 * days % 1461 // 4 + 1
+        month = 1
+        for length in 31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30:
+            if day <= length:
+                break
+            month, day = month + 1, day - length
+        return (
+            year,
+            month,
+            day,
+            seconds // 3600,
+            seconds // 60 % 60,
+            seconds % 60,
+            days % 7,
+            yearday,
+        )
+
+    def set(self, source: int, seconds: int, ago_ms: int = 0) -> None:
+        """Make a new setting: by `source`, it was `seconds` after FIRST_S, `ago_ms` ago."""
+        now_ms = self._replica.now_ms()
+        serial = unpack_from(SETTING, self._setting)[0] + 1 if self._setting else 0
+        self._adopt(pack(SETTING, serial % _SERIALS, codes.id_of(source), seconds), now_ms - ago_ms)
+        self._send_ms = min(self._send_ms, now_ms + _SOON_MS)
+        self._replica.schedule(self, self._send_ms)
+
+    def on_peer(self, now_ms: int) -> None:
+        """As leader, send the time soon, because the node that was just heard may lack it."""
+        if self._setting and self._replica.raft.role == codes.LEADER:
+            self._send_ms = min(self._send_ms, now_ms + _SOON_MS)
+            self._replica.schedule(self, self._send_ms)
+
+    def tick(self, now_ms: int) -> int:
+        """Send the time if that is due, and return when it is next due (ms)."""
+        if not self._setting:
+            return now_ms + IDLE_MS
+        if now_ms >= self._send_ms:
+            raft = self._replica.raft
+            # A follower tells only its leader, or all other nodes would have to verify it.
+            dst = codes.EVERYONE if raft.leader in (raft.id, codes.NOBODY) else raft.leader
+            self._status.send(dst, 0, admin.TIME, self._encode(), 0, now_ms)
+            self._send_ms = now_ms + (_LEADER_MS if raft.role == codes.LEADER else _SILENCE_MS)
+        return self._send_ms
+
+    def _encode(self) -> bytes:
+        now_ms = self._replica.now_ms()
+        age = pack(AGE, now_ms - self._set_at_ms, self._codec.clock(now_ms))
+        return self._setting + age if self._setting else b""
+
+    def _on_status(self, message: "Message") -> None:
+        """Follow the sender's setting, unless ours is more recent."""
+        if message.part != admin.TIME or len(message.data) != _SIZE:
+            return
+        raft = self._replica.raft
+        setting = bytes(message.data[:AGE_AT])
+        age_ms, encoded_ms = unpack_from(AGE, message.data, AGE_AT)
+        if message.seq < encoded_ms or not 0 <= age_ms < 1000 * END_S:
+            return  # the sender has begun a new epoch meanwhile, or is faulty
+        # A fresh frame has left at most `late_ms` ago, but may have been queued for longer.
+        latest_ms = raft.now_ms - age_ms - (message.seq - encoded_ms)
+        late_ms = raft.settings.election_max_ms
+        if setting == self._setting:
+            # Correct only what the frame's delay cannot explain, so that delays do not add up.
+            at_ms = min(max(self._set_at_ms, latest_ms - late_ms), latest_ms)
+            if at_ms != self._set_at_ms and raft.role != codes.LEADER:
+                self._adopt(setting, at_ms)
+        else:
+            # If the ages are too close to tell, the serial numbers show which one followed.
+            is_close = abs(latest_ms - self._set_at_ms) < 3 * late_ms
+            is_newer = setting > self._setting if is_close else latest_ms > self._set_at_ms
+            if is_newer or not self._setting:
+                self._adopt(setting, latest_ms)
+        if raft.role == codes.LEADER:
+            self.on_peer(raft.now_ms)
+        elif setting == self._setting:
+            self._send_ms = raft.now_ms + _SILENCE_MS + raft.random_below(_STAGGER_MS)
+            self._replica.schedule(self, self._send_ms)
+
+    def _adopt(self, setting: bytes, at_ms: int) -> None:
+        self._setting, self._set_at_ms = setting, at_ms
+        unix_ms = self.unix_ms()
+        if unix_ms is not None:
+            self._set_rtc(unix_ms - 1000 * BOARD_EPOCH_S)
+
+
+def check_board_time(seconds: int | None = None) -> None:
+    """Raise ValueError if the argument of a board's time.localtime looks like a Unix time."""
+    if seconds is not None and seconds >= FIRST_S:
+        text = "%d is a Unix time, but the module time counts from 2000: use cluster.localtime"
+        raise ValueError(text % seconds)
+
+
+def check_unix_time(seconds: int) -> None:
+    """Raise TypeError or ValueError unless `seconds` is a valid Unix time."""
+    if type(seconds) is not int:
+        raise TypeError("a time must be an int of Unix seconds: a board's floats are too inexact")
+    if not FIRST_S <= seconds < END_S:
+        raise ValueError(
+            "%d is not a Unix time from 2025 to 2058. A board's time.time() and time.mktime() count"
+            " from 2000: add %d" % (seconds, BOARD_EPOCH_S)
+        )

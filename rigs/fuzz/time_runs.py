@@ -1,0 +1,101 @@
+"""The time of day in the runs of rigs.fuzz.api_runs, in which apps now and then set it.
+
+    api time   `time()` is None, or within the documented bound of a time that was set. Once it is
+               known, it stays so until the node restarts. After the faults, all nodes have the most
+               recent setting that any of them had kept.
+
+The settings are a day apart, so a node's time shows which one it follows.
+"""
+
+from typing import NamedTuple
+
+from raftnow.firmware.api.cluster import Cluster
+from raftnow.firmware.services.time_of_day import FIRST_S
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.world import World
+
+_DAY_S = 86_400
+_DAYS = 12_000
+# As in docs/how-to/time-of-day.md.
+_HANDOVER_S = 0.3
+_CLOSE_S = 1
+_AGREE_S = 1
+_BURST_S = 0.05  # in a burst of frames, a node's `seq` runs ahead of its clock
+
+
+class _Setting(NamedTuple):
+    """A call of `set_time`, and the world's time, boots and clock jumps at that moment."""
+
+    unix_s: int
+    at_s: float
+    boots: int
+    jumped_s: float
+
+
+class TimeChecker:
+    """The check of one `world`.
+
+    Attributes:
+        jumped_s: The sum of all jumps of the nodes' clocks, which the bound does not cover.
+    """
+
+    def __init__(self, world: World) -> None:
+        self.jumped_s = 0.0
+        self._world = world
+        self._settings: dict[int, _Setting] = {}  # by their day since FIRST_S
+        self._followed: dict[tuple[int, int], _Setting] = {}  # by (node id, boot)
+        self._kept: _Setting | None = None
+
+    async def set_time(self, cluster: Cluster, random) -> None:
+        """Set the time to noon of a day that has not been used, earlier or later than the last."""
+        day = random.randrange(_DAYS)
+        if day not in self._settings:
+            unix_s = FIRST_S + _DAY_S * day + _DAY_S // 2
+            self._settings[day] = _Setting(unix_s, self._now_s(), self._boots(), self.jumped_s)
+            await cluster.set_time(unix_s)
+
+    def check(self, node: SimulatedNode, cluster: Cluster) -> None:
+        """Check the time that the app of `node` sees now. Raises Violation."""
+        unix_s, boot = cluster.time(), (node.id, node.boots)
+        if unix_s is None:
+            if boot in self._followed:
+                raise self._world.violation("api time", "node %d has lost the time" % node.id)
+            return
+        setting = self._settings.get((unix_s - FIRST_S) // _DAY_S)
+        if setting is None:
+            facts = "node %d has the time %d, which nobody has set" % (node.id, unix_s)
+            raise self._world.violation("api time", facts)
+        self._followed[boot] = setting
+        # The sum of all that the bound allows, on either side. `time()` rounds down.
+        error_s = unix_s - setting.unix_s - (self._now_s() - setting.at_s)
+        handovers = len(self._world.nodes) - 1 + self._boots() - setting.boots
+        drift_s = self._drift_s(setting) + _BURST_S
+        if not -drift_s - _HANDOVER_S * handovers - 1 <= error_s <= drift_s:
+            facts = "the time of node %d is wrong by %.2f s" % (node.id, error_s)
+            raise self._world.violation("api time", facts)
+
+    def note_kept(self) -> None:
+        """Remember the most recent setting of a running node. No node may lose power afterwards."""
+        kept = [self._followed.get((node.id, node.boots)) for node in self._world.alive()]
+        self._kept = max(filter(None, kept), key=lambda setting: setting.at_s, default=None)
+
+    def has_spread(self, clusters: list[Cluster]) -> bool:
+        """Return True if all agree on that setting, or on one that they cannot tell from it."""
+        if self._kept is None:
+            return True
+        times = [time for cluster in clusters if (time := cluster.time()) is not None]
+        if len(times) < len(clusters) or max(times) - min(times) > _AGREE_S:
+            return False
+        setting = self._settings[(times[0] - FIRST_S) // _DAY_S]
+        close_s = _CLOSE_S + _HANDOVER_S * len(clusters) + 2 * self._drift_s(setting)
+        return setting.at_s >= self._kept.at_s - close_s
+
+    def _drift_s(self, setting: _Setting) -> float:
+        age_s = self._now_s() - setting.at_s
+        return age_s * self._world.drift_ppm / 1e6 + self.jumped_s - setting.jumped_s
+
+    def _now_s(self) -> float:
+        return (self._world.now_us + self._world.skipped_us) / 1e6
+
+    def _boots(self) -> int:
+        return sum(node.boots for node in self._world.nodes.values())

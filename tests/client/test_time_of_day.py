@@ -1,0 +1,67 @@
+"""Time zones: the rules that the host works out, as a node applies them."""
+
+import random
+import time
+from datetime import datetime
+from unittest.mock import Mock
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from raftnow.firmware.config import Config
+from raftnow.firmware.services.time_of_day import END_S, FIRST_S, TimeOfDay
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
+
+# With the southern hemisphere, odd offsets, half an hour of daylight saving, and Ramadan.
+ZONES = """
+    UTC Europe/Berlin Europe/Dublin America/St_Johns America/Santiago America/Nuuk Asia/Kathmandu
+    Australia/Lord_Howe Pacific/Chatham Pacific/Kiritimati Etc/GMT+12 Africa/Casablanca Asia/Gaza
+"""
+
+
+@pytest.mark.parametrize("name", ZONES.split())
+def test_local_time_of_a_node_is_that_of_zoneinfo(name):
+    rules = Config(ClusterConfig.create("garden", [1], timezone=name).node_config(1)).zone_rules
+    service, zone = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock()), ZoneInfo(name)
+    moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
+    change = FIRST_S
+    for at in range(0, len(rules) - 3, 3):
+        change += 900 * int.from_bytes(rules[at : at + 2])
+        moments += [change - 1, change]
+    for unix_s in moments:
+        assert service.localtime(unix_s) == datetime.fromtimestamp(unix_s, zone).timetuple()[:8]
+
+
+@pytest.fixture
+def host_in_berlin(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "Europe/Berlin")
+        time.tzset()
+        yield patch
+    time.tzset()
+
+
+def test_new_cluster_has_the_zone_of_the_host_even_if_that_has_no_name(host_in_berlin):
+    assert ClusterConfig.create("garden", [1]).timezone == "Europe/Berlin"
+    host_in_berlin.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+    time.tzset()
+    assert host_zone_name() == ""
+    assert encode_zone.__wrapped__("") == encode_zone("Europe/Berlin")
+
+
+@pytest.mark.parametrize(
+    "name", ["Berlin", "Europe", "../etc/passwd", "/etc/localtime", "+1", "\0"]
+)
+def test_unknown_zone_is_rejected_with_an_example(name, tmp_path):
+    ClusterConfig.create("garden", [1], timezone=name).save(tmp_path / "cluster.toml")
+    with pytest.raises(ClusterError, match="timezone .* is unknown.*Europe/Berlin"):
+        ClusterConfig.load(tmp_path / "cluster.toml")
+
+
+@pytest.mark.parametrize("server", ["10.0.1", "10.0.0.256", "a..b", "ntp://a", "a:123", "."])
+def test_time_server_that_is_no_name_or_address_is_rejected(server, tmp_path):
+    gateway = {"wifi": "home", "broker": "10.0.0.5", "ntp_server": server}
+    ClusterConfig.create("garden", [1], gateway=gateway).save(tmp_path / "cluster.toml")
+    with pytest.raises(ClusterError, match="ntp_server must be like"):
+        ClusterConfig.load(tmp_path / "cluster.toml")

@@ -1,0 +1,261 @@
+"""The time of day as apps see it: where it comes from, how it spreads, and when it is unknown."""
+
+from struct import pack
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.services.time_of_day import BOARD_EPOCH_S, END_S, FIRST_S, TimeOfDay
+from raftnow.raft.message import STATUS
+from tests.portable.api.test_cluster import Nodes
+from tests.portable.network import raises
+from tests.portable.services.test_gateway import GatewayTestbed
+
+NOON = 1_780_315_200  # 2026-06-01 12:00 UTC
+HOUR = 3600
+
+
+class Clocks(Nodes):
+    """Three nodes that take long steps, because the time spreads in seconds."""
+
+    def __init__(self, **settings):
+        super().__init__(**settings)
+        self.testbed.step_ms = 10
+
+    def run(self, ms):
+        for left_ms in range(ms, 0, -1000):
+            self.testbed.frames = []
+            self.testbed.run(min(left_ms, 1000))
+
+    def set_time(self, node_id, seconds):
+        self.do(self[node_id].set_time(seconds))
+
+    def times(self):
+        return [self[node.number].time() for node in self.testbed.on()]
+
+    def restart(self, node_id):
+        self.testbed.boot(node_id)
+        self.start_app(node_id)
+
+
+def is_time(message):
+    return message.type == STATUS and message.part == admin.TIME
+
+
+def test_time_is_unknown_and_costs_no_frame_until_it_is_set():
+    nodes = Clocks()
+    nodes.testbed.run(2500)
+    assert nodes.times() == [None] * 3 and nodes[1].localtime() is None
+    assert not any([is_time(nodes.testbed.read(frame)) for _, frame in nodes.testbed.frames])
+
+
+def test_time_that_a_follower_sets_reaches_all_nodes_and_their_rtc():
+    nodes = Clocks()
+    set_ms = nodes.testbed.now_ms
+    nodes.set_time(nodes.follower(), NOON)
+    nodes.run(1500)
+    assert nodes.times() == [NOON + 1] * 3
+    assert nodes[1].localtime() == (2026, 6, 1, 12, 0, 1, 0, 152)
+    for node in nodes.testbed.on():
+        assert -30 <= node.rtc_offset_ms + set_ms - 1000 * (NOON - BOARD_EPOCH_S) <= 0
+
+
+def test_restarted_follower_has_the_time_before_the_next_periodic_broadcast():
+    nodes = Clocks()
+    nodes.set_time(nodes.leader(), NOON)
+    nodes.run(200)
+    nodes.restart(nodes.follower())
+    assert None in nodes.times()
+    nodes.run(500)
+    assert nodes.times() == [NOON] * 3
+
+
+def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all():
+    nodes = Clocks()
+    survivor = nodes.follower()
+    nodes.set_time(nodes.leader(), NOON)
+    nodes.run(500)
+    for node_id in {1, 2, 3} - {survivor}:
+        nodes.testbed[node_id].off()
+    nodes.run(3000)
+    for node_id in {1, 2, 3} - {survivor}:
+        nodes.restart(node_id)
+    nodes.run(7000)
+    assert nodes.times() == [NOON + 10] * 3
+    for node_id in 1, 2, 3:
+        nodes.restart(node_id)
+    nodes.run(6000)
+    assert nodes.times() == [None] * 3
+
+
+def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
+    nodes = Clocks()
+    alone = nodes.follower()
+    nodes.isolate(alone)
+    for _ in range(3):  # the serial number of this side is higher
+        nodes.set_time(nodes.leader(), NOON)
+    nodes.run(1500)
+    nodes.set_time(alone, NOON - HOUR)
+    nodes.isolate()
+    nodes.run(6500)
+    assert nodes.times() == [NOON - HOUR + 6] * 3
+
+
+def test_second_of_two_quick_settings_wins():
+    nodes = Clocks()
+    follower = nodes.follower()
+    nodes.set_time(follower, NOON)
+    nodes.run(20)  # the leader's broadcast of the first is yet to come
+    nodes.set_time(follower, NOON - HOUR)
+    nodes.run(500)
+    assert nodes.times() == [NOON - HOUR] * 3
+
+
+def test_follower_whose_clock_has_drifted_returns_to_the_time_of_the_leader():
+    for drift_ms in 5000, -5000:
+        nodes = Clocks()
+        nodes.set_time(nodes.leader(), NOON)
+        nodes.run(500)
+        nodes.testbed[nodes.follower()].driver.replica.find(TimeOfDay)._set_at_ms += drift_ms
+        nodes.run(2100)
+        assert nodes.times() == [NOON + 2] * 3
+
+
+def test_time_goes_on_after_the_ticks_and_the_epoch_have_wrapped():
+    nodes = Clocks()
+    nodes.set_time(1, NOON)
+    nodes.run(500)
+    nodes.testbed.now_ms += 1000 * 13 * 24 * HOUR  # over 2**30
+    nodes.run(3000)
+    nodes.restart(1)
+    nodes.run(6000)
+    assert nodes.times() == [NOON + 13 * 24 * HOUR + 9] * 3
+
+
+def test_time_is_unknown_once_it_has_left_the_range_of_the_zone_rules():
+    nodes = Clocks()
+    nodes.set_time(1, END_S - 1)
+    assert nodes[1].localtime() == (2058, 12, 31, 23, 59, 59, 1, 365)
+    nodes.run(3000)
+    assert nodes.times() == [None] * 3
+
+
+def test_time_from_another_epoch_or_of_another_type_raises_in_the_caller():
+    nodes = Clocks()
+    for seconds in 0, -1, BOARD_EPOCH_S, NOON - BOARD_EPOCH_S, FIRST_S - 1, END_S, 1000 * NOON:
+        assert "946684800" in str(raises(ValueError, nodes.set_time, 1, seconds))
+        raises(ValueError, nodes[1].localtime, seconds)
+    for seconds in float(NOON), True, str(NOON), (2026, 6, 1, 12, 0, 0):
+        raises(TypeError, nodes.set_time, 1, seconds)
+        raises(TypeError, nodes[1].localtime, seconds)
+    raises(TypeError, nodes.set_time, 1, None)
+    assert nodes.times() == [None] * 3
+
+
+# SNTP
+
+SERVER = "10.1.2.3"
+
+
+def ntp_reply(request, unix_s, head=b"\x24\2"):
+    transmitted = pack(">II", (unix_s + 2_208_988_800) % (1 << 32), 1 << 31)
+    return head + bytes(22) + request[40:] + transmitted + transmitted
+
+
+def dns_reply(query):
+    """Return a response with an alias, and then the address SERVER."""
+    alias = b"\xc0\x0c\0\5\0\1\0\0\0\x3c\0\6\3ntp\xc0\x11"
+    address = b"\3ntp\xc0\x11\0\1\0\1\0\0\0\x3c\0\4\x0a\1\2\3"
+    return query[:2] + b"\x81\x80\0\1\0\2" + query[8:] + alias + address
+
+
+class Internet(GatewayTestbed):
+    """A cluster whose time server responds with `answer(request)`: a list of (delay, datagram)."""
+
+    def __init__(self, answer, resolve=dns_reply):
+        self.answer, self.resolve = answer, resolve
+        self.asked_ms = []
+        super().__init__(1)
+
+    def start(self, number):
+        self.broker.serve_udp = self.serve
+        super().start(number)
+
+    def serve(self, to, datagram):
+        if to == ("10.0.0.1", 53):
+            assert datagram[12:] == b"\4pool\3ntp\3org\0\0\1\0\1"
+            return [(self.now_ms, self.resolve(datagram))]
+        assert to == (SERVER, 123)
+        self.asked_ms.append(self.now_ms)
+        return [(self.now_ms + delay_ms, reply) for delay_ms, reply in self.answer(datagram)]
+
+    def unix_ms(self):
+        return self[1].driver.replica.find(TimeOfDay).unix_ms()
+
+    def skip(self, ms):
+        self.now_ms += ms
+        self.run(100)
+
+
+def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
+    for unix_s in NOON, 2_100_000_000:  # NTP's seconds wrap in 2036
+        testbed = Internet(lambda request: [(400, ntp_reply(request, unix_s))])  # noqa: B023
+        testbed.run(1000)
+        answered_ms = testbed.asked_ms[0] + 200 - 500  # the response says half a second more
+        assert abs(testbed.unix_ms() - 1000 * unix_s - (testbed.now_ms - answered_ms)) <= 10
+        assert len(testbed.asked_ms) == 1 and testbed.broker.udp_sockets == 0
+
+
+def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
+    for answer in (
+        lambda request: [(0, ntp_reply(bytes(48), NOON))],  # it has not seen the request
+        lambda request: [(1100, ntp_reply(request, NOON))],
+        lambda request: [(0, ntp_reply(request, NOON, b"\xe4\2"))],  # leap indicator 3
+        lambda request: [(0, ntp_reply(request, NOON, b"\x24\0"))],  # kiss of death
+        lambda request: [(0, ntp_reply(request, NOON, b"\x24\x10"))],  # stratum 16
+        lambda request: [(0, ntp_reply(request, NOON, b"\x23\2"))],  # from a client
+        lambda request: [(0, ntp_reply(request, 0))],  # a router that has just started
+        lambda request: [(0, ntp_reply(request, BOARD_EPOCH_S))],
+        lambda request: [(0, ntp_reply(request, -2_208_988_800))],  # 0, which is also in 2036
+        lambda request: [(0, ntp_reply(request, NOON)[:47])],
+    ):
+        testbed = Internet(answer)
+        testbed.run(1500)
+        assert testbed.asked_ms and testbed.unix_ms() is None
+        assert testbed.is_online() and testbed.broker.udp_sockets == 0
+
+
+def test_forged_sntp_response_does_not_hide_the_real_one():
+    testbed = Internet(
+        lambda request: [(0, ntp_reply(bytes(48), NOON + HOUR)), (50, ntp_reply(request, NOON))]
+    )
+    testbed.run(300)
+    assert testbed.unix_ms() // 1000 == NOON
+
+
+def test_sntp_response_that_waits_while_the_node_stalls_is_rejected():
+    testbed = Internet(lambda request: [(600, ntp_reply(request, NOON))])
+    testbed.until(lambda: testbed.asked_ms)
+    testbed.skip(1200)
+    assert testbed.unix_ms() is None
+
+
+def test_malformed_dns_response_does_not_disturb_the_gateway():
+    for resolve in (
+        lambda query: query[:2] + b"\x81\x83" + query[4:],  # no such name
+        lambda query: dns_reply(query)[:-3],
+        lambda query: query[:2] + b"\xff" * 60,
+    ):
+        testbed = Internet(lambda request: [], resolve)
+        testbed.run(200)
+        assert not testbed.asked_ms and testbed.is_online()
+
+
+def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns():
+    testbed = Internet(lambda request: [])
+    testbed.step_ms = 50
+    testbed.until(lambda: testbed.run(50) or len(testbed.asked_ms) == 3, 60_000)
+    first, second, third = testbed.asked_ms
+    assert (second - first) // 1000 == 17 and (third - second) // 1000 == 33
+    assert testbed.broker.udp_sockets == 1
+    testbed.broker.has_router = False
+    testbed.run(200)
+    assert testbed.broker.udp_sockets == 0
