@@ -1,7 +1,9 @@
-"""A quiz buzzer: the first player to press wins, and only that board sounds.
+"""A quiz buzzer: exactly one of the players who press wins, and only that board sounds.
 
-However close the presses are, `cas` succeeds for only one. For the next question, delete the key:
-`raftnow delete winner`. Use a passive buzzer, which plays the frequency of the PWM signal.
+However close the presses are, `cas` succeeds for only one: the first to reach the leader. That need
+not be the first press, because the leader's own has a head start and a lost frame delays another.
+For the next question, delete the key: `raftnow delete winner`. Use a passive buzzer, which plays
+the frequency of the PWM signal.
 """
 
 import asyncio

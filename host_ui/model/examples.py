@@ -28,7 +28,7 @@ EXAMPLES = {
     "thermostat": Example(
         "Thermostat", "Turn any knob: all nodes heat to the same temperature.", {"goal": 22}
     ),
-    "buzzer": Example("Quiz", "The first button pressed wins. Choose Quiz to play again."),
+    "buzzer": Example("Quiz", "Press any buttons: only one wins. Choose Quiz to play again."),
     "counter": Example("Display", "Press any button: all displays count up."),
     "rainbow": Example("Rainbow", "A light runs across all nodes, timed by the cluster clock."),
     "blink": Example("Blink", "All nodes blink in step, even when the leader changes."),
