@@ -16,7 +16,7 @@ from raftnow.firmware.node.requests import Requests
 from raftnow.firmware.node.restore import restore
 from raftnow.firmware.node.status import Status
 from raftnow.firmware.node.transport import Transport
-from raftnow.firmware.services import add_leases
+from raftnow.firmware.services import add_expiry, add_leases
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.restarts import Restarts
@@ -113,7 +113,7 @@ def assemble(
     replica.add(AppManager(replica, status, hardware.files, identity.numbers))
     replica.add(Restarts(replica, identity.numbers, hardware.restart))
     replica.add(time_of_day)
-    replica.on_first_lease = add_leases
+    replica.on_first_lease, replica.on_first_timer = add_leases, add_expiry
     router, nodes = hardware.new_router(), config.gateway_nodes
     if router is not None and config.gateway is not None:
         from raftnow.firmware.services.gateway.gateway import Gateway

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 import typer
@@ -164,6 +165,26 @@ def test_every_value_can_be_set(garden, text, value):
     for _ in ("a new key", "an existing key"):
         code, output = raftnow("set", "pin", text, "--cluster", "cluster.toml")
         assert code == 0 and repr(garden.world.stores()[1]["pin"]) == repr(value), output
+
+
+def test_key_with_a_ttl_is_left_out_of_backups_and_expires(garden):
+    def run(*arguments):
+        return raftnow(*arguments, "--cluster", "cluster.toml")
+
+    code, output = run("set", "heat", "true", "--ttl", "-1")
+    assert code == 1 and "ttl must be 1 to" in output
+    for arguments in (
+        ("set", "heat", "true"),
+        ("set", "a", "1", "--if", "nothing"),
+        ("add", "n", "1"),
+    ):
+        code, output = run(*arguments, "--ttl", "10")
+        assert code == 0, output
+    assert run("backup", "saved.json")[0] == 0 and "heat" not in Path("saved.json").read_text()
+    assert "nothing to restore" in run("restore", "saved.json")[1]
+    assert garden.world.stores()[1]["heat"] is True
+    garden.world.run(11_000)
+    assert not garden.world.stores()[1].keys() & {"heat", "a", "n"}
 
 
 def test_leading_zero_is_not_dropped_from_a_new_key(garden):

@@ -27,6 +27,7 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     files = python_files(page)
     for name, source in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(source)
     tested = "".join(source for name, source in files.items() if name.startswith("test_"))
     for name, source in files.items():
@@ -37,7 +38,7 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
             with DemoCluster(nodes=3) as demo:
                 shutil.copy(demo.cluster.path or "", "cluster.toml")
                 runpy.run_path(name)
-        elif '"%s"' % name not in tested:
+        elif '"%s"' % name.split("/")[0] not in tested:
             with Simulation(name, nodes=1) as sim:
                 sim.run_until(lambda: sim.leader)
                 sim.nodes[0].press(0)

@@ -217,7 +217,7 @@ class Cluster(StoreApi):
         self._time_of_day().set(self._raft.id, seconds - time_of_day.FIRST_S)
         await asyncio.sleep(0)
 
-    def lock(self, name: str, *, ttl: float | None = None) -> "Lock":
+    def lock(self, name: str, *, ttl: float | None = None, timeout: float | None = None) -> "Lock":
         """Return a lock for `async with`, which waits until no other task of any node holds it.
 
             async with cluster.lock("pump"):
@@ -230,47 +230,71 @@ class Cluster(StoreApi):
         If this node loses contact with the leader, the body is cancelled half a second before
         another node can enter, and `async with` raises LockLost. If the body has not left a quarter
         of a second later, the board restarts, to release its pins. The lock is neither fair nor
-        reentrant. docs/how-to/one-active-controller.md says what is guaranteed. To limit the
-        wait, put the `async with` into a task, and cancel that if it has not entered in time.
+        reentrant. docs/how-to/one-active-controller.md says what is guaranteed.
 
         Args:
             name: 1 to 32 bytes. Locks have their own namespace, so a key may have the same name.
             ttl: How long the others wait for a holder that has died, from 1 to 3600 seconds. The
                 default of 2 outlasts an election; it is 6.5 if `rate` is `farthest`.
+            timeout: How many seconds to wait for the lock, or None for no limit. It does not limit
+                the body. A free lock is always tried, so 0 tries once; like any call, that waits up
+                to 3 s for a quorum.
 
         Raises:
+            asyncio.TimeoutError: From `async with`: the lock was not acquired within `timeout`.
             StoreFull: From `async with`: the store has no space for the lock.
             RuntimeError: Another task was to enter it, as in `wait_for(lock.__aenter__(), 5)`.
         """
         self._before_call()  # modules that are imported into a full heap could never be freed
         from raftnow.firmware.api.lock import Lock
 
-        return Lock(self, name, ttl)
+        return Lock(self, name, ttl, timeout)
 
-    async def set(self, key: "Key", value: "Value", *, ephemeral: bool = False) -> None:
+    async def holder(self, name: str, *, stale: bool = False) -> Node | None:
+        """Return the node that holds the lock `name`, or None. See `get` for `stale`.
+
+        It is for display: the answer may have changed by the time it arrives. To the other nodes,
+        a holder that has left still holds the lock until its release is committed, and one that has
+        died until its `ttl` has passed.
+
+        Raises:
+            Unavailable: There is no quorum.
+        """
+        from raftnow.firmware.api.lock import holder_of, lock_key
+
+        key = lock_key(name)
+        await self._read(None, "", stale)
+        node_id = holder_of(self._load_leases(), key)
+        return self._node(node_id) if node_id else None
+
+    async def set(
+        self, key: "Key", value: "Value", *, ttl: float | None = None, ephemeral: bool = False
+    ) -> None:
         """Set `key` to `value`, and return when that is committed.
 
         Args:
             key: The key to change.
             value: Its new value.
+            ttl: Delete the key this many seconds after this write, from 1 to 2,592,000 (30 days),
+                unless it is written again. With None, it does not expire, even if it did before.
             ephemeral: Delete the key when this app is stopped, or this node has been out of contact
                 for 5 s (the setting `ephemeral_s`). It then stays deleted until it is set again.
-                While it exists, it stays ephemeral, and only this app can change it. There is no
-                `ttl`: a key does not expire while its app runs.
+                While it exists, it stays ephemeral, and only this app can change it. It cannot
+                also have a `ttl`.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.
             Indeterminate: The write may or may not be committed.
             StoreFull: There is no space for the value.
-            Rejected: The key is an ephemeral key of another node.
+            Rejected: The key is an ephemeral key of another node, or of any node if `ttl` is given.
         """
         command = kvstore.set_command(key, value)
         if not ephemeral:
-            raise_unless_committed((await self._write(command))[0])
+            raise_unless_committed((await self._write(command, ttl))[0])
             return
-        if not codes.incarnation_of(
-            self._raft.identity
-        ):  # a lease names its node, which has not joined yet
+        if ttl is not None:
+            raise ValueError("a key cannot be ephemeral and have a ttl: leave out one of them")
+        if not codes.incarnation_of(self._raft.identity):  # a lease names a node that has joined
             await self._read(None, "", False)
         command = self._load_leases().as_ephemeral(command)
         raise_unless_committed((await self._call(command))[0])
@@ -280,6 +304,7 @@ class Cluster(StoreApi):
         changes: "Mapping[Any, Value | None]",
         *,
         expect: "Mapping[Any, Value | None] | None" = None,
+        ttl: float | None = None,
         lock: "Lock | None" = None,
     ) -> bool:
         """Change several keys at once: all of them, or none.
@@ -287,6 +312,7 @@ class Cluster(StoreApi):
         Args:
             changes: The new value of each key, or None to delete it.
             expect: The value that each of these keys must have, as for `cas`.
+            ttl: The seconds after which the new values expire, one by one, or None for never.
             lock: Commit only before any later holder has acquired this lock, however late the
                 write arrives.
 
@@ -303,7 +329,7 @@ class Cluster(StoreApi):
             from raftnow.firmware.api.lock import guarded
 
             command = guarded(command, lock)
-        return await self._write_if(command)
+        return await self._write_if(command, ttl)
 
     def _time_of_day(self) -> "time_of_day.TimeOfDay":
         service = self._replica.find(time_of_day.TimeOfDay)
@@ -352,10 +378,17 @@ class Cluster(StoreApi):
         if call.pending is not None:
             call.pending.cancel()
 
-    def _write(self, command: bytes) -> "Coroutine[Any, Any, tuple[int, int]]":
+    def _write(
+        self, command: bytes, ttl: float | None = None
+    ) -> "Coroutine[Any, Any, tuple[int, int]]":
         # Not a coroutine itself, which saves 64 bytes for each task that waits.
-        leases = self._leases
-        return self._call(command if leases is None else leases.as_owner(command))
+        if ttl is not None:
+            from raftnow.firmware.services.expiry import expiry_of
+
+            command = expiry_of(self._replica).expiring(command, ttl)
+        elif self._leases is not None:
+            command = self._leases.as_owner(command)
+        return self._call(command)
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> "KeyValueStore":
         if stale:

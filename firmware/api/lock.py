@@ -3,10 +3,10 @@
 import asyncio
 
 from raftnow.firmware.api.errors import LockLost, raise_unless_committed
-from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS
+from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, owner_of
 from raftnow.firmware.store.encoding import LOCK, encode_key
 from raftnow.firmware.store.kvstore import while_held
-from raftnow.raft.message import FULL, NOT_HELD
+from raftnow.raft.message import FULL, NOT_HELD, id_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -34,6 +34,27 @@ def default_ttl_ms(settings: "Settings") -> int:
     return MARGIN_MS + settings.quorum_ms
 
 
+def lock_key(name: str) -> bytes:
+    """Return the encoded key of the lock `name`. Raises TypeError or ValueError."""
+    if type(name) is not str:
+        raise TypeError("the name of a lock must be a string, not %s" % type(name).__name__)
+    return LOCK + encode_key(name)
+
+
+def holder_of(leases: "Leases", key: bytes, ignored: "LockClaim | None" = None) -> int:
+    """Return the id of the node that holds the lock with the encoded `key`, or 0. A stale read.
+
+    A lease of this node counts only while a claim other than `ignored` has it. Otherwise it is
+    about to be released.
+    """
+    lease = leases.replica.state_machine.lease(key)
+    if not lease:
+        return 0
+    is_claimed = any([claim.lease == lease and claim is not ignored for claim in leases.claims])
+    owner = owner_of(lease)
+    return id_of(owner) if is_claimed or owner != leases.replica.raft.identity else 0
+
+
 class _Lost(asyncio.CancelledError):
     """What cancels the body of a lost lock on MicroPython, and in time.sleep."""
 
@@ -47,22 +68,28 @@ class Lock:
             higher one than all earlier holders.
     """
 
-    def __init__(self, cluster: "_Cluster", name: str, ttl: float | None):
+    def __init__(self, cluster: "_Cluster", name: str, ttl: float | None, timeout: float | None):
         leases = cluster._load_leases()
-        if type(name) is not str:
-            raise TypeError("the name of a lock must be a string, not %s" % type(name).__name__)
+        self._key = lock_key(name)
         if ttl is None:
             ttl = default_ttl_ms(leases.replica.raft.settings) / 1000
         elif type(ttl) is not int and type(ttl) is not float:
             raise TypeError("ttl must be a number of seconds, not %s" % type(ttl).__name__)
         elif not 1 <= ttl <= 3600:
             raise ValueError("ttl must be 1 to 3600 seconds, not %r" % ttl)
+        if timeout is not None:
+            if type(timeout) is not int and type(timeout) is not float:
+                kind = type(timeout).__name__
+                raise TypeError("timeout must be a number of seconds, not %s" % kind)
+            if not timeout >= 0:
+                raise ValueError("timeout must be 0 or more seconds, or None, not %r" % timeout)
         self.name = name
         self.token = 0
         self._leases = leases
         self._cluster = cluster
-        self._key = LOCK + encode_key(name)
         self._ttl_ms = round(1000 * ttl)
+        self._timeout = timeout
+        self._began_ms = 0  # when the wait began
         self._claim: LockClaim | None = None
         self._acquired = asyncio.Event()
         self._task: Any = None  # the one that runs the body
@@ -83,12 +110,16 @@ class Lock:
             raise RuntimeError("this app has been stopped, so it cannot enter a lock")
         claim = self._claim = self._leases.claim(self._key, self._ttl_ms, self._acquired.set)
         self._cluster._locks.append(self)
+        self._began_ms = self._leases.replica.now_ms()
         try:
             while not self._leases.enter(claim):
                 if claim.is_full:
                     raise_unless_committed(FULL)
                 self._acquired.clear()
                 await self._acquired.wait()
+                if self._has_timed_out() and not self._leases.is_valid(claim):
+                    text = "the lock %r was not acquired within %s s"
+                    raise asyncio.TimeoutError(text % (self.name, self._timeout))  # noqa: UP041
         except BaseException:
             self._release()
             raise
@@ -116,6 +147,21 @@ class Lock:
         self._cluster._locks.remove(self)
         self._claim = self._task = None
 
+    def _has_timed_out(self) -> bool:
+        """Return True if the wait for the lock must end."""
+        if self._timeout is None or self._task is not None:
+            return False
+        replica = self._leases.replica
+        waited_ms = replica.now_ms() - self._began_ms
+        if waited_ms < 1000 * self._timeout:
+            return False
+        if waited_ms >= replica.raft.settings.proposal_ms:
+            return True
+        if not replica.is_current():
+            return self._timeout > 0
+        # An attempt on a free lock goes on, or a short timeout could never succeed.
+        return holder_of(self._leases, self._key, self._claim) != 0
+
     def _is_lost(self, now_ms: int) -> bool:
         """Return True if the body is inside and must leave. A timer callback may call this."""
         if self._task is None:
@@ -134,7 +180,10 @@ class Lock:
         return self._is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
 
     def _check(self) -> None:
-        """Cancel the body if the lock is lost. A second cancellation could cut `finally` short."""
+        """End a wait that has timed out, or cancel the body if the lock is lost."""
+        if self._has_timed_out():
+            self._acquired.set()
+        # A second cancellation could cut `finally` short.
         is_cancelled = self._is_cancelled or self._cluster._is_stopping
         if self._is_lost(self._leases.replica.now_ms()) and not is_cancelled:
             self._is_cancelled = True

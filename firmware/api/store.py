@@ -28,6 +28,10 @@ class StoreApi:
     A call waits up to 3 s for a quorum, and retries while the leader is busy. Every call lets other
     tasks run. A write that is cancelled, also by `asyncio.wait_for`, is not sent again, but may
     still be committed, at most once.
+
+    A write with a `ttl`, from 1 second to 30 days, makes its keys expire: they are deleted no
+    sooner than `ttl` seconds later, unless they are written again. The last write decides, so one
+    without a `ttl` makes a key permanent. docs/how-to/expiring-keys.md says how late expiry can be.
     """
 
     async def get(self, key: "Key", default: "Any" = None, *, stale: bool = False) -> "Any":
@@ -63,22 +67,24 @@ class StoreApi:
                 await asyncio.sleep(0)
         return pairs
 
-    async def set(self, key: "Key", value: "Value") -> None:
-        """Set `key` to `value`, and return when that is committed.
+    async def set(self, key: "Key", value: "Value", *, ttl: float | None = None) -> None:
+        """Set `key` to `value`, and return when that is committed. It expires after `ttl` seconds.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.
             Indeterminate: The write may or may not be committed.
             StoreFull: There is no space for the value.
         """
-        raise_unless_committed((await self._write(kvstore.set_command(key, value)))[0])
+        raise_unless_committed((await self._write(kvstore.set_command(key, value), ttl))[0])
 
     async def delete(self, key: "Key") -> None:
         """Delete `key`, if it exists. Raises Unavailable and Indeterminate as `set` does."""
         raise_unless_committed((await self._write(kvstore.delete_command(key)))[0])
 
-    async def add(self, key: "Key", delta: int = 1) -> int:
+    async def add(self, key: "Key", delta: int = 1, *, ttl: float | None = None) -> int:
         """Atomically add `delta` to the integer at `key`. A missing key counts as 0.
+
+        As with `set`, the key then expires after `ttl` seconds, or never if that is None.
 
         Returns:
             The sum that this call produced, so concurrent increments return different numbers.
@@ -87,11 +93,18 @@ class StoreApi:
             Rejected: The key does not hold an integer, or the sum does not fit into 32 bits.
             Error: As for `set`.
         """
-        code, total = await self._write(kvstore.add_command(key, delta))
+        code, total = await self._write(kvstore.add_command(key, delta), ttl)
         raise_unless_committed(code)
         return total
 
-    async def cas(self, key: "Key", expected: "Value | None", value: "Value | None") -> bool:
+    async def cas(
+        self,
+        key: "Key",
+        expected: "Value | None",
+        value: "Value | None",
+        *,
+        ttl: float | None = None,
+    ) -> bool:
         """Compare and set: atomically set `key` to `value` if its current value is `expected`.
 
         Values are compared as in Python (`1 == 1.0 == True`), after floats are rounded to 32 bits.
@@ -100,6 +113,7 @@ class StoreApi:
             key: The key to change.
             expected: The value that the key must have, or None if it must not exist.
             value: The new value, or None to delete the key.
+            ttl: The seconds after which the new value expires, or None for never.
 
         Returns:
             True if the key was set, False if it had another value.
@@ -107,19 +121,21 @@ class StoreApi:
         Raises:
             Error: As for `set`.
         """
-        return await self._write_if(kvstore.cas_command(key, expected, value))
+        return await self._write_if(kvstore.cas_command(key, expected, value), ttl)
 
     async def update(
         self,
         changes: "Mapping[Any, Value | None]",
         *,
         expect: "Mapping[Any, Value | None] | None" = None,
+        ttl: float | None = None,
     ) -> bool:
         """Change several keys at once: all of them, or none.
 
         Args:
             changes: The new value of each key, or None to delete it.
             expect: The value that each of these keys must have, as for `cas`.
+            ttl: The seconds after which the new values expire, one by one, or None for never.
 
         Returns:
             True if the keys were changed, False if an expectation did not hold.
@@ -128,7 +144,7 @@ class StoreApi:
             ValueError: The keys and values do not fit into one radio frame together.
             Error: As for `set`.
         """
-        return await self._write_if(kvstore.update_command(changes, expect))
+        return await self._write_if(kvstore.update_command(changes, expect), ttl)
 
     def watch(self, key: "Key | None" = None, *, prefix: str = "") -> Watcher:
         """Follow one key, the keys that begin with `prefix`, or all keys.
@@ -142,8 +158,8 @@ class StoreApi:
         off it just waits, so check `has_quorum` if an old value could do harm.
 
         It reports state, not events: of several changes in quick succession, it may yield only the
-        last. So count button presses with `add`. The keys of an `update` arrive one by one; `items`
-        reads them at one moment.
+        last. So count button presses, as in docs/how-to/count-events.md. The keys of an `update`
+        arrive one by one; `items` reads them at one moment.
         """
         encode_prefix(prefix)
         if key is not None:
@@ -153,8 +169,8 @@ class StoreApi:
             key = str(key)
         return Watcher(self._follow, key, prefix)
 
-    async def _write_if(self, command: bytes) -> bool:
-        code, _ = await self._write(command)
+    async def _write_if(self, command: bytes, ttl: float | None) -> bool:
+        code, _ = await self._write(command, ttl)
         if code == MISMATCH:
             return False
         raise_unless_committed(code)
@@ -162,8 +178,8 @@ class StoreApi:
 
     # The transport, which a subclass provides. Each of these methods must yield to the event loop.
 
-    async def _write(self, command: bytes) -> tuple[int, int]:
-        """Propose `command`, and return (result code, output)."""
+    async def _write(self, command: bytes, ttl: float | None = None) -> tuple[int, int]:
+        """Propose `command`, whose keys expire after `ttl`, and return (result code, output)."""
         raise NotImplementedError
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> kvstore.KeyValueStore:

@@ -14,7 +14,8 @@ class GatewaySettings:
         user, password: The credentials for the broker.
         ntp_server: The name or IP address of the time server, or "" for none. The host checks it.
         entities: {key, or prefix followed by "*": {option: value}}, with Home Assistant's options,
-            `component` and `exclude`. Only the host checks them (host_ui.client.cluster_schema).
+            `component`, `exclude` and `ttl`. Only the host checks them
+            (host_ui.client.cluster_schema).
 
     Raises:
         ConfigError: A setting is missing, invalid or unknown.

@@ -61,6 +61,7 @@ class Replica:
         admits_read: None, or a function that is called with the identity of each follower that asks
             for a read index. If it returns False, the request is dropped.
         on_first_lease: None, or a function that is called once, when the store has a key lease.
+        on_first_timer: Likewise, when it has a key that expires.
     """
 
     generation = 1
@@ -69,6 +70,7 @@ class Replica:
     in_sync_until_ms = 0
     admits_read: "Callable[[int], bool] | None" = None
     on_first_lease: "Callable[[Replica], object] | None" = None
+    on_first_timer: "Callable[[Replica], object] | None" = None
 
     def __init__(
         self,
@@ -162,9 +164,13 @@ class Replica:
     def _notice_applied(self) -> int:
         raft, store = self._core, self.state_machine
         self._applied_index = raft.applied_index
-        if self.on_first_lease and isinstance(store, KeyValueStore) and store.has_leases():
-            load, self.on_first_lease = self.on_first_lease, None
-            load(self)
+        if isinstance(store, KeyValueStore):
+            if self.on_first_lease and store.has_leases():
+                load, self.on_first_lease = self.on_first_lease, None
+                load(self)
+            if store.deadlines and self.on_first_timer:
+                load, self.on_first_timer = self.on_first_timer, None
+                load(self)
         if raft.sessions.metadata is self._metadata and self._applied_term == raft.term:
             return APPLIED
         self._metadata = raft.sessions.metadata

@@ -14,3 +14,10 @@ def add_leases(replica: "Replica") -> None:
     from raftnow.firmware.services.leases import leases_of
 
     leases_of(replica)
+
+
+def add_expiry(replica: "Replica") -> None:
+    """Every node runs the timers of the keys that expire, so that an election restarts none."""
+    from raftnow.firmware.services.expiry import expiry_of
+
+    expiry_of(replica)

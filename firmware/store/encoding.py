@@ -1,9 +1,10 @@
 """Validation and encoding of the store's keys and values.
 
 A key is 1 to 32 bytes of UTF-8. Keys that begin with a byte from `RESERVED` to 0xFE, which UTF-8
-never uses, are reserved for the firmware. No key contains 0xFF. Two kinds of them are in use, and
-their value is a key lease (firmware/services/leases.py), as bytes: `LOCK` followed by the name of a
-lock, and `OWNER_OF` followed by an ephemeral key.
+never uses, are reserved for the firmware. No key contains 0xFF. Three kinds of them are in use, and
+their value is 12 bytes. `TTL_OF` followed by a key that expires has a timer
+(firmware/services/expiry.py). `LOCK` followed by the name of a lock, and `OWNER_OF` followed by an
+ephemeral key, have a key lease (firmware/services/leases.py).
 
 A value begins with a tag byte:
 
@@ -34,12 +35,13 @@ if TYPE_CHECKING:
 KEY_MAX_BYTES = const(32)
 VALUE_MAX_BYTES = const(128)
 LEASE_SIZE = const(12)
-RESERVED = LOCK = b"\xf8"
+RESERVED = TTL_OF = b"\xf7"
+LOCK = b"\xf8"
 OWNER_OF = b"\xf9"
 ABSENT = b"\xff"
 
 _RECORD_MAX = const(4 + KEY_MAX_BYTES + VALUE_MAX_BYTES)
-_RESERVED_BYTE = const(0xF8)
+_RESERVED_BYTE = const(0xF7)
 _ZERO = const(129)
 _SMALL_MAX = const(100)
 _FALSE = const(250)
@@ -172,7 +174,7 @@ def key_end(data: "Bytes", at: int) -> int:
     """Return the offset after the key of the record at `at`. Raise ValueError if malformed."""
     if at + 1 < len(data):
         end = at + 1 + data[at]
-        begin = at + 2 if LOCK[0] <= data[at + 1] <= OWNER_OF[0] else at + 1
+        begin = at + 2 if _RESERVED_BYTE <= data[at + 1] <= OWNER_OF[0] else at + 1
         if 1 <= end - begin <= KEY_MAX_BYTES and end <= len(data) and _is_utf8(data[begin:end]):
             return end
     raise ValueError("malformed key at byte %d" % at)
@@ -184,7 +186,7 @@ def is_string(value: "Bytes") -> bool:
 
 
 def is_lease(value: "Bytes") -> bool:
-    """Return True if the encoded `value` has the form of a key lease."""
+    """Return True if the encoded `value` has the form of a key lease, which a timer has too."""
     return len(value) == 2 + LEASE_SIZE and value[0] == _BYTES and value[1] == LEASE_SIZE
 
 

@@ -18,6 +18,11 @@ is an operation and a lease. That must be the key's lease, or a newer one of the
 
     4  AS_OWNER      the command may change the ephemeral keys of this lease
     5  AS_EPHEMERAL  likewise, and the keys that it sets become ephemeral, with this lease
+
+A timer is changed and deleted as a lease is. A command removes the timers of the keys that it
+changes, unless it has this header, with a timer in place of the lease:
+
+    6  WITH_TTL      the keys that it sets get this timer
 """
 
 from array import array
@@ -31,6 +36,7 @@ from raftnow.firmware.store.encoding import (
     LOCK,
     OWNER_OF,
     RESERVED,
+    TTL_OF,
     are_equal,
     decode_records,
     decode_value,
@@ -69,6 +75,7 @@ ADD = const(2)
 EXPECT = const(3)
 AS_OWNER = const(4)
 AS_EPHEMERAL = const(5)
+WITH_TTL = const(6)
 
 OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id of its node
 
@@ -119,7 +126,7 @@ def swap_command(key: bytes, expected: "Value | None", value: "Value | None") ->
 
 
 def with_header(op: int, lease: bytes, command: bytes) -> bytes:
-    """Add the header AS_OWNER or AS_EPHEMERAL to `command`."""
+    """Add the header AS_OWNER, AS_EPHEMERAL or WITH_TTL to `command`."""
     return _checked(pack("B", op) + lease + command)
 
 
@@ -180,7 +187,7 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
     clauses = []
     at, size, op, key = 0, len(command), 0, b""
     try:
-        if AS_OWNER <= command[0] <= AS_EPHEMERAL:
+        if AS_OWNER <= command[0] <= WITH_TTL:
             at = 1 + LEASE_SIZE
         while at < size:
             previous_op, op = op, command[at]
@@ -226,6 +233,8 @@ class KeyValueStore:
         keys_max: The maximum number of keys, a ninth of `bytes_max`.
         buffer: The snapshot itself. Only read it, and keep no memoryview of it.
         change_log: The keys that changed most recently.
+        deadlines: An integer for each timer, in key order, which is not replicated. The store sets
+            it to 0 when the timer changes or is restored; firmware.services.expiry does the rest.
         output: The sum that the last command produced if it was an ADD, otherwise 0.
         on_reshape: None, or a function to call just before a key is created, deleted or given a
             value of another type, with the encoded key. After `restore`, it is called with None.
@@ -236,6 +245,7 @@ class KeyValueStore:
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self.reserve(bytes_max)
         self.change_log = ChangeLog()
+        self.deadlines: list[int] = []
         self.output = 0
 
     def reserve(self, bytes_max: int) -> None:
@@ -300,18 +310,33 @@ class KeyValueStore:
         """Return the records of all leases: a cheap way to tell whether `leases` has changed."""
         if not self.has_leases():
             return self.buffer[:0]
-        _, at = self._find(RESERVED)
+        _, at = self._find(LOCK)
         return self.buffer[at:]
 
     def leases(self) -> dict[bytes, bytes]:
         """Return {encoded key: lease} of all locks and ephemeral keys."""
-        (position, at), found = self._find(RESERVED), {}
+        (position, at), found = self._find(LOCK), {}
         for size in self._sizes[position:]:
             key = key_at(self.buffer, at)
             at += size
-            if key >= RESERVED:  # a faulty snapshot may be unsorted
+            if key >= LOCK:  # a faulty snapshot may be unsorted
                 found[key] = bytes(self.buffer[at - LEASE_SIZE : at])
         return found
+
+    def lease(self, key: bytes) -> bytes:
+        """Return the lease or the timer under the reserved, encoded `key`; b"" if there is none."""
+        return bytes(self._look_up(key)[2][2:])
+
+    def timer(self, number: int) -> tuple[bytes, bytes]:
+        """Return the encoded key and the value of the timer that `deadlines[number]` belongs to."""
+        position = self._find(TTL_OF)[0] + number
+        if position < len(self._sizes):
+            group = position // _GROUP
+            at = self._starts[group] + sum(self._sizes[group * _GROUP : position])
+            end = at + self._sizes[position]
+            if self.buffer[at + 1] == TTL_OF[0]:
+                return key_at(self.buffer, at), bytes(self.buffer[end - LEASE_SIZE : end])
+        return TTL_OF, bytes(LEASE_SIZE)  # a faulty snapshot may be unsorted
 
     @property
     def revision(self) -> int:
@@ -340,7 +365,7 @@ class KeyValueStore:
         if clauses is None:
             return BAD_COMMAND
         self.output = 0
-        if command[0] == AS_EPHEMERAL or self.has_leases(OWNER_OF):
+        if command[0] >= AS_EPHEMERAL or self.deadlines or self.has_leases(OWNER_OF):
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
         clauses.reverse()  # a lock's clause is the last, and NOT_HELD has priority over MISMATCH
@@ -378,6 +403,9 @@ class KeyValueStore:
                 position, at = self._find(key)
             if self.on_reshape is not None and self._reshapes(at, replaced, record):
                 self.on_reshape(key)
+            if key[0] == TTL_OF[0]:
+                number = position - self._find(TTL_OF)[0]
+                self.deadlines[number : number + (replaced > 0)] = [0] if record else []
             self._replace(position, at, replaced, record)
             self.change_log.add(key)
         return COMMITTED
@@ -393,22 +421,28 @@ class KeyValueStore:
         return type(decode_value(new)) is not type(decode_value(old))
 
     def _add_lease_clauses(self, command: bytes, clauses: "list[tuple[int, bytes, bytes]]") -> bool:
-        """Append the clauses that keep ephemeral keys and their leases together.
+        """Append the clauses that keep keys together with their leases and their timers.
 
         Returns:
             False if `command` changes an ephemeral key that is not its own.
         """
-        lease = bytes(command[1 : 1 + LEASE_SIZE]) if command[0] >= AS_OWNER else b""
+        header = bytes(command[1 : 1 + LEASE_SIZE])
+        lease = header if AS_OWNER <= command[0] <= AS_EPHEMERAL else b""
+        has_owners = self.has_leases(OWNER_OF)
         for op, key, value in clauses[:]:
             if op != EXPECT and key < RESERVED:
-                held = bytes(self._look_up(OWNER_OF + key)[2][2:])
+                held = self.lease(OWNER_OF + key) if has_owners else b""
                 if held and (lease < held or lease[OWNER_ID_AT] != held[OWNER_ID_AT]):
                     return False
-                if value == ABSENT:
+                if value == ABSENT and held:
                     clauses.append((SET, OWNER_OF + key, ABSENT))
-                elif command[0] == AS_EPHEMERAL:
+                elif value != ABSENT and command[0] == AS_EPHEMERAL:
                     clauses.append((SET, OWNER_OF + key, encode_value(lease)))
-            elif op == SET and key[0] == OWNER_OF[0] and value == ABSENT:
+                if value != ABSENT and command[0] == WITH_TTL:
+                    clauses.append((SET, TTL_OF + key, encode_value(header)))
+                elif self.deadlines:
+                    clauses.append((SET, TTL_OF + key, ABSENT))
+            elif op == SET and key[0] != LOCK[0] and value == ABSENT and self.lease(key):
                 clauses.append((SET, key[1:], ABSENT))
         return True
 
@@ -485,6 +519,7 @@ class KeyValueStore:
         for group in range(len(sizes) // _GROUP):
             size = sum(sizes[group * _GROUP : (group + 1) * _GROUP])
             self._starts[group + 1] = self._starts[group] + size
+        self.deadlines[:] = [0] * (self._find(LOCK)[0] - self._find(TTL_OF)[0])
         self.change_log.reset()
         if self.on_reshape is not None:
             self.on_reshape(None)

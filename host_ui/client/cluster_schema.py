@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple, TypeVar
 
 from raftnow.firmware.config import ConfigError, parse_secret
+from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.encoding import encode_key
 from raftnow.raft.settings import Settings
 
@@ -120,7 +121,7 @@ _TYPE_NAMES = {
     dict: "a table: a [section] header, followed by its settings",
 }
 # The Home Assistant components (entity types) that can show a key.
-COMPONENTS = ("binary_sensor", "button", "light", "number", "sensor", "switch", "text")
+COMPONENTS = ("binary_sensor", "button", "event", "light", "number", "sensor", "switch", "text")
 # With other values for these options of an entity, commands could be lost without a result.
 _GATEWAY_OPTIONS = ("command_topic", "qos")
 # The firmware's errors start with a config.json name. These names differ in cluster.toml.
@@ -211,6 +212,7 @@ def _check_options(key: str, options: object) -> None:
     if options and not (is_excluded or "component" in options or key.endswith("*")):
         text = "%s needs a component, so that its entity can exist before the key does: one of %s"
         raise ConfigError(text % (what, ", ".join(COMPONENTS)))
+    _check_event_and_ttl(key, options, what)
     for name, value in options.items():
         if name in _GATEWAY_OPTIONS:
             raise ConfigError("%r of %s is set by the gateway: remove it" % (name, what))
@@ -219,6 +221,23 @@ def _check_options(key: str, options: object) -> None:
         except (TypeError, ValueError):
             text = "%r of %s holds a date, a time, nan or inf: put that in quotes"
             raise ConfigError(text % (name, what)) from None
+
+
+def _check_event_and_ttl(key: str, options: dict[str, Any], what: str) -> None:
+    component = options.get("component")
+    if component == "event" and key.endswith("*"):
+        raise ConfigError("%s: an event needs the full name of its counter, without *" % what)
+    if component == "event" and "event_types" in options:
+        raise ConfigError("'event_types' of %s is set by the gateway: remove it" % what)
+    if "ttl" not in options:
+        return
+    if component in ("binary_sensor", "event", "sensor"):
+        text = "%s: ttl applies to Home Assistant's writes, and a %s makes none: set it in the app"
+        raise ConfigError(text % (what, component))
+    try:
+        with_ttl(b"", options["ttl"], b"")
+    except (TypeError, ValueError) as error:
+        raise ConfigError("%s: %s" % (what, error)) from None
 
 
 def _advice_for_unknown(name: str, table: Section) -> str:

@@ -1,18 +1,24 @@
 """The store API for scripts on a host, on top of a `Link`. `raftnow.connect()` creates it."""
 
 import asyncio
+import os
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from raftnow.firmware.api.errors import Indeterminate, Unavailable
+from raftnow.firmware.api.lock import lock_key
 from raftnow.firmware.api.store import StoreApi
+from raftnow.firmware.node.admin import MEMBERS, STORE
+from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.mirror import KeyRange, key_range
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, Command, Reading
-from raftnow.host_ui.client.store_text import store_of
-from raftnow.raft.message import BUSY, LINEARIZABLE, NO_LEADER, STALE
+from raftnow.host_ui.client.store_text import lock_holders, store_of
+from raftnow.raft.message import BUSY, LINEARIZABLE, NO_LEADER, REMOVED, STALE, VOTER
 
 if TYPE_CHECKING:
     from raftnow.raft.interfaces import Key, Value
@@ -21,13 +27,11 @@ TICK_S = 0.01
 AGAIN_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
 PATIENCE_MS = 1500  # a read that does not advance for this long moves to another node
 _CONFIRMATIONS = 5  # linearizable reads per timeout, which confirm the copy that `watch` follows
-_STATUS = "use 'raftnow status --json'"
 # {attribute of an app's `cluster` that a host lacks: what to do}
 APP_ONLY = {
     "lock": "a lock belongs to a node; use cas() to claim a key instead",
     "node": "a host is not a node",
-    "nodes": _STATUS,
-    "leader": _STATUS,
+    "leader": "use 'raftnow status --json'",
     "has_quorum": "a read raises Unavailable if there is no quorum",
     "clock_ms": "use the host's own clock",
 }
@@ -36,6 +40,23 @@ APP_ONLY = {
 async def pause() -> None:
     """Wait before the next poll. Waiting for the socket instead is not possible on Windows."""
     await asyncio.sleep(TICK_S)
+
+
+@dataclass(frozen=True)
+class Member:
+    """A node, as a host has found it. Two are equal if they have the same id.
+
+    Attributes:
+        id: The node's number, from 1 to 223.
+        name: Its name; by default "node3" for id 3.
+        voter: True if it counts towards the quorum, False if it is a learner.
+        online: True if it has answered this host, within 1.5 s.
+    """
+
+    id: int
+    name: str = field(compare=False)
+    voter: bool = field(compare=False)
+    online: bool = field(compare=False)
 
 
 class Connection(StoreApi):
@@ -76,11 +97,47 @@ class Connection(StoreApi):
                 raise AttributeError("%s exists only in an app: %s" % (name, APP_ONLY[name]))
             return super().__getattribute__(name)
 
-    async def set(self, key: "Key", value: "Value", *, ephemeral: bool = False) -> None:
+    async def set(
+        self, key: "Key", value: "Value", *, ttl: float | None = None, ephemeral: bool = False
+    ) -> None:
         """Set `key` to `value`, as `StoreApi.set` does. Raises ValueError if `ephemeral`."""
         if ephemeral:
             raise ValueError("only an app can set an ephemeral key: leave out ephemeral=True")
-        await super().set(key, value)
+        await super().set(key, value, ttl=ttl)
+
+    async def nodes(self) -> list[Member]:
+        """Return the members of the cluster, sorted by id. Unlike in an app, this must be awaited.
+
+        Raises:
+            Unavailable: There is no quorum.
+        """
+        roles = await self._roles(LINEARIZABLE)
+        ids = sorted(node for node, role in roles.items() if role != REMOVED)
+        return list(await asyncio.gather(*(self._member(node, roles[node]) for node in ids)))
+
+    async def holder(self, name: str, *, stale: bool = False) -> Member | None:
+        """Return the node that holds the lock `name`, or None. See `get` for `stale`.
+
+        A holder that has died still holds the lock until its `ttl` has passed.
+
+        Raises:
+            Unavailable: There is no quorum.
+        """
+        key = lock_key(name)
+        reading = await self._fetch((key, key + b"\0"), STALE if stale else LINEARIZABLE)
+        node = lock_holders(store_of(reading.mirror.snapshot())).get(name)
+        if node is None:
+            return None
+        return await self._member(node, (await self._roles(STALE)).get(node, REMOVED))
+
+    async def _roles(self, level: int) -> dict[int, int]:
+        members = (await self._fetch(ALL_KEYS, level, MEMBERS)).values_as(tuple) or ()
+        return {node: role for node, _, role, _ in members}
+
+    async def _member(self, node: int, role: int) -> Member:
+        reading = await self._read_once(node, ALL_KEYS, STALE, MEMBERS)  # it also tells its name
+        name = self._client.names.get(node) or "node%d" % node
+        return Member(node, name, role == VOTER, reading.state == DONE)
 
     async def open(self) -> None:
         """Wait for a frame from any node. Raises Unavailable, with a diagnosis, if none comes."""
@@ -118,7 +175,9 @@ class Connection(StoreApi):
     def _unavailable(self, why: str) -> Unavailable:
         return Unavailable(self._link.diagnosis() or why + ": run 'raftnow status' for details")
 
-    async def _write(self, command: bytes) -> tuple[int, int]:
+    async def _write(self, command: bytes, ttl: float | None = None) -> tuple[int, int]:
+        if ttl is not None:
+            command = with_ttl(command, ttl, os.urandom(8))
         end_ms = self._link.now_ms() + self._timeout_ms
         while True:
             write = await self._write_once(command, end_ms)
@@ -146,12 +205,13 @@ class Connection(StoreApi):
         self._read_node = reading.node
         return store_of(reading.mirror.snapshot())
 
-    async def _fetch(self, keys: KeyRange, level: int) -> Reading:
-        """Read `keys`, and fail over until a node has answered. Raises Unavailable."""
+    async def _fetch(self, keys: KeyRange, level: int, part: int = STORE) -> Reading:
+        """Read `keys` or another `part`, and fail over until a node answers. Raises Unavailable."""
         end_ms = self._link.now_ms() + self._timeout_ms
         failed: dict[int, int] = {}  # {node: when its last read began}
         while self._link.now_ms() < end_ms:
-            reading = await self._read_once(self._node or self._best_node(failed), keys, level)
+            node = self._node or self._best_node(failed)
+            reading = await self._read_once(node, keys, level, part)
             if reading.state == DONE:
                 return reading
             failed[reading.node] = reading.started_ms
@@ -162,9 +222,9 @@ class Connection(StoreApi):
         why = "no answer from %s, or no quorum (only a stale read works without one)"
         raise self._unavailable(why % whom)
 
-    async def _read_once(self, node: int, keys: KeyRange, level: int) -> Reading:
+    async def _read_once(self, node: int, keys: KeyRange, level: int, part: int = STORE) -> Reading:
         now_ms = self._link.now_ms
-        reading = self._client.read(node, now_ms(), level, keys=keys)
+        reading = self._client.read(node, now_ms(), level, part, keys=keys)
         try:
             await self._wait(
                 lambda: reading.finished or now_ms() - reading.advanced_ms > PATIENCE_MS

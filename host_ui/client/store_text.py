@@ -4,13 +4,22 @@ import contextlib
 import json
 import re
 
+from raftnow.firmware.services.expiry import UNITS_PER_S, ttl_of
 from raftnow.firmware.services.leases import owner_of
-from raftnow.firmware.store.encoding import LOCK, OWNER_OF, RESERVED, decode_value, encode_key
+from raftnow.firmware.store.encoding import (
+    LOCK,
+    OWNER_OF,
+    RESERVED,
+    TTL_OF,
+    decode_value,
+    encode_key,
+)
 from raftnow.firmware.store.kvstore import (
     ADD,
     AS_EPHEMERAL,
     EXPECT,
     SET,
+    WITH_TTL,
     KeyValueStore,
     add_command,
     cas_command,
@@ -68,6 +77,11 @@ def lock_holders(store: KeyValueStore) -> dict[str, int]:
 def ephemeral_owners(store: KeyValueStore) -> dict[Key, int]:
     """Return {key: id of the node that owns it} of all ephemeral keys."""
     return _owners(store, OWNER_OF)
+
+
+def expiring_keys(store: KeyValueStore) -> set[Key]:
+    """Return the keys that were last written with a TTL."""
+    return {store.timer(number)[0][1:].decode() for number in range(len(store.deadlines))}
 
 
 def _owners(store: KeyValueStore, kind: bytes) -> dict[str, int]:
@@ -131,14 +145,7 @@ def command_text(command: bytes) -> str:
     if clauses is None:
         return "command " + bytes(command).hex()
     if clauses[-1][0] == SET and clauses[-1][1] >= RESERVED:
-        _, key, lease = clauses[-1]
-        what = "%s %s" % (
-            "lock" if key[:1] == LOCK else "ephemeral key",
-            key_text(key[1:].decode()),
-        )
-        if decode_value(lease) is None:
-            return "release " + what
-        return "node %d acquires %s" % (owner_of(lease[2:]) & 0xFF, what)
+        return _lease_text(*clauses[-1][1:])
     is_one_key = len({key for _, key, _ in clauses}) == 1 and clauses[-1][0] == SET
     changes, conditions = [], []
     for op, encoded_key, encoded_value in clauses:
@@ -156,7 +163,21 @@ def command_text(command: bytes) -> str:
             changes.append("set %s to %s" % (key, value_text(value)))
     text = " and ".join(changes) or "change nothing"
     text += " (ephemeral)" if command[0] == AS_EPHEMERAL else ""
+    text += " for %s" % _ttl_text(command[1:]) if command[0] == WITH_TTL else ""
     return text + (" if " + " and ".join(conditions) if conditions else "")
+
+
+def _lease_text(key: bytes, value: bytes) -> str:
+    """Describe the change of a lease or a timer to the encoded `value`."""
+    name, lease = key_text(key[1:].decode()), value[2:]
+    if key[:1] == TTL_OF:
+        return "%s expires" % name + (" in %s" % _ttl_text(lease) if lease else "")
+    what = "%s %s" % ("lock" if key[:1] == LOCK else "ephemeral key", name)
+    return "node %d acquires %s" % (owner_of(lease) & 0xFF, what) if lease else "release " + what
+
+
+def _ttl_text(timer: bytes) -> str:
+    return "%.12g s" % (ttl_of(timer) / UNITS_PER_S)
 
 
 def entry_text(kind: int, data: bytes) -> str:

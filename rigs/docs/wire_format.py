@@ -22,7 +22,7 @@ def parts() -> dict[str, str]:
             made[name] += "\n%s.\n" % _tail(kind).capitalize()
     texts, arguments = admin_names.ADMIN_TEXTS, admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
-    reserved = encoding.RESERVED + encoding.LOCK + encoding.OWNER_OF
+    reserved = encoding.RESERVED + encoding.TTL_OF + encoding.LOCK + encoding.OWNER_OF
     return made | {
         "operations": table(("operation", "request", "argument"), operations),
         "parts": table(("part", "content"), admin_names.PART_TEXTS.items()),
@@ -33,7 +33,8 @@ def parts() -> dict[str, str]:
         "sessions": _specification(sessions)
         + "\nWINDOW is %d, and FENCED is result code %d.\n" % (sessions.WINDOW, FENCED),
         "values": _specification(encoding)
-        + "\n`RESERVED` is 0x%X, `LOCK` is 0x%X, and `OWNER_OF` is 0x%X.\n" % (*reserved,),
+        + "\n`RESERVED` is 0x%X, `TTL_OF` is 0x%X, `LOCK` is 0x%X, and `OWNER_OF` is 0x%X.\n"
+        % (*reserved,),
         "commands": _specification(kvstore),
     }
 

@@ -10,7 +10,15 @@ from typing import Any
 from raftnow.tools.sim.faults import RandomFaults
 from raftnow.tools.sim.timing import MHZ
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, app_runs, endurance, output_runs, overload_runs, router_runs
+from rigs.fuzz import (
+    api_runs,
+    app_runs,
+    endurance,
+    expiry_runs,
+    output_runs,
+    overload_runs,
+    router_runs,
+)
 
 
 @dataclass(frozen=True)
@@ -44,7 +52,14 @@ class Profile:
 
 
 PROFILES = {
-    "basic": Profile(28, "Only the faults. The nodes' work takes no time"),
+    "basic": Profile(25, "Only the faults. The nodes' work takes no time"),
+    "expiry": Profile(
+        3,
+        "Like `api`, with keys that expire, lock timeouts and events",
+        new_world=expiry_runs.ExpiryWorld,
+        sizes=(3, 5, 3),
+        last_phase=api_runs.last_phase,
+    ),
     "timed": Profile(44, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
     "endurance": Profile(
         27,

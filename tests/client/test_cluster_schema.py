@@ -129,6 +129,10 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
         (("gateway", "entities", "goal"), {"min": 5}, "needs a component"),
         (("gateway", "entities", "*/temp"), {"exclude": True}, "write * only at the end"),
         (("gateway", "entities", "job*"), {"exclude": "no"}, "must be true or false"),
+        (("gateway", "entities", "lamp", "ttl"), -5, "ttl must be 1 to 2592000 seconds"),
+        (("gateway", "entities", "lamp", "ttl"), "10 min", "ttl must be a number of seconds"),
+        (("gateway", "entities", "t"), {"component": "sensor", "ttl": 5}, "set it in the app"),
+        (("gateway", "entities", "bell/*"), {"component": "event"}, "needs the full name"),
         (("gateway", "entities", "lamp", "qos"), 0, "is set by the gateway"),
     ],
 )

@@ -7,6 +7,7 @@ import runpy
 import pytest
 
 import raftnow
+from raftnow.firmware.store.encoding import LOCK
 from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT, STATUS
 from raftnow.raft.sessions import SESSIONS_MAX, client_name
 from raftnow.tools import connect
@@ -77,7 +78,7 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
 
 def test_script_is_told_what_only_an_app_can_do(demo):
     async def script(cluster):
-        for name in ("lock", "node", "nodes", "leader", "has_quorum", "clock_ms"):
+        for name in ("lock", "node", "leader", "has_quorum", "clock_ms"):
             with pytest.raises(AttributeError, match="only in an app"):
                 getattr(cluster, name)
         with pytest.raises(AttributeError, match="has no attribute 'put'"):
@@ -225,3 +226,31 @@ def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypa
     demo.cluster.save("cluster.toml")
     with pytest.raises(raftnow.Unavailable, match="no demo is running"):
         run(script, demo=True)
+
+
+def test_script_writes_keys_that_expire(demo):
+    async def script(cluster):
+        await cluster.set("heat", True, ttl=1.5)
+        assert await cluster.add("n", ttl=1) and await cluster.cas("a", None, 1, ttl=60)
+        with pytest.raises(ValueError, match="ttl must be 1 to"):
+            await cluster.set("heat", True, ttl=-1)
+        assert await cluster.get("heat")
+        await cluster.sleep(2.5)
+        assert [await cluster.get(key) for key in ("heat", "n", "a")] == [None, None, 1]
+
+    run(script)
+
+
+def test_script_reads_the_nodes_and_the_holder_of_a_lock(demo):
+    async def script(cluster):
+        assert await cluster.holder("pump") is None
+        demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
+        demo.world.touch(2, lambda raft: None)
+        await cluster.sleep(0.3)
+        demo.world.kill(3)
+        holder, nodes = await cluster.holder("pump"), await cluster.nodes()
+        assert holder == nodes[1] and holder.online
+        facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
+        assert facts == [(n, "node%d" % n, True, n != 3) for n in (1, 2, 3)]
+
+    run(script)

@@ -16,7 +16,7 @@ from raftnow.tools.sim import checks
 from raftnow.tools.sim.checks import Checks, Violation
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, campaign, output_runs
+from rigs.fuzz import api_runs, campaign, expiry_runs, output_runs
 from rigs.fuzz.campaign import fuzz
 from rigs.mutants.campaign import catalogue
 from rigs.mutants.killers import Killer
@@ -26,7 +26,7 @@ from tests.sim.test_sim import led, printed, write
 
 def test_each_property_is_the_killer_of_a_mutant():
     """`make mutants` then shows that each check can fail."""
-    tables = "%s%s%s" % (checks.__doc__, api_runs.__doc__, output_runs.__doc__)
+    tables = "".join(module.__doc__ for module in (checks, api_runs, expiry_runs, output_runs))
     documented = set(re.findall(r"^    (\S+(?: \S+)*)  ", tables, re.MULTILINE))
     killers = [Killer.parse(killer) for mutant in catalogue() for killer in mutant.killers]
     assert {killer.violates for killer in killers if killer.violates} == documented

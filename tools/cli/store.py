@@ -38,6 +38,14 @@ Value = Annotated[
 ]
 Delta = Annotated[str, typer.Argument(help="An integer, which may be negative.")]
 NUMBERS = {"ignore_unknown_options": True}  # so that -4 is parsed as a value, not as an option
+Ttl = Annotated[
+    float | None,
+    typer.Option(
+        "--ttl",
+        metavar="SECONDS",
+        help="Delete the key after this long. Without it, the key stays.",
+    ),
+]
 Through = Annotated[
     str | None, typer.Option("--node", help="Use only this node (id or name), not the leader.")
 ]
@@ -103,6 +111,7 @@ def set_value(
         str | None,
         typer.Option("--if", help="Only if this is the current value ('nothing': no such key)."),
     ] = None,
+    ttl: Ttl = None,
     node: Through = None,
     cluster: ClusterFile = "",
 ):
@@ -118,10 +127,10 @@ def set_value(
         if only_if is None:
             (new,) = read_values("set", present, value)
             assert new is not None
-            await store.set(key, new)
+            await store.set(key, new, ttl=ttl)
         else:
             expected, new = read_values("cas", present, only_if, value)
-            if not await store.cas(key, expected, new):
+            if not await store.cas(key, expected, new, ttl=ttl):
                 raise raftnow.Rejected("compare-and-set failed: the current value is different")
         if isinstance(new, str) and value.lstrip("+-").isdigit():
             text = "%s holds a string, so the new value is a string, too"
@@ -131,13 +140,13 @@ def set_value(
 
 
 @group.command(context_settings=NUMBERS)
-def add(key: Key, delta: Delta, node: Through = None, cluster: ClusterFile = ""):
+def add(key: Key, delta: Delta, ttl: Ttl = None, node: Through = None, cluster: ClusterFile = ""):
     """Add to an integer value atomically."""
 
     async def write(store: Connection) -> None:
         (number,) = read_values("add", None, delta)
         assert isinstance(number, int)
-        await store.add(key, number)
+        await store.add(key, number, ttl=ttl)
 
     change(cluster, node, write)
 
@@ -199,7 +208,10 @@ def backup(
     file: Annotated[str, typer.Argument(help="The name of the new file.")],
     cluster: ClusterFile = "",
 ):
-    """Save all keys and values to a text file."""
+    """Save all keys and values to a text file.
+
+    Ephemeral keys and keys that expire are left out.
+    """
     loaded = ClusterConfig.load(cluster)
     with connect(cluster) as link:
         taken = backups.take(link, loaded)

@@ -4,7 +4,8 @@
 
 A value is a JSON number, boolean or string, or {"bytes": hexadecimal digits}. A number with a
 decimal point or an exponent is a float. A backup may be edited by hand.
-It contains neither locks nor ephemeral keys, and a restore leaves those alone.
+It contains no locks, ephemeral keys or keys that expire. A restore leaves those alone, except that
+it overwrites an expiring key that the backup has too, which makes it permanent.
 """
 
 import json
@@ -21,6 +22,7 @@ from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.store_text import (
     change_text,
     ephemeral_owners,
+    expiring_keys,
     key_text,
     store_of,
     to_json,
@@ -86,7 +88,7 @@ def _from_json(value: object) -> object:
 def read(link):
     """Read the store from the leader, and return (applied index, {key: value}).
 
-    Ephemeral keys are left out.
+    Ephemeral keys and keys that expire are left out.
 
     Raises:
         LinkError: The cluster is unreachable or has no leader.
@@ -107,8 +109,8 @@ def _read_store(link: Link) -> tuple[int, KeyValueStore]:
 
 
 def _durable_values(store: KeyValueStore) -> dict:
-    ephemeral = ephemeral_owners(store)
-    return {key: value for key, value in store.items() if key not in ephemeral}
+    transient = ephemeral_owners(store).keys() | expiring_keys(store)
+    return {key: value for key, value in store.items() if key not in transient}
 
 
 def plan(link: Link, cluster: ClusterConfig, wanted: dict) -> list[str]:
@@ -134,8 +136,9 @@ def plan(link: Link, cluster: ClusterConfig, wanted: dict) -> list[str]:
     if excess:
         text = (
             "the backup does not fit: there is no space for %d of its %d values. The store holds %d"
-            " bytes in at most %d keys, including locks and ephemeral keys. Nothing was changed:"
-            " remove keys from the backup, or restore it to a new cluster with a larger bytes_max"
+            " bytes in at most %d keys, including locks, ephemeral and expiring keys. Nothing was"
+            " changed: remove keys from the backup, or restore it to a new cluster with a larger"
+            " bytes_max"
         )
         raise UserError(text % (excess, len(wanted), copy.bytes_max, copy.keys_max))
     return [description for description, _ in todo]

@@ -15,6 +15,7 @@ from typing import Any, cast
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.services.expiry import Expiry, expiry_of
 from raftnow.firmware.services.leases import Leases, leases_of
 from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, number_of
 from raftnow.host_ui.client.store_text import contents
@@ -282,8 +283,9 @@ class Actions:
             replica.read(_both(self._begin_read(node, level), done), level)
 
         def find(kind):
-            # The leases are a part of the node, and their requests are not the app's.
-            return leases_of(replica) if kind is Leases else replica.find(kind)
+            # These services are a part of the node, and their requests are not the app's.
+            load = {Leases: leases_of, Expiry: expiry_of}.get(kind)
+            return load(replica) if load else replica.find(kind)
 
         return cast(Replica, _Proxy(replica, propose=propose, read=read, find=find))
 

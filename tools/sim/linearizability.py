@@ -7,7 +7,7 @@ So the checker replays the applied writes on a dict, which shares no logic with 
 requires that
 
 - each applied write was requested, is applied once and during its call, and has the dict's result
-  (only the acquisition and the release of a lease need no request from a client);
+  (only the change of a lease or a timer needs no request from a client);
 - each write with a result from the store was applied, and no other rejected write was;
 - each read returns the dict as it was at one moment during the call;
 - a stale read returns the dict as it was at one moment before the return, and not an earlier moment
@@ -24,13 +24,14 @@ from math import inf
 from operator import attrgetter
 from typing import Any
 
-from raftnow.firmware.store.encoding import LEASE_SIZE, LOCK, OWNER_OF, encode_value
+from raftnow.firmware.store.encoding import LEASE_SIZE, LOCK, OWNER_OF, TTL_OF, encode_value
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
     AS_OWNER,
     BYTES_MAX,
     BYTES_PER_KEY,
     OWNER_ID_AT,
+    WITH_TTL,
 )
 from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_command
 from raftnow.raft.message import (
@@ -52,7 +53,8 @@ from raftnow.raft.results import RESULT_TEXTS
 Values = dict[Any, Any]  # the contents of a store
 # Only an applied write has one of these.
 _STORE_CODES = COMMITTED, MISMATCH, NOT_AN_INTEGER, OVERFLOW, FULL, NOT_OWNER, NOT_HELD
-_LEASES = _LOCK, _OWNER_OF = decode_key(LOCK), decode_key(OWNER_OF)  # how their keys begin
+# How the keys of leases and timers begin.
+_LEASES = _LOCK, _OWNER_OF, _TTL_OF = decode_key(LOCK), decode_key(OWNER_OF), decode_key(TTL_OF)
 _LEVELS = {LINEARIZABLE: "linearizable", LEASE: "lease", STALE: "stale"}
 _STATES_SHOWN = 5
 
@@ -188,10 +190,7 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
         if store.get(key) != value:
             return store, NOT_HELD if key[0] == _LOCK and value is not None else MISMATCH, None
     for key, value in list(changes.items()):
-        if value is None:
-            changes[key[1:] if key[0] == _OWNER_OF else _OWNER_OF + key] = None
-        elif command[0] == AS_EPHEMERAL:
-            changes[_OWNER_OF + key] = lease
+        changes |= _side_effects(store, command, key, value)
     after: Values = {key: value for key, value in (store | changes).items() if value is not None}
     size = sum(
         1 + len(key.encode(errors="surrogateescape")) + len(encode_value(value))
@@ -200,6 +199,17 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     if size > bytes_max or len(after) > bytes_max // BYTES_PER_KEY:
         return store, FULL, None
     return after, COMMITTED, total
+
+
+def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values:
+    """Return what else changes when `command` sets `key` to `value`."""
+    header = command[1 : 1 + LEASE_SIZE]
+    if key.startswith(_LEASES):
+        return {key[1:]: None} if value is None and key in store and key[0] != _LOCK else {}
+    if value is None:
+        return {_OWNER_OF + key: None, _TTL_OF + key: None}
+    owner = {_OWNER_OF + key: header} if command[0] == AS_EPHEMERAL else {}
+    return owner | {_TTL_OF + key: header if command[0] == WITH_TTL else None}
 
 
 def _requests(history: OperationHistory) -> list[Write]:

@@ -6,12 +6,17 @@ CLUSTER stands for the cluster's name:
     raftnow/CLUSTER/store/lamp         the value of the key "lamp"
     raftnow/CLUSTER/store/lamp/set     the command topic: publish a new value here
     raftnow/CLUSTER/ephemeral/temp     the value of the ephemeral key "temp"; empty while it is gone
+    raftnow/CLUSTER/store/bell/event   a message for each increment of the counter "bell"
     raftnow/CLUSTER/entity/light/lamp  the marker of an entity: "store" or "ephemeral"
     raftnow/CLUSTER/node/3             the state of node 3, as JSON
     raftnow/CLUSTER/leader             the leader's id, or "none"
     raftnow/CLUSTER/result             the result of the last command
 
-The entity of an ephemeral key outlives the key, and is unavailable while its topic is empty.
+The entity of an ephemeral key outlives the key, and is unavailable while its topic is empty. A key
+that expires counts as ephemeral here, unless the settings give it an entity that can set it again.
+
+The entity of a counter with the component "event" gets one event per increment, which is not
+retained. Increments that were committed before this connection began get none.
 
 A board has no memory for a copy of what it has published. It notes only the keys whose entity must
 change. When it connects, or loses track of those, it resyncs: it publishes everything again, and
@@ -34,8 +39,10 @@ from raftnow.firmware.services.gateway.mqtt import (
 )
 from raftnow.firmware.store.encoding import (
     KEY_MAX_BYTES,
+    LOCK,
     OWNER_OF,
     RESERVED,
+    TTL_OF,
     VALUE_MAX_BYTES,
     encode_key,
     is_decimal,
@@ -78,13 +85,14 @@ _STALE_MAX = const(64)  # retained topics queued for correction; a resync finds 
 _RESHAPED_MAX = const(32)  # keys whose entity is yet to be changed; more cause a resync
 _TURNS = const(16)  # changed values leave at least two of this many turns to other work
 _BUSY_TURNS = const(4)  # while a write is in progress, a resync gets one of this many turns
+_EVENTS_MAX = const(100)  # a counter that is further ahead of its events was set, not incremented
 _RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker causes
 RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
 _BIRTH = "homeassistant/status"
 _STORE = "store"  # the topic level of ordinary keys
 _EPHEMERAL = "ephemeral"  # the topic level of ephemeral keys
 _TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # the longest value as text, in bytes
-_SENSORS = ("sensor", "binary_sensor")  # the components that cannot set their key
+_SENSORS = ("sensor", "binary_sensor", "event")  # the components that cannot set their key
 # {type of a value: its default component}
 _DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
 # {component: the value that stands for its missing key}
@@ -122,6 +130,10 @@ class BrokerConnection:
         self._cursor = None  # during a pass over the whole store: the last key that it visited
         self._is_resync = False  # that pass also creates the entities
         self._needs_pass = False  # changes were missed, so another pass must follow
+        self._counts = {}  # {key of an event entity: its count, as far as events were published}
+        for key, options in self._entities.items():
+            if options.get("component") == "event":
+                self._counts[key] = replica.state_machine.get(key)
         self._turn = 0  # see `_publish_next`
         self._stale = []  # retained topics to correct: [(part, key or node id, marker's component)]
         self._needs_resync = True
@@ -200,11 +212,14 @@ class BrokerConnection:
         is_named = component and key in self._entities and key[-1] != "*"
         if options.get("exclude") or value is None and not is_named:
             return None, None, None
+        if component == "event":  # it must be available before its first event
+            return _STORE, component, value
         if value is None:
             part = _EPHEMERAL if component in _SENSORS else _STORE
             return part, component, _BLANKS.get(component)
-        lease_key = OWNER_OF + key.encode()
-        lease, _ = store.records(lease_key, lease_key + b"\0", store.bytes_max)
+        lease = store.lease(OWNER_OF + key.encode())
+        if not lease and store.deadlines and (component in _SENSORS or not is_named):
+            lease = store.lease(TTL_OF + key.encode())
         return _EPHEMERAL if lease else _STORE, component or _DEFAULTS[type(value)], value
 
     def _is_meant(self, part: str, key: str, component: str) -> bool:
@@ -230,9 +245,9 @@ class BrokerConnection:
     def _key_behind(self, encoded_key: bytes) -> str | None:
         """Return the key that a record concerns, or None for a lock or an excluded key.
 
-        The lease of an ephemeral key counts, because a key can become ephemeral and keep its value.
+        A key's lease or timer counts, because a key can become ephemeral and keep its value.
         """
-        if encoded_key[0] == OWNER_OF[0]:
+        if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
             encoded_key = encoded_key[1:]
         key = str(encoded_key, "utf-8") if encoded_key < RESERVED else None
         return key if key and not self._options(key).get("exclude") else None
@@ -314,6 +329,22 @@ class BrokerConnection:
             self._publish_value(part, key, value)
             if must_announce:
                 self._announce(key, part, component, value)
+        if key in self._counts:
+            self._publish_events(key, value)
+
+    def _publish_events(self, key: str, count: "Any") -> None:
+        """Publish an event for each new increment of a counter, as far as the batch has space."""
+        published = self._counts[key] or 0
+        self._counts[key] = count
+        if type(count) is int and type(published) is int and 0 < count - published <= _EVENTS_MAX:
+            topic = "%sstore/%s/event" % (self._base, level(key))
+            while published < count and self._client.has_space():
+                published += 1
+                event = '{"event_type": "press", "count": %d}' % published
+                self._client.publish(topic, event, False)
+            self._counts[key] = published
+            if published < count and key not in self._dirty:
+                self._dirty.append(key)
 
     def _correct(self, part: str, key: "Any", component: str | None) -> None:
         """Correct an item of `_stale`. The store may have changed since it was found."""
@@ -343,9 +374,11 @@ class BrokerConnection:
             options["availability_mode"] = "all"
         if component not in _SENSORS:
             options.update({"command_topic": "%sstore/%s/set" % (self._base, level(key)), "qos": 1})
+        elif component == "event":
+            state, options["event_types"] = state + "/event", ["press"]
         options.update(configured)
-        options.pop("component", None)
-        options.pop("exclude", None)
+        for name in ("component", "exclude", "ttl"):
+            options.pop(name, None)
         title = "key " + key if is_decimal(key) else key
         self._mark(key, component, part)
         self._describe(component, "store_" + identifier(key), state, title, options)
@@ -519,6 +552,11 @@ class BrokerConnection:
             if not text and not isinstance(current, str):
                 raise ValueError("the value is empty")
             command = set_command(key, parse_text(text, current))
+            ttl = self._options(key).get("ttl")
+            if ttl is not None:
+                from raftnow.firmware.services.expiry import expiry_of
+
+                command = expiry_of(self._replica).expiring(command, ttl)
         except ValueError as error:
             self._finish(str(error))
             return

@@ -21,6 +21,7 @@ VALID_ARGUMENTS = {
     "localtime": (1_780_315_200,),
     "set_time": (1_780_315_200,),
     "lock": ("pump",),
+    "holder": ("pump",),
 }
 ODD_VALUES = (
     [None, True, False, 1.0, float("nan"), -1, 3, 256, 257, 1 << 16, 1 << 31, 1 << 70]

@@ -207,3 +207,76 @@ def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again()
     nodes.do(nodes[node_id].set("a", 2, ephemeral=True))
     nodes.run(1500)
     assert nodes.do(leader.get("a")) == 2
+
+
+async def attempt(nodes, node_id, timeout, body_ms=0):
+    """Return whether the node enters the lock within `timeout`, and how long it waits (ms)."""
+    began_ms = nodes.testbed.now_ms
+    try:
+        async with nodes[node_id].lock("pump", timeout=timeout):
+            waited_ms = nodes.testbed.now_ms - began_ms
+            await nodes.sleep(body_ms)
+            return True, waited_ms
+    except asyncio.TimeoutError:  # noqa: UP041 (MicroPython has no builtin of that name)
+        return False, nodes.testbed.now_ms - began_ms
+
+
+def test_timeout_limits_the_wait_but_not_the_body():
+    nodes = Nodes()
+
+    async def main():
+        holder = asyncio.create_task(attempt(nodes, 1, 0.2, 1000))
+        await nodes.sleep(200)
+        for node_id, timeout in ((1, 0), (2, 0), (2, 0.3)):
+            has_entered, waited_ms = await attempt(nodes, node_id, timeout)
+            assert not has_entered and 0 <= waited_ms - 1000 * timeout <= 10
+        assert (await attempt(nodes, 3, 5))[0] and (await holder)[0]
+
+    nodes.do(main(), 2000)
+
+
+def test_timeout_of_zero_acquires_a_free_lock_even_before_its_last_release_is_committed():
+    nodes = Nodes()
+
+    async def main():
+        for timeout in (0, 0, 0.001):
+            assert (await attempt(nodes, 2, timeout))[0]
+        await nodes.sleep(50)
+        results = await together(*[attempt(nodes, node_id, 0, 200) for node_id in (1, 2, 3)])
+        assert sorted([has_entered for has_entered, _ in results]) == [False, False, True]
+
+    nodes.do(main(), 1500)
+
+
+def test_wait_without_a_quorum_ends_and_leaves_no_lock_behind():
+    nodes = Nodes()
+    node_id = nodes.follower()
+    nodes.isolate(node_id)
+    assert nodes.do(attempt(nodes, node_id, 0.5), 600) == (False, 500)
+    assert nodes.do(attempt(nodes, node_id, 0), 3100) == (False, 3000)
+    nodes.isolate()
+    nodes.run(700)
+    assert nodes.do(nodes[nodes.leader()].holder("pump")) is None
+
+
+def test_holder_names_the_node_that_is_inside():
+    nodes = Nodes()
+
+    async def main():
+        assert await nodes[1].holder("pump") is None
+        async with nodes[2].lock("pump"):
+            for cluster in nodes.seen.values():
+                assert await cluster.holder("pump") == cluster.nodes[1]
+                assert await cluster.holder("other") is None
+        assert await nodes[2].holder("pump", stale=True) is None
+
+    nodes.do(main(), 1000)
+    nodes.isolate(3)
+    raises(raftnow.Unavailable, nodes.do, nodes[3].holder("pump"), 3500)
+
+
+def test_bad_timeout_raises_at_once():
+    cluster = Nodes()[1]
+    for kind, timeout in ((ValueError, -1), (ValueError, float("nan")), (TypeError, "5")):
+        error = raises(kind, lambda timeout=timeout: cluster.lock("pump", timeout=timeout))
+        assert "timeout must be" in str(error)

@@ -4,6 +4,7 @@ import json
 
 from raftnow.firmware.config.gateway import GatewaySettings
 from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.services.expiry import ttl_of, with_ttl
 from raftnow.firmware.services.gateway.entities import BrokerConnection
 from raftnow.firmware.store.encoding import LEASE_SIZE, OWNER_OF, RESERVED
 from raftnow.firmware.store.kvstore import (
@@ -12,6 +13,7 @@ from raftnow.firmware.store.kvstore import (
     KeyValueStore,
     delete_command,
     set_command,
+    swap_command,
     with_header,
 )
 from raftnow.raft.core import Raft
@@ -79,7 +81,9 @@ class Home:
         self.broker.handle_packet = handle_packet
 
     def write(self, command: bytes, header: int = AS_OWNER) -> None:
-        assert self.store.apply(with_header(header, bytes(LEASE_SIZE), command)) == COMMITTED
+        if command[0] < AS_OWNER:
+            command = with_header(header, bytes(LEASE_SIZE), command)
+        assert self.store.apply(command) == COMMITTED
 
     def set(self, key: str, value, header: int = AS_OWNER) -> None:
         """Set `key`, or delete it if `value` is None."""
@@ -321,3 +325,69 @@ def run_with_random_changes(seed: int) -> int:
 
 def test_broker_ends_with_what_the_store_and_the_settings_mean():
     assert sum([run_with_random_changes(seed) for seed in range(6)]) > 0
+
+
+def expire(home):
+    """Delete the first key that has a timer, as the leader does."""
+    key, timer = home.store.timer(0)
+    assert home.store.apply(swap_command(key, timer, None)) == COMMITTED
+    home.run(500)
+
+
+def test_expired_sensor_is_unavailable_and_keeps_its_entity():
+    for entities in ({"temp": {"component": "sensor"}}, {"t*": {"component": "sensor"}}):
+        home = Home(entities)
+        home.set("temp", 21)
+        home.run(500)
+        home.write(with_ttl(set_command("temp", 21), 60, bytes(8)))
+        home.run(500)
+        assert home.broker.kept[BASE + "ephemeral/temp"] == "21"
+        expire(home)
+        assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
+        assert not [topic for topic in home.broker.kept if topic.endswith("l/temp")]
+        assert BASE + "store/temp" not in home.broker.kept
+
+
+def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
+    home = Home({"heat": {"component": "switch", "ttl": 600}})
+    home.run(500)
+    for _ in range(2):
+        assert home.command("heat", "ON") == "heat to ON: committed"
+        assert ttl_of(home.store.timer(0)[1]) == 4 * 600
+        assert home.broker.kept[BASE + "store/heat"] == "ON"
+        expire(home)
+        assert home.broker.kept[BASE + "store/heat"] == "OFF"
+    configs = {text for topic, text in home.broker.said if "store_heat" in topic}
+    assert len(configs) == 1 and "ttl" not in json.loads(configs.pop())
+
+
+def events(home):
+    """Run for a second, and return the counts in all events of the key "bell" so far."""
+    home.run(1000)
+    topic = BASE + "store/bell/event"
+    assert topic not in home.broker.kept
+    return [json.loads(text)["count"] for its_topic, text in home.broker.said if its_topic == topic]
+
+
+def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
+    entities = {"bell": {"component": "event"}}
+    home = Home(entities)
+    assert events(home) == [] and home.entities() == {"bell": [("event", "store/bell/event")]}
+    for count in (1, 2, 3):
+        home.set("bell", count)
+    assert events(home) == [1, 2, 3]
+    home.restart_home_assistant()
+    home.run(500)
+    home.connect(entities)
+    assert events(home) == [1, 2, 3]
+    home.set("bell", 90)  # more than one batch
+    assert events(home) == list(range(1, 91))
+
+
+def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
+    home = Home({"bell": {"component": "event"}})
+    for value in (1 << 30, 5, "text", 7, True, 2.5, None, 0):
+        home.set("bell", value)
+        assert events(home) == []
+    home.set("bell", 1)
+    assert events(home) == [1]

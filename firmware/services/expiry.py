@@ -1,0 +1,149 @@
+"""Keys that expire: the leader deletes a key one TTL after its last write.
+
+    the writer  puts a timer into the store together with the key
+    every node  starts the timer when it applies that write, so an election does not restart it
+    the leader  deletes the timer, and with it the key, by a compare-and-set
+
+A node that restarts must restart its timers. To limit the delay, the leader writes a *checkpoint*
+now and then: a compare-and-set that subtracts the elapsed time from the timer's TTL.
+
+Invariant: one TTL of a timer, counted from when any node applies it, ends no sooner than the key
+may expire (docs/design/protocol.md, "Keys that expire").
+
+A timer is a stamp of 8 bytes that no other write has, and the TTL in quarters of a second as u32.
+"""
+
+from struct import pack, unpack_from
+
+from raftnow.firmware.node.replica import APPLIED, IDLE_MS, LEADER_CHANGE
+from raftnow.firmware.store import kvstore
+from raftnow.raft.message import LEADER, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.node.replica import Replica
+
+_STAMP_SIZE = const(8)
+_TTL_MAX_S = const(30 * 24 * 3600)
+# Times without a suffix are in quarters of a second, which are small integers for eight years.
+UNITS_PER_S = const(4)
+_UNIT_MS = const(1000 // UNITS_PER_S)
+_CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoints of a timer
+_BOOT_MS = const(10_000)  # a timer that starts this soon after a boot has probably run before
+_FIRST_VISIT_MS = const(3000)  # after a boot, so that there is some time to subtract
+_STARTS_MAX = const(8)  # per tick, because a snapshot restarts all timers at once
+_RETRY_MS = const(20)
+
+
+def with_ttl(command: bytes, ttl: float, stamp: bytes) -> bytes:
+    """Return `command` with the header that makes the keys that it sets expire after `ttl` seconds.
+
+    Raises:
+        TypeError, ValueError: `ttl` is invalid, or the command has become too long.
+    """
+    if type(ttl) is not int and type(ttl) is not float:
+        raise TypeError("ttl must be a number of seconds, not %s" % type(ttl).__name__)
+    if not 1 <= ttl <= _TTL_MAX_S:
+        raise ValueError("ttl must be 1 to %d seconds (30 days), not %r" % (_TTL_MAX_S, ttl))
+    units = -int(ttl * UNITS_PER_S // -1)  # rounded up
+    return kvstore.with_header(kvstore.WITH_TTL, stamp + pack(">I", units), command)
+
+
+def ttl_of(timer: bytes) -> int:
+    """Return the TTL of `timer`, in quarters of a second."""
+    return unpack_from(">I", timer, _STAMP_SIZE)[0]
+
+
+def expiry_of(replica: "Replica") -> "Expiry":
+    """Return the node's Expiry. It is added on first use, so that other clusters save memory."""
+    expiry = replica.find(Expiry)
+    if expiry is None:
+        expiry = Expiry(replica)
+        replica.add(expiry)
+    return expiry
+
+
+class Expiry:
+    """One node's part in the expiry of keys. It needs one integer per key: the store's `deadlines`.
+
+    A deadline is when the timer ends, or when its next checkpoint is due if that is earlier.
+    """
+
+    due_ms = 0
+    wakes_on = APPLIED | LEADER_CHANGE
+
+    def __init__(self, replica: "Replica") -> None:
+        self._replica = replica
+        self._serial = 0
+        # As the leader.
+        self._term = 0
+        self._is_proposing = False
+        self._unvisited = 0  # the number of timers that it has yet to examine since its election
+
+    def expiring(self, command: bytes, ttl: float) -> bytes:
+        """Return `with_ttl` of `command`, with a new stamp of this node."""
+        raft = self._replica.raft
+        self._serial += 1
+        return with_ttl(command, ttl, pack(">IBI", raft.epoch, raft.id, self._serial)[1:])
+
+    def tick(self, now_ms: int) -> int:
+        """Do what is due, and return the next deadline (ms)."""
+        store, raft = self._replica.state_machine, self._replica.raft
+        due_ms = now_ms + IDLE_MS
+        for _ in range(_STARTS_MAX):
+            if 0 not in store.deadlines:
+                break
+            position = store.deadlines.index(0)
+            _, timer = store.timer(position)
+            # Not `now_ms`: the write may have been committed later in this step.
+            store.deadlines[position] = self._replica.now_ms() // _UNIT_MS + 1 + self._wait(timer)
+        else:
+            due_ms = now_ms + _RETRY_MS
+        return min(due_ms, self._lead(now_ms)) if raft.role == LEADER else due_ms
+
+    def _wait(self, timer: bytes) -> int:
+        """Return the time from the start of `timer` to its deadline, on a clock that is fast."""
+        wait = min(ttl_of(timer), _CHECKPOINT)
+        # `drift_percent` is the difference between a fast clock and a slow one.
+        return wait + (wait * self._replica.raft.settings.drift_percent + 199) // 200
+
+    def _lead(self, now_ms: int) -> int:
+        """Propose the next expiry or checkpoint if one is due, and return when it is."""
+        deadlines, term = self._replica.state_machine.deadlines, self._replica.raft.term
+        if term != self._term:
+            self._term, self._unvisited = term, len(deadlines)
+        first = min(filter(None, deadlines), default=0)
+        if not first:
+            return now_ms + IDLE_MS
+        if self._is_proposing:
+            pass
+        elif now_ms >= first * _UNIT_MS:
+            self._count_down(deadlines.index(first), now_ms)
+        elif self._unvisited and now_ms >= self._replica.started_ms + _FIRST_VISIT_MS:
+            # Each term begins elsewhere, in case that none lasts long enough to visit all timers.
+            self._unvisited -= 1
+            self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
+        elif not self._unvisited:
+            return first * _UNIT_MS
+        return now_ms + _RETRY_MS
+
+    def _count_down(self, position: int, now_ms: int) -> None:
+        """Subtract the elapsed time from a timer, if it is due or a boot has restarted it.
+
+        Without the second case, a key would never expire if all leaders restart within its TTL.
+        """
+        replica = self._replica
+        deadline = replica.state_machine.deadlines[position]
+        key, timer = replica.state_machine.timer(position)
+        start = deadline - self._wait(timer)
+        elapsed = (now_ms // _UNIT_MS - start) * 200 // (200 + replica.raft.settings.drift_percent)
+        was_restarted = deadline and start * _UNIT_MS < replica.started_ms + _BOOT_MS
+        if 0 < deadline <= now_ms // _UNIT_MS or was_restarted and elapsed >= UNITS_PER_S:
+            left = ttl_of(timer) - elapsed
+            shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None
+            # Not `append`: lock renewals wait for such entries. The stamp makes any delay harmless.
+            self._is_proposing = True
+            replica.propose(kvstore.swap_command(key, timer, shorter), self._on_result)
+
+    def _on_result(self, code: int, index: int, term: int, output: int) -> None:
+        self._is_proposing = False

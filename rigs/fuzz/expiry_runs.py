@@ -1,0 +1,235 @@
+"""The fuzz runs in which the apps of rigs.fuzz.api_runs also use TTLs, lock timeouts and events.
+
+These properties are checked too, again from what the calls return:
+
+    api expiry    No read misses a key sooner than its TTL after a write. Without faults it is gone
+                  within the documented bound, and frequent elections do not keep it alive. A key
+                  whose last write had no TTL stays.
+    api timeout   The wait for a lock ends no sooner than its timeout, nor later than documented. A
+                  free lock is acquired with a timeout of 0, and `holder` names the node inside.
+    api events    Each call of `count_event`, as printed in the how-to guide, counts exactly once.
+"""
+
+import asyncio
+import contextlib
+import re
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+
+from raftnow.firmware.api.cluster import Cluster
+from raftnow.firmware.api.errors import Error, LockLost, StoreFull
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.faults import demand, settle
+from rigs.fuzz.api_runs import ApiWorld
+
+_GUIDE = ROOT / "docs" / "how-to" / "count-events.md"
+_TTLS_S = {"t1": 1, "t2": 2.5, "t6": 6}  # by key
+_LAST_TTL_S = 3
+_ELECTION_MS = 700  # between two leadership transfers
+_CALL_S = 3  # how long a call waits for a quorum
+_LOCK = "tried"
+
+
+def recipe() -> dict[str, Any]:
+    """Return the names that events.py of the how-to guide defines."""
+    (source,) = re.findall(r'/events.py"\n(.*?)```', _GUIDE.read_text("utf-8"), re.S)
+    names: dict[str, Any] = {}
+    exec(source, names)
+    return names
+
+
+class ExpiryWorld(ApiWorld):
+    """An ApiWorld whose apps have some more tasks."""
+
+    def __init__(self, seed: int, **options) -> None:
+        self._draws = Random("%d/expiry" % seed)
+        self._recipe = recipe()
+        self._boots: dict[int, int] = {}  # node id -> the boot whose app has these tasks
+        # key -> (`now_us`, `real_us`) at the call of the latest write that has returned
+        self._written: dict[str, tuple[int, int]] = {}
+        super().__init__(seed, **options)
+
+    def _turn(self, _=None) -> None:
+        for node in self.nodes.values():
+            is_free = node.app is not None and node.busy_until_us <= self.now_us
+            if is_free and self._boots.get(node.id) != node.boots:
+                self._boots[node.id] = node.boots
+                for task in (self._write, self._read, self._try_lock, self._count):
+                    node.call(task(node.cluster))
+        super()._turn()
+
+    # While the faults happen.
+
+    async def _write(self, cluster: Cluster) -> None:
+        keys = list(_TTLS_S)
+        key = keys[cluster.node.id % len(keys)]
+        while self.are_apps_calling:
+            ttl, value = _TTLS_S[key], next(self.numbers)
+            called = self.now_us, self.real_us()
+            with contextlib.suppress(Error):
+                match self._draws.choice(("set", "set", "add", "cas", "update")):
+                    case "set":
+                        result = await cluster.set(key, value, ttl=ttl)
+                    case "add":
+                        result = await cluster.add(key, ttl=ttl)
+                    case "cas":
+                        old = await cluster.get(key, stale=True)
+                        result = await cluster.cas(key, old, value, ttl=ttl)
+                    case _:
+                        result = await cluster.update({key: value}, ttl=ttl)
+                if result is not False:
+                    self._written[key] = max(called, self._written.get(key, called))
+            # Mostly aim at the moment at which the leader deletes the key.
+            await asyncio.sleep(self._draws.choice((0, ttl, ttl, ttl)) + self._draws.random())
+
+    async def _read(self, cluster: Cluster) -> None:
+        while self.are_apps_calling:
+            written = dict(self._written)
+            with contextlib.suppress(Error):
+                found = dict(await cluster.items("t"))
+                for key, (called_us, real_us) in written.items():
+                    age_s = (self.real_us() - real_us) / 1e6
+                    has_good_clocks = called_us > self.checks.clocks_wrong_until_us
+                    if key not in found and age_s < _TTLS_S[key] and has_good_clocks:
+                        facts = "%s is gone %.3f s after a write" % (key, age_s)
+                        raise self.violation("api expiry", facts)
+            await asyncio.sleep(self._draws.uniform(0, 0.1 * len(self.nodes)))
+
+    async def _try_lock(self, cluster: Cluster) -> None:
+        node = self.nodes[cluster.node.id]
+
+        async def attempt(timeout: float, entered: asyncio.Event) -> None:
+            began_ms = node.clock_ms()
+            try:
+                async with cluster.lock(_LOCK, timeout=timeout):
+                    entered.set()
+                    await asyncio.sleep(0.5)
+            except TimeoutError:
+                if node.clock_ms() - began_ms < 1000 * timeout:
+                    raise self.violation("api timeout", "a wait ends early") from None
+            except (LockLost, StoreFull):
+                pass
+
+        while self.are_apps_calling:
+            timeout, entered = self._draws.choice((0, 0.2, 1, 4)), asyncio.Event()
+            task = asyncio.create_task(attempt(timeout, entered))
+            await asyncio.sleep(0)
+            end_ms = node.clock_ms() + 1000 * max(timeout, _CALL_S)
+            while not task.done():
+                is_overdue = node.clock_ms() > end_ms  # it may have been paused: give it a turn
+                for _ in range(3):
+                    await asyncio.sleep(0.03)
+                if is_overdue and not task.done() and not entered.is_set():
+                    raise self.violation("api timeout", "a wait of %s s goes on" % timeout)
+            task.result()
+            await asyncio.sleep(self._draws.uniform(0, len(self.nodes)))
+
+    async def _count(self, cluster: Cluster) -> None:
+        retry, count_event = self._recipe["retry"], self._recipe["count_event"]
+        key = "n%d" % cluster.node.id
+        allowed = (1, 2)  # the last event before a power cut may still be committed
+        count = await retry(cluster.get, key, 0)
+        while self.are_apps_calling:
+            with contextlib.suppress(StoreFull):
+                await count_event(cluster, key)
+                before, count = count, await retry(cluster.get, key, 0)
+                if count - before not in allowed:
+                    facts = "one event takes %s from %d to %d" % (key, before, count)
+                    raise self.violation("api events", facts)
+                allowed = (1,)
+            await asyncio.sleep(self._draws.choice((0, 0, 0.5 * len(self.nodes))))
+
+    # Afterwards.
+
+    def play(self) -> None:
+        """Also check what holds only without faults. Raises Violation."""
+        super().play()
+        self.run(1000 * max(_TTLS_S.values()))  # until the tasks have ended
+        self._check_lock()
+        self._check_expiry()
+        self._check_event_in_an_outage()
+        settle(self)
+
+    def _on_any_node(self, call) -> Any:
+        node = self.nodes[self._draws.choice(list(self.nodes))]
+        return self._result(node, call(node.cluster))
+
+    def _check_lock(self) -> None:
+        async def is_free(cluster: Cluster) -> bool:
+            try:
+                async with cluster.lock(_LOCK, timeout=0):
+                    return True
+            except TimeoutError:
+                return False
+
+        async def hold(cluster: Cluster) -> None:
+            with contextlib.suppress(TimeoutError):
+                async with cluster.lock(_LOCK, timeout=0):
+                    inside.set()
+                    await asyncio.Event().wait()
+
+        inside, node = asyncio.Event(), self.nodes[self._draws.choice(list(self.nodes))]
+        task = node.call(hold(node.cluster))
+        demand(self, lambda: inside.is_set() or task.done(), "the result of trying a lock")
+        if task.done() and isinstance(task.result(), StoreFull):
+            return
+        holder = self._on_any_node(lambda cluster: cluster.holder(_LOCK))
+        seen = inside.is_set(), holder and holder.id, self._on_any_node(is_free)
+        if seen != (True, node.id, False):
+            facts = "node %d tries a free lock; (entered, holder, free) are %s" % (node.id, seen)
+            raise self.violation("api timeout", facts)
+        task.cancel()
+
+    def _check_expiry(self) -> None:
+        def is_gone(key: str) -> bool:
+            return self._on_any_node(lambda cluster: cluster.get(key)) is None
+
+        for key in _TTLS_S:
+            demand(self, lambda key=key: self.checks.store.get(key) is None, "the end of " + key)
+        self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
+        is_permanent = self._on_any_node(lambda cluster: cluster.set("t1", 1)) is None
+        self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
+        self.run(1030 * _LAST_TTL_S + 1000)
+        if not is_gone("t2") or is_permanent and is_gone("t1"):
+            raise self.violation("api expiry", "a key with a TTL stays, or one without is gone")
+        self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
+        for _ in range(3000 * _LAST_TTL_S // _ELECTION_MS):
+            voters = [node.id for node in self.nodes[1].cluster.nodes if node.voter]
+            self.transfer(self._draws.choice([v for v in voters if v != self.leader()] or voters))
+            self.run(_ELECTION_MS)
+            if self.checks.store.get("t2") is None:
+                return
+        raise self.violation("api expiry", "frequent elections keep a key alive")
+
+    def _check_event_in_an_outage(self) -> None:
+        """Cut a sender off between its read and its write, for longer than random faults do.
+
+        If it only stops hearing, the write is committed, but the result does not arrive.
+        """
+        node, is_heard = (
+            self.nodes[self._draws.choice(list(self.nodes))],
+            self._draws.random() < 0.5,
+        )
+        cluster, key, calls = node.cluster, "n%d" % node.id, []
+
+        async def write(method: Any, *arguments: Any) -> Any:
+            if not calls:
+                for other in sorted(self.nodes.keys() - {node.id}):
+                    (self.cut if is_heard else self.cut_link)(other, node.id)
+                self.at(self.now_us + 1_200_000 * _CALL_S, lambda _: self.heal(), None)
+            calls.append(arguments)
+            return await method(*arguments)
+
+        async def increase() -> int:
+            before = await self._recipe["retry"](cluster.get, key, 0)
+            writes = {name: partial(write, getattr(cluster, name)) for name in ("cas", "add")}
+            await self._recipe["count_event"](SimpleNamespace(get=cluster.get, **writes), key)
+            return await self._recipe["retry"](cluster.get, key, 0) - before
+
+        task = node.call(increase())
+        self.run(1200 * _CALL_S)
+        demand(self, task.done, "the end of count_event")
+        if task.result() != 1 and not isinstance(task.result(), StoreFull):
+            raise self.violation("api events", "an event in an outage counts %s" % task.result())

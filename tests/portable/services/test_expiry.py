@@ -1,0 +1,183 @@
+"""Keys that expire: the store's timers, and their expiry through elections and restarts."""
+
+import raftnow
+from raftnow.firmware.services.expiry import Expiry, ttl_of, with_ttl
+from raftnow.firmware.store.encoding import TTL_OF
+from raftnow.firmware.store.kvstore import (
+    KeyValueStore,
+    delete_command,
+    set_command,
+    swap_command,
+    update_command,
+)
+from raftnow.raft import message as codes
+from raftnow.raft.core import Raft
+from tests.portable.api.test_cluster import Nodes
+from tests.portable.network import raises
+from tests.portable.testbed import Testbed
+
+STAMP = b"12345678"
+
+
+def started(n=3, step_ms=10, **settings):
+    testbed = Testbed(n, step_ms=step_ms, **settings)
+    testbed.boot(*testbed.nodes)
+    run_until(testbed, testbed.leader, 10_000)
+    return testbed
+
+
+def run_until(testbed, condition, limit_ms):
+    """Run until `condition()` is true, and return how long that took (ms)."""
+    began_ms = testbed.now_ms
+    while not condition():
+        assert testbed.now_ms - began_ms < limit_ms, "it is still false"
+        testbed.run(testbed.step_ms)
+    return testbed.now_ms - began_ms
+
+
+def write(testbed, command, ttl, stamp=STAMP):
+    results = []
+    replica = testbed.leader().driver.replica
+    replica.propose(with_ttl(command, ttl, stamp), lambda *result: results.append(result[0]))
+    run_until(testbed, lambda: results, 3000)
+    return results[0]
+
+
+def is_gone(testbed, key="k"):
+    return testbed.leader() and testbed.leader().driver.state_machine.get(key) is None
+
+
+def test_cluster_without_timers_does_not_load_their_code():
+    testbed = started()
+    testbed.write(1)
+    assert [node.driver.replica.find(Expiry) for node in testbed.on()] == [None] * 3
+
+
+def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
+    testbed = started(1, 50)
+    for ttl in (1, 2.6, 100):
+        write(testbed, set_command("k", 1), ttl)
+        assert run_until(testbed, lambda: is_gone(testbed), 1010 * ttl + 1000) >= 1010 * ttl
+        store = testbed[1].driver.state_machine
+        assert not store.snapshot() and not store.deadlines
+
+
+def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_between():
+    again = with_ttl(set_command("k", 1), 5, b"87654321")
+    for later in ([again], [set_command("k", 1)], [delete_command("k"), again]):
+        store = KeyValueStore()
+        store.apply(with_ttl(set_command("k", 1), 5, STAMP))
+        key, timer = store.timer(0)
+        for command in later:
+            assert store.apply(command) == codes.COMMITTED
+        assert store.apply(swap_command(key, timer, None)) == codes.MISMATCH
+        assert store.get("k") == 1
+
+
+def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
+    store = KeyValueStore()
+    for number in (5, 1, 9, 3, 7, 2, 8, 4, 6, 10, 11):
+        store.apply(with_ttl(set_command(number, 0), number, STAMP))
+        position = store.deadlines.index(0)
+        assert store.timer(position)[0] == TTL_OF + b"%d" % number
+        store.deadlines[position] = number
+    store.apply(update_command({1: None, 5: 0, 12: 0}))
+    assert store.deadlines == [10, 11, 2, 3, 4, 6, 7, 8, 9]
+    assert [ttl_of(store.timer(n)[1]) // 4 for n in range(9)] == store.deadlines
+    assert not store.has_leases() and not store.leases() and len(list(store.items())) == 11
+    store.restore([store.snapshot()])
+    assert store.deadlines == [0] * 9
+
+
+def test_unsorted_snapshot_does_not_stop_the_leader():
+    testbed, other = started(1), KeyValueStore()
+    other.apply(with_ttl(set_command("k", 1), 1, STAMP))
+    record, timer = other.snapshot()[:3], other.snapshot()[3:]
+    write(testbed, set_command("k", 1), 1)
+    testbed[1].driver.state_machine.restore([timer, record, timer, record])
+    testbed.write(1)
+    testbed.run(2000)
+
+
+def test_elections_do_not_delay_the_expiry():
+    testbed = started()
+    testbed.run(10_000)  # a node that has just booted writes checkpoints
+    write(testbed, set_command("k", 1), 3)
+    for _ in range(9):
+        testbed.at_leader(Raft.transfer, testbed.other_than())
+        assert not is_gone(testbed)
+    run_until(testbed, lambda: is_gone(testbed), 1200)
+
+
+def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
+    testbed = started(step_ms=20)
+    write(testbed, set_command("k", 1), 8)
+    began_ms = testbed.now_ms
+    for turn in range(20):
+        testbed.boot(1 + turn % 3)
+        testbed.run(2000)
+        if is_gone(testbed):
+            break
+    assert is_gone(testbed) and testbed.now_ms - began_ms >= 8000
+
+
+def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
+    testbed = started(1, 500)
+    write(testbed, set_command("k", 1), 700)
+    testbed.run(650_000)
+    testbed.boot(1)
+    assert run_until(testbed, lambda: is_gone(testbed), 350_000) >= 50_000
+
+
+def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
+    testbed, count = started(1, bytes_max=700), 0
+    while write(testbed, set_command(count, 1), 3) == codes.COMMITTED:
+        count += 1
+    assert count > 20 and write(testbed, set_command(0, 1), 3, b"87654321") == codes.COMMITTED
+    testbed.boot(1)
+    run_until(testbed, lambda: not testbed[1].driver.state_machine.snapshot(), 6000)
+
+
+def test_last_write_decides_whether_a_key_expires():
+    nodes = Nodes()
+    one, other = nodes[1], nodes[2]
+
+    async def main():
+        for key in ("set", "add", "cas", "update", "failed", "ephemeral", "renewed"):
+            await one.set(key, 1, ttl=1)
+        await other.set("set", 1)
+        await other.add("add")
+        await other.cas("cas", 1, 2)
+        await other.update({"update": 2}, expect={"failed": 1})
+        assert not await other.cas("failed", 0, 2, ttl=60)
+        await other.set("ephemeral", 1, ephemeral=True)
+        await other.set("renewed", 1, ttl=60)
+        assert await one.add("a", ttl=1) and await one.cas("b", None, 1, ttl=1)
+        async with one.lock("c") as lock:
+            assert await one.update({"c": 1, "d": 1}, ttl=1, lock=lock)
+        await one.set("x" * 32, bytes(128), ttl=1)
+        await nodes.sleep(1700)
+        return [key for key, _ in await one.items()]
+
+    assert nodes.do(main(), 3000) == ["add", "cas", "ephemeral", "renewed", "set", "update"]
+    for cluster in (one, other):
+        raises(raftnow.Rejected, nodes.do, cluster.set("ephemeral", 2, ttl=5))
+
+
+def test_bad_ttl_raises_in_the_caller_even_without_a_quorum():
+    nodes = Nodes()
+    nodes.isolate(1)
+    cluster = nodes[1]
+    for kind, ttls in (
+        (ValueError, (0, -1, 0.5, 30 * 86400 + 1, 1 << 70, float("nan"), float("inf"))),
+        (TypeError, ("600", True, [1])),
+    ):
+        for ttl in ttls:
+            for call in (
+                cluster.set("k", 1, ttl=ttl),
+                cluster.add("k", ttl=ttl),
+                cluster.cas("k", None, 1, ttl=ttl),
+                cluster.update({"k": 1}, ttl=ttl),
+            ):
+                assert "ttl must be" in str(raises(kind, nodes.do, call, 5))
+    raises(ValueError, nodes.do, cluster.set("k", 1, ttl=5, ephemeral=True), 5)
