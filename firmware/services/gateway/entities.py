@@ -371,7 +371,8 @@ class BrokerConnection:
             has_value = "{{ 'online' if value else 'offline' }}"
             own = {"topic": self._base + state, "value_template": has_value}
             options["availability"] = [{"topic": self._base + "online"}, own]
-            options["availability_mode"] = "all"
+        # Also for one topic: by default, an entity keeps the "offline" of a topic that it has left.
+        options["availability_mode"] = "all"
         if component not in _SENSORS:
             options.update({"command_topic": "%sstore/%s/set" % (self._base, level(key)), "qos": 1})
         elif component == "event":

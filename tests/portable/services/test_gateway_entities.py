@@ -391,3 +391,13 @@ def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
         assert events(home) == []
     home.set("bell", 1)
     assert events(home) == [1]
+
+
+def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is_permanent():
+    """In the mode "latest", Home Assistant would keep the "offline" of the old topic."""
+    home = Home({"temp": {"component": "sensor"}})
+    home.run(500)
+    home.set("temp", 21)
+    home.run(500)
+    config = json.loads(home.broker.kept["homeassistant/sensor/raftnow_demo/store_temp/config"])
+    assert "availability" not in config and config["availability_mode"] == "all"
