@@ -126,7 +126,7 @@ def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
                 if raft is leader:
                     raft.become_candidate()
                     raft.become_leader()
-                nodes.append((model.pack(raft), (raft.term, NOBODY, tuple(raft.log._entries))))
+                nodes.append((model.pack(raft), (raft.term, NOBODY, model._entries(raft))))
             explored.check_progress((tuple(nodes),))
 
 

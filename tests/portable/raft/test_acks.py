@@ -163,7 +163,7 @@ def test_overheard_commit_stops_at_matched_prefix():
     raft = network[5]
     receive(network, append([ENTRY] * 3, durable_index=0))
     raft.become_follower(2, NOBODY)
-    raft.log._entries[2] = (2, COMMAND, b"of nobody")
+    raft.log._terms[2], raft.log._data[2] = 2, b"of nobody"
     receive(network, append([], 2, 1, 2, durable_index=3, seq=9))
     for acker in (2, 3, 4):
         receive(network, ack(acker, 3, term=2))
@@ -175,7 +175,7 @@ def test_replacing_entries_lowers_matched_index():
     assert raft.ack_state.matched_index == 3
     raft.leader = NOBODY
     raft.leader_contact_ms = -LONG_MS
-    raft.log._entries[1] = raft.log._entries[2] = (0, COMMAND, b"older")
+    raft.log._terms[1:], raft.log._data[1:] = [0, 0], [b"older", b"older"]
     lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
     receive(network, make_message(CATCH_UP, 2, 1, dst=5, **lent))
     assert raft.log.last_index == 2 and raft.ack_state.matched_index == 1
