@@ -24,7 +24,7 @@ HOST_ONLY = tuple(folder + "/interfaces.py" for folder in FOLDERS)  # only for t
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an
 # invariant broken must restart, not carry on.
 _LEVEL = "-O0"
-_LITERALS = (int, str, bytes)  # the types of the constants that are inlined
+_LITERALS = (int, str, bytes, tuple)  # the types of the constants that are inlined
 # MicroPython puts `__name__` and `__file__` into each module, and `__module__` and `__qualname__`
 # into each class. Only packages need them: tracebacks and `type(x).__name__` have other sources.
 _FORGET_NAMES = "locals().clear()"
@@ -128,7 +128,7 @@ def _inlined(sources: tuple[tuple[str, bytes], ...]) -> dict[str, bytes]:
             elif name := _defined_constant(node):
                 with contextlib.suppress(NameError, AttributeError):  # it is computed on the board
                     value = eval(ast.unparse(node).split(" = ", 1)[1], {"__builtins__": {}}, found)
-                    found |= {name: value} if isinstance(value, _LITERALS) else {}
+                    found |= {name: value} if _is_literal(value) else {}
         return found
 
     for path, tree in trees.items():
@@ -145,6 +145,12 @@ def _docstrings(path: str, tree: ast.Module) -> Iterator[ast.stmt]:
     for node in ast.walk(tree):
         if isinstance(node, ast.ClassDef) or isinstance(node, ast.Module) and is_plain:
             yield from node.body[: ast.get_docstring(node) is not None]
+
+
+def _is_literal(value: object) -> bool:
+    if isinstance(value, tuple):
+        return all(map(_is_literal, value))
+    return isinstance(value, _LITERALS)
 
 
 def _defined_constant(node: ast.AST) -> str | None:
@@ -213,7 +219,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> byte
                     getattr(constants.get(name), attribute, None) if attribute.isupper() else None
                 )
         if isinstance(value, _LITERALS):
-            edits.append((node, "(%r)" % value))
+            edits.append((node, "(%r)" % (value,)))
         else:
             for child in ast.iter_child_nodes(node):
                 visit(child)

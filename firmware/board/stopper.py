@@ -41,7 +41,7 @@ _SCHEDULER_DEPTH = const(8)
 _COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
 _FILLS_MS = const(5)  # filling the heap at once takes longer, as it causes a collection
 _GROWTH_PER_MS = const(100)  # in bytes; an app that grows more slowly is stopped in time
-_RESCUE_BYTES = const(768)  # enough to stop an app that has left no byte free
+_RESCUE_BYTES = const(512)  # enough to stop an app that has left no byte free
 
 
 class _CtrlC(io.IOBase):

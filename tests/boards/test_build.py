@@ -32,6 +32,12 @@ def test_constants_are_inlined_without_moving_a_line(root):
     ]
 
 
+def test_tuples_are_inlined_only_if_they_hold_nothing_but_literals(root):
+    (root / "raft/a.py").write_text("_A = 1, ('b',)\n_B = 1, [2]\nx = _A, _B")
+    built = build.inlined_sources(root)["/raftnow/raft/a.py"]
+    assert built == b"\n_B = 1, [2]\nx = ((1, ('b',))), _B"
+
+
 @pytest.mark.parametrize("name, first_line", [("a", "locals().clear()"), ("__init__", '"Doc."')])
 def test_classes_and_modules_but_no_packages_forget_their_names(root, name, first_line):
     (root / "raft" / (name + ".py")).write_text('"Doc."\nclass A:\n    """Doc.\n"""\n    x = 1')

@@ -11,6 +11,8 @@ from raftnow.raft.message import (
     EVERYONE,
     FORWARD,
     VOTE,
+    WITH_BYTES,
+    WITH_ENTRIES,
     Message,
 )
 from tests.portable.network import SECRET, raises
@@ -71,9 +73,9 @@ def test_every_message_type_round_trips():
         names = ["type", "src", "dst", "incarnation", "epoch", "seq", "term"]
         for name in names + [field[0] for field in wire.FIELDS[kind]]:
             assert getattr(decoded, name) == getattr(sent, name), (kind, name)
-        if kind in wire.WITH_ENTRIES:
+        if kind in WITH_ENTRIES:
             assert decoded.entries == sent.entries
-        if kind in wire.WITH_BYTES:
+        if kind in WITH_BYTES:
             assert decoded.data == sent.data
 
 
