@@ -24,10 +24,11 @@ def test_replay_on_the_official_image_matches_the_simulator(simulation):
     assert replayed.modules["raft.core"] > 1000 and "firmware.api.cluster" in replayed.modules
 
 
-def test_app_with_200_writing_tasks_is_stopped_and_runs_again_without_a_restart_of_its_node():
+def test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_node_restart():
     """`Overload` raises if the board restarts, or if the app does not write again."""
-    life = Overload(Case(0, tasks=1), [("tasks", 200)], lambda text: None)
-    assert re.match(r"app.py line \d+ ran out of memory", life.messages["tasks = 200"])
+    life = Overload(Case(0, tasks=1), [("tasks", 200), ("held", 50_000)], lambda text: None)
+    for way in ("tasks = 200", "held = 50000"):
+        assert re.match(r"app.py line \d+ ran out of memory", life.messages[way])
 
 
 def test_heap_of_an_esp32_leaves_wifi_more_if_the_node_may_use_a_router():

@@ -44,7 +44,8 @@ def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path
 
 
 def test_code_that_fits_only_beside_few_tasks_is_no_warning(tmp_path):
-    write(tmp_path, {"lamp.py": "DATA = b'%s'\n" % ("x" * 2000) + MAIN})
+    size = (ESP32.app_kb(True) + 1) * 1024 * 2 // 3  # loaded, it takes 1 KB too much
+    write(tmp_path, {"lamp.py": "DATA = b'%s'\n" % ("x" * size) + MAIN})
     _, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
     assert "only a few tasks" in note and "warning" not in note
 

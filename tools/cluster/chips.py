@@ -7,10 +7,10 @@ beyond that of an ESP32. Their heaps are estimates from the memory map of each o
 from typing import NamedTuple
 
 # What an app may hold on a plain ESP32, besides eight tasks that write.
-APP_KB = 12
-WIFI_APP_KB = 4  # with the setting `app_wifi`
-LARGE_APP_KB = 8  # in a cluster of 15 nodes instead of five
-GATEWAY_APP_KB, GATEWAY_TASKS = 2, 4  # a node that may be the MQTT gateway has room for fewer tasks
+APP_KB = 15
+WIFI_APP_KB = 9  # with the setting `app_wifi`
+LARGE_APP_KB = 10  # in a cluster of 15 nodes instead of five
+GATEWAY_APP_KB, GATEWAY_TASKS = 5, 4  # a node that may be the MQTT gateway has room for fewer tasks
 FEW_TASKS_KB = 2  # any app may hold this much more if only one of its tasks writes
 
 ESP32 = "ESP32"
