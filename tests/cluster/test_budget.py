@@ -35,7 +35,7 @@ def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path
     flashed, plain, warning, large, gateway = Footprint(tmp_path).describe_nodes(
         cluster, range(1, 6)
     )
-    assert flashed.startswith("nodes 1, 2: the code of lamp.py takes about 0.2 KB of heap")
+    assert flashed.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
     assert plain.startswith("node 3: ") and "hold %d KB on an ESP32" % ESP32.app_kb() in plain
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
     assert "'raftnow flash --app' reduces that to 0.2 KB" in warning

@@ -17,6 +17,7 @@ WARNING = "warning: "  # starts each line about something that will probably not
 # Frozen code stays in flash. Its function objects, classes and global variables do not.
 _FUNCTION_BYTES = 37
 _TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import runs
+_POOL_BYTES = 100  # a module that is not frozen also makes the pool of interned strings grow
 _TLS = ("ssl", "ussl", "tls")
 _LARGEST = 3  # modules that a warning names
 
@@ -84,7 +85,7 @@ class Footprint:
         return {
             name: _frozen_bytes(mpy.Module(name, data))
             if self._digests.get(name) in frozen
-            else loaded_bytes(len(data))
+            else loaded_bytes(len(data)) + _POOL_BYTES
             for name, data in self._compiled.items()
         }
 
