@@ -73,7 +73,7 @@ def request_confirmation(raft: "Raft") -> None:
     raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
     if not is_confirmed(raft, raft.append_seq):  # always confirmed on a sole voter
         due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
-        raft.schedule_send(max(0, min(due_ms, raft.heartbeat_at_ms) - raft.now_ms))
+        raft.send_within(max(0, due_ms - raft.now_ms))
 
 
 def is_confirmed(raft: "Raft", seq: int) -> bool:

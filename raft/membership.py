@@ -273,7 +273,7 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
             "the change would leave %d voters, of which only %d are reachable"
             % (len(new.voters), len(reachable))
         )
-    raft.schedule_send(0)
+    raft.send_within(0)
     return raft.append_as_leader(CONFIGURATION, new.encode())
 
 

@@ -18,7 +18,7 @@ from raftnow.raft.message import (
     RENEWAL,
     SESSION_COMMAND,
 )
-from raftnow.raft.reads import CAPACITY, RESEND_MS
+from raftnow.raft.reads import CAPACITY, RESEND_MS, ReadQueue
 from tests.portable.network import LONG_MS, make_message, with_leader
 
 
@@ -91,6 +91,16 @@ def test_throttled_follower_delays_its_read_request():
     network.tick(network[1].settings.heartbeat_ms, [1])
     network.settle()
     assert answers == [(COMMITTED, 5)]
+
+
+def test_read_does_not_hide_that_a_heartbeat_is_overdue():
+    """A driver stops reading frames then, or a flood of reads would cause an election."""
+    network = with_leader()
+    leader = network[1]
+    due_ms = leader.heartbeat_at_ms
+    leader.set_time(due_ms + 30)
+    ReadQueue(leader).begin(lambda code: None)
+    assert leader.heartbeat_at_ms == due_ms
 
 
 def test_overdue_reads_share_one_retry_rate():
