@@ -260,6 +260,7 @@ class Cluster(StoreApi):
         Raises:
             Unavailable: There is no quorum.
         """
+        self._before_call()  # as in `lock`
         from raftnow.firmware.api.lock import holder_of, lock_key
 
         key = lock_key(name)
@@ -383,6 +384,7 @@ class Cluster(StoreApi):
     ) -> "Coroutine[Any, Any, tuple[int, int]]":
         # Not a coroutine itself, which saves 64 bytes for each task that waits.
         if ttl is not None:
+            self._before_call()  # as in `lock`
             from raftnow.firmware.services.expiry import expiry_of
 
             command = expiry_of(self._replica).expiring(command, ttl)

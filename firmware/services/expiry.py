@@ -4,8 +4,8 @@
     every node  starts the timer when it applies that write, so an election does not restart it
     the leader  deletes the timer, and with it the key, by a compare-and-set
 
-A node that restarts must restart its timers. To limit the delay, the leader writes a *checkpoint*
-now and then: a compare-and-set that subtracts the elapsed time from the timer's TTL.
+A node that boots or installs a snapshot must restart its timers. To limit the delay, the leader
+writes a *checkpoint* now and then: a compare-and-set that subtracts the elapsed time from the TTL.
 
 Invariant: one TTL of a timer, counted from when any node applies it, ends no sooner than the key
 may expire (docs/design/protocol.md, "Keys that expire").
@@ -29,8 +29,8 @@ _TTL_MAX_S = const(30 * 24 * 3600)
 UNITS_PER_S = const(4)
 _UNIT_MS = const(1000 // UNITS_PER_S)
 _CHECKPOINT = const(300 * UNITS_PER_S)  # the longest time between two checkpoints of a timer
-_BOOT_MS = const(10_000)  # a timer that starts this soon after a boot has probably run before
-_FIRST_VISIT_MS = const(3000)  # after a boot, so that there is some time to subtract
+_RESTART_MS = const(10_000)  # a timer that starts this soon after a restart has probably run before
+_FIRST_VISIT_MS = const(3000)  # after a restart, so that there is some time to subtract
 _STARTS_MAX = const(8)  # per tick, because a snapshot restarts all timers at once
 _RETRY_MS = const(20)
 
@@ -75,6 +75,8 @@ class Expiry:
     def __init__(self, replica: "Replica") -> None:
         self._replica = replica
         self._serial = 0
+        self._deadlines = replica.state_machine.deadlines  # a snapshot replaces this list
+        self._restarted_ms = replica.started_ms  # when all timers were last restarted
         # As the leader.
         self._term = 0
         self._is_proposing = False
@@ -89,6 +91,8 @@ class Expiry:
     def tick(self, now_ms: int) -> int:
         """Do what is due, and return the next deadline (ms)."""
         store, raft = self._replica.state_machine, self._replica.raft
+        if store.deadlines is not self._deadlines:
+            self._deadlines, self._restarted_ms = store.deadlines, now_ms
         due_ms = now_ms + IDLE_MS
         for _ in range(_STARTS_MAX):
             if 0 not in store.deadlines:
@@ -109,7 +113,7 @@ class Expiry:
 
     def _lead(self, now_ms: int) -> int:
         """Propose the next expiry or checkpoint if one is due, and return when it is."""
-        deadlines, term = self._replica.state_machine.deadlines, self._replica.raft.term
+        deadlines, term = self._deadlines, self._replica.raft.term
         if term != self._term:
             self._term, self._unvisited = term, len(deadlines)
         first = min(filter(None, deadlines), default=0)
@@ -119,7 +123,7 @@ class Expiry:
             pass
         elif now_ms >= first * _UNIT_MS:
             self._count_down(deadlines.index(first), now_ms)
-        elif self._unvisited and now_ms >= self._replica.started_ms + _FIRST_VISIT_MS:
+        elif self._unvisited and now_ms >= self._restarted_ms + _FIRST_VISIT_MS:
             # Each term begins elsewhere, in case that none lasts long enough to visit all timers.
             self._unvisited -= 1
             self._count_down((self._unvisited + term * term) % len(deadlines), now_ms)
@@ -128,16 +132,17 @@ class Expiry:
         return now_ms + _RETRY_MS
 
     def _count_down(self, position: int, now_ms: int) -> None:
-        """Subtract the elapsed time from a timer, if it is due or a boot has restarted it.
+        """Subtract the elapsed time from a timer, if it is due or has been restarted.
 
-        Without the second case, a key would never expire if all leaders restart within its TTL.
+        Without the second case, a key would never expire if all leaders boot or install a snapshot
+        within its TTL.
         """
         replica = self._replica
-        deadline = replica.state_machine.deadlines[position]
+        deadline = self._deadlines[position]
         key, timer = replica.state_machine.timer(position)
         start = deadline - self._wait(timer)
         elapsed = (now_ms // _UNIT_MS - start) * 200 // (200 + replica.raft.settings.drift_percent)
-        was_restarted = deadline and start * _UNIT_MS < replica.started_ms + _BOOT_MS
+        was_restarted = deadline and start * _UNIT_MS < self._restarted_ms + _RESTART_MS
         if 0 < deadline <= now_ms // _UNIT_MS or was_restarted and elapsed >= UNITS_PER_S:
             left = ttl_of(timer) - elapsed
             shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None

@@ -234,7 +234,8 @@ class KeyValueStore:
         buffer: The snapshot itself. Only read it, and keep no memoryview of it.
         change_log: The keys that changed most recently.
         deadlines: An integer for each timer, in key order, which is not replicated. The store sets
-            it to 0 when the timer changes or is restored; firmware.services.expiry does the rest.
+            it to 0 when the timer changes; firmware.services.expiry does the rest. `restore`
+            replaces it with a new list of zeros.
         output: The sum that the last command produced if it was an ADD, otherwise 0.
         on_reshape: None, or a function to call just before a key is created, deleted or given a
             value of another type, with the encoded key. After `restore`, it is called with None.
@@ -519,7 +520,7 @@ class KeyValueStore:
         for group in range(len(sizes) // _GROUP):
             size = sum(sizes[group * _GROUP : (group + 1) * _GROUP])
             self._starts[group + 1] = self._starts[group] + size
-        self.deadlines[:] = [0] * (self._find(LOCK)[0] - self._find(TTL_OF)[0])
+        self.deadlines = [0] * (self._find(LOCK)[0] - self._find(TTL_OF)[0])
         self.change_log.reset()
         if self.on_reshape is not None:
             self.on_reshape(None)

@@ -121,6 +121,24 @@ def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
     assert is_gone(testbed) and testbed.now_ms - began_ms >= 8000
 
 
+def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
+    testbed = started(step_ms=20, snapshot_entries=2, keep_entries=0)
+    testbed.run(10_000)  # a node that has just booted writes checkpoints
+    write(testbed, set_command("k", 1), 12)
+    began_ms = testbed.now_ms
+    while not is_gone(testbed):
+        assert testbed.now_ms - began_ms < 40_000, "the key stays"
+        behind = testbed.other_than()
+        testbed.cut = {(number, behind) for number in testbed.nodes}
+        for value in range(4):
+            testbed.write(value)
+        testbed.cut = set()
+        testbed.run(600)
+        testbed.at_leader(Raft.transfer, behind)
+        testbed.run(3000)
+    assert testbed.now_ms - began_ms >= 12_000
+
+
 def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
     testbed = started(1, 500)
     write(testbed, set_command("k", 1), 700)
@@ -162,6 +180,18 @@ def test_last_write_decides_whether_a_key_expires():
     assert nodes.do(main(), 3000) == ["add", "cas", "ephemeral", "renewed", "set", "update"]
     for cluster in (one, other):
         raises(raftnow.Rejected, nodes.do, cluster.set("ephemeral", 2, ttl=5))
+
+
+def test_app_that_has_filled_the_heap_loads_no_service_into_it():
+    def check_memory():
+        raise MemoryError
+
+    nodes = Nodes()
+    replica = nodes.testbed[1].driver.replica
+    cluster = raftnow.Cluster(replica, check_memory)
+    raises(MemoryError, nodes.do, cluster.set("k", 1, ttl=5))
+    assert replica.find(Expiry) is None
+    raises(MemoryError, nodes.do, cluster.holder("k", stale=True))
 
 
 def test_bad_ttl_raises_in_the_caller_even_without_a_quorum():
