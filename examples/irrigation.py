@@ -17,7 +17,7 @@ WATER_S = 60
 
 async def main(cluster):
     valve = Pin(VALVE, Pin.OUT, value=0)
-    has_warned = has_claimed = False
+    has_warned, tried = False, None
     while True:
         await asyncio.sleep(5)
         now = cluster.localtime()
@@ -31,12 +31,12 @@ async def main(cluster):
         try:
             last = await cluster.get("watered")
             if last is None or last < today:  # not !=, because the time can be set back
-                has_claimed = True
+                tried = claim
                 last = claim if await cluster.cas("watered", last, claim) else None
         except (raftnow.Unavailable, raftnow.Indeterminate):
             continue  # the next `get` shows whether the claim was committed
-        if has_claimed and last == claim:
-            has_claimed = False
+        if tried == last == claim:
+            tried = None
             print("watering on", today)
             try:
                 valve.on()

@@ -15,11 +15,13 @@ threads, ports or files, and depends only on its seed. This module exists on hos
 import warnings
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date, datetime
+from itertools import count
 from os import PathLike
 from pathlib import Path
 from typing import Any, Self
 
 from raftnow.firmware.api.runner import BLOCKED
+from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import TimeOfDay, check_unix_time
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.cluster_config import check_names, check_size
@@ -217,6 +219,7 @@ class Simulation:
         self._failure: SimulationFailure | None = None
         self._console: list[str] = []
         self._chaos_calls = 0
+        self._stamps = count()  # of the writes with a TTL; a node's stamp is larger
         self._date = date(2026, 1, 1)  # of the last `set_time`
         self._world = _World(self, seed, len(voters), own, timezone)
         self._zone = zone_named(timezone)
@@ -265,13 +268,20 @@ class Simulation:
         value = self._world.checks.store.get(key)
         return default if value is None else value
 
-    def set(self, key: str | int, value: Any, timeout: float = 5) -> None:
+    def set(
+        self, key: str | int, value: Any, timeout: float = 5, *, ttl: float | None = None
+    ) -> None:
         """Set `key` through the leader, and run until that is committed.
+
+        With a `ttl`, the key expires after that many seconds, as in `Cluster.set`.
 
         Raises:
             SimulationFailure: The store is full, or there was no quorum for `timeout` seconds.
         """
-        self._write(set_command(key, value), timeout)
+        command = set_command(key, value)
+        if ttl is not None:
+            command = with_ttl(command, ttl, next(self._stamps).to_bytes(8))
+        self._write(command, timeout)
 
     def delete(self, key: str | int, timeout: float = 5) -> None:
         """Delete `key`. This runs and raises as `set` does."""
@@ -305,12 +315,16 @@ class Simulation:
         Raises:
             ValueError: It is malformed, or not in the years 2025 to 2058.
         """
-        if isinstance(when, str):
-            has_date = "-" in when[:5]
-            when = datetime.fromisoformat(when if has_date else "%s %s" % (self._date, when))
-        if isinstance(when, datetime):
-            when = int(when.replace(tzinfo=when.tzinfo or self._zone).timestamp())
-        check_unix_time(when)
+        text = '%r is not a time from 2025 to 2058, like "2026-06-01 05:59" or "05:59"' % (when,)
+        try:
+            if isinstance(when, str):
+                has_date = "-" in when[:5]
+                when = datetime.fromisoformat(when if has_date else "%s %s" % (self._date, when))
+            if isinstance(when, datetime):
+                when = int(when.replace(tzinfo=when.tzinfo or self._zone).timestamp())
+            check_unix_time(when)
+        except ValueError:
+            raise ValueError(text) from None
         self._date = datetime.fromtimestamp(when, self._zone).date()
         if self._world.now_ms < BOOT_SPREAD_MS:
             self._do(self._world.run_until, BOOT_SPREAD_MS)

@@ -54,6 +54,27 @@ def test_irrigation_is_not_repeated_in_an_hour_that_is(app):
         assert waterings(sim) == ["2026-10-25"]
 
 
+OUTAGE_ON_THE_SECOND = """
+async def main(cluster, main=main):
+    async def cas(key, last, claim, cas=cluster.cas):
+        if claim.startswith("2026-06-02"):
+            raise raftnow.Unavailable
+        return await cas(key, last, claim)
+
+    cluster.cas = cas
+    await main(cluster)
+"""
+
+
+def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wrong(app):
+    app.write_text(app.read_text() + OUTAGE_ON_THE_SECOND)
+    with Simulation(app) as sim:
+        for day in 1, 2, 1:
+            sim.set_time("2026-06-%02d 06:00" % day)
+            sim.run(3)
+        assert waterings(sim) == ["2026-06-01"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_irrigation_is_missed_only_if_its_winner_dies_although_leaders_die_at_six(app, seed):
@@ -131,6 +152,28 @@ def test_node_that_has_slept_asks_again_and_its_rtc_is_utc_from_2000(tmp_path):
         assert output == ["boot None 2000", known, "boot None 2026", known]
 
 
+GPS = """
+import asyncio, machine
+
+async def main(cluster):
+    while not cluster.node.voter:
+        await asyncio.sleep(0.2)
+        if cluster.time() is not None:
+            await cluster.set_time(1800000000)
+            machine.deepsleep(60000)
+"""
+
+
+def test_node_passes_its_setting_on_although_it_sleeps_at_once(tmp_path):
+    (tmp_path / "app.py").write_text(GPS)
+    with Simulation(tmp_path / "app.py", nodes=1, learners=["gps"]) as sim:
+        sim.run_until(lambda: sim.leader)
+        sim.set("x", 1)
+        sim.run_until(lambda: sim.node("gps").get("x"))
+        sim.set_time("12:00")
+        sim.run_until(lambda: (sim.nodes[0].time() or 0) >= 1800000000, timeout=3)
+
+
 def test_unix_time_passed_to_the_module_time_is_an_error(tmp_path):
     source = "import time\nasync def main(cluster):\n    time.localtime(1780315200)\n"
     (tmp_path / "app.py").write_text(source)
@@ -142,6 +185,6 @@ def test_simulation_rejects_a_bad_time_or_zone():
     with pytest.raises(ValueError, match="Mars/Tharsis"):
         Simulation(APP, timezone="Mars/Tharsis")
     with Simulation(APP) as sim:
-        for when in "2000-01-01 06:00", "six", "25:00", 0:
-            with pytest.raises(ValueError):
+        for when in "2000-01-01 06:00", "six", "6:00", "25:00", 0:
+            with pytest.raises(ValueError, match='like "2026-06-01 05:59" or "05:59"'):
                 sim.set_time(when)

@@ -62,6 +62,15 @@ def test_always_sees_a_change_of_the_store(app):
         sim.set("a", 2)
 
 
+def test_key_that_the_test_sets_with_a_ttl_expires_after_its_last_write(app):
+    with Simulation(app("await asyncio.sleep(60)")) as sim:
+        for _ in range(2):
+            sim.set("boost", True, ttl=2)
+            sim.run(1.9)
+            assert sim.get("boost")
+        sim.run_until(lambda: sim.get("boost") is None, timeout=1)
+
+
 def test_sensor_reaches_the_app(app):
     with Simulation(app("print(ADC(32).read_u16())"), 1) as sim:
         sim.node(1).set_sensor(32, 1)

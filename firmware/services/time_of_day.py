@@ -126,8 +126,9 @@ class TimeOfDay:
         """Make a new setting: by `source`, it was `seconds` after FIRST_S, `ago_ms` ago."""
         now_ms = self._replica.now_ms()
         serial = unpack_from(SETTING, self._setting)[0] + 1 if self._setting else 0
+        # Send it at once if the rate allows, because the app may put the node to sleep next.
+        self._send_ms = min(self._send_ms, max(now_ms, self._set_at_ms + _SOON_MS))
         self._adopt(pack(SETTING, serial % _SERIALS, codes.id_of(source), seconds), now_ms - ago_ms)
-        self._send_ms = min(self._send_ms, now_ms + _SOON_MS)
         self._replica.schedule(self, self._send_ms)
 
     def on_peer(self, now_ms: int) -> None:
@@ -168,7 +169,7 @@ class TimeOfDay:
         if setting == self._setting:
             # Correct only what the frame's delay cannot explain, so that delays do not add up.
             at_ms = min(max(self._set_at_ms, latest_ms - late_ms), latest_ms)
-            if at_ms != self._set_at_ms and raft.role != codes.LEADER:
+            if at_ms != self._set_at_ms and raft.leader in (message.src, codes.NOBODY):
                 self._adopt(setting, at_ms)
         else:
             # If the ages are too close to tell, the serial numbers show which one followed.
@@ -176,11 +177,11 @@ class TimeOfDay:
             is_newer = setting > self._setting if is_close else latest_ms > self._set_at_ms
             if is_newer or not self._setting:
                 self._adopt(setting, latest_ms)
-        if raft.role == codes.LEADER:
-            self.on_peer(raft.now_ms)
+        if raft.role == codes.LEADER or setting != self._setting and message.src == raft.leader:
+            self._send_ms = min(self._send_ms, raft.now_ms + _SOON_MS)
         elif setting == self._setting:
             self._send_ms = raft.now_ms + _SILENCE_MS + raft.random_below(_STAGGER_MS)
-            self._replica.schedule(self, self._send_ms)
+        self._replica.schedule(self, self._send_ms)
 
     def _adopt(self, setting: bytes, at_ms: int) -> None:
         self._setting, self._set_at_ms = setting, at_ms

@@ -4,7 +4,7 @@ from struct import pack
 
 from raftnow.firmware.node import admin
 from raftnow.firmware.services.time_of_day import BOARD_EPOCH_S, END_S, FIRST_S, TimeOfDay
-from raftnow.raft.message import STATUS
+from raftnow.raft.message import HELLO, STATUS
 from tests.portable.api.test_cluster import Nodes
 from tests.portable.network import raises
 from tests.portable.services.test_gateway import GatewayTestbed
@@ -99,6 +99,27 @@ def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
     assert nodes.times() == [NOON - HOUR + 6] * 3
 
 
+def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_it():
+    nodes = Clocks()
+    nodes.set_time(nodes.leader(), NOON)
+    nodes.run(1500)
+    nodes.testbed.drop = lambda message, to: is_time(message)
+    nodes.set_time(nodes.follower(), NOON + HOUR)
+    nodes.run(200)
+    nodes.testbed.drop = None
+    nodes.run(2300)
+    assert nodes.times() == [NOON + HOUR + 2] * 3
+
+
+def test_app_that_sets_the_time_in_a_loop_does_not_flood_the_radio():
+    nodes = Clocks()
+    follower, nodes.testbed.frames = nodes.follower(), []
+    for _ in range(50):
+        nodes[follower]._time_of_day().set(follower, NOON - FIRST_S)
+        nodes.testbed.run(10)
+    assert 4 <= len(list(filter(is_time, nodes.testbed.of(STATUS, follower)))) <= 6
+
+
 def test_second_of_two_quick_settings_wins():
     nodes = Clocks()
     follower = nodes.follower()
@@ -117,6 +138,19 @@ def test_follower_whose_clock_has_drifted_returns_to_the_time_of_the_leader():
         nodes.testbed[nodes.follower()].driver.replica.find(TimeOfDay)._set_at_ms += drift_ms
         nodes.run(2100)
         assert nodes.times() == [NOON + 2] * 3
+
+
+def test_node_that_has_drifted_without_a_leader_does_not_move_the_time_of_a_follower():
+    nodes = Clocks()
+    alone = nodes.follower()
+    follower = nodes.testbed.other_than(alone)
+    nodes.set_time(nodes.leader(), NOON)
+    nodes.run(500)
+    nodes.testbed.drop = lambda message, to: to == alone and message.type != HELLO
+    nodes.testbed[alone].driver.replica.find(TimeOfDay)._set_at_ms -= 30_000
+    for _ in range(700):
+        nodes.run(10)
+        assert abs(nodes[follower].time() - nodes[nodes.leader()].time()) <= 1
 
 
 def test_time_goes_on_after_the_ticks_and_the_epoch_have_wrapped():
