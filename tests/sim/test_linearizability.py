@@ -101,6 +101,13 @@ def test_non_linearizable_history_is_rejected_with_a_reason(name):
         check(history(events))
 
 
+def test_equal_writes_with_other_results_may_return_in_any_order():
+    claim = cas_command("a", None, 1)
+    winner, first = write(claim, 10, [15], 30)
+    loser, second = write(claim, 10, [16], 20, MISMATCH)
+    check(history([replace(winner, index=None), replace(loser, index=None), first, second]))
+
+
 def test_wrong_log_index_is_rejected():
     with pytest.raises(NotLinearizable):
         check(history([replace(SET[0], index=3), SET[1]]))

@@ -149,9 +149,13 @@ class OperationHistory:
 def check(history: OperationHistory) -> None:
     """Raise NotLinearizable unless the applied writes explain all responses in `history`."""
     states: list[Values] = [{}]  # states[n]: after n applied writes
-    for applied, write in zip(history.applied, _requests(history), strict=True):
+    codes, totals = [], []
+    for applied in history.applied:
         state, code, total = execute(states[-1], applied.command, history.bytes_max)
         states.append(state)
+        codes.append(code)
+        totals.append(total)
+    for write, code, total in zip(_requests(history, codes), codes, totals, strict=True):
         if write.code not in (code, INDETERMINATE):
             raise NotLinearizable("%s: the result should be: %s" % (write, RESULT_TEXTS[code]))
         if write.value not in (total or 0, None):
@@ -212,13 +216,16 @@ def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values
     return owner | {_TTL_OF + key: header if command[0] == WITH_TTL else None}
 
 
-def _requests(history: OperationHistory) -> list[Write]:
-    """Return the write that caused each of `history.applied`. No write causes two."""
+def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
+    """Return the write that caused each of `history.applied`, whose results should be `codes`.
+
+    No write causes two.
+    """
     waiting = defaultdict(list)  # command -> the writes that have not been applied yet
     for write in sorted(history.writes, key=attrgetter("called_us")):
         waiting[write.command].append(write)
     found = []
-    for applied in history.applied:
+    for applied, code in zip(history.applied, codes, strict=True):
         same = waiting[applied.command]
         if not same and _changes_a_lease(applied.command):
             same.append(Write(client="a node", command=applied.command, called_us=applied.at_us))
@@ -227,8 +234,9 @@ def _requests(history: OperationHistory) -> list[Write]:
             text = "%s is applied, but no such write is pending then" % applied
             others = [write for write in history.writes if write.command == applied.command]
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
-        # Equal writes are interchangeable, except that the first to return has the fewest chances.
-        found.append(min(possible, key=_deadline_us))
+        # Of equal writes with the right result, the first to return has the fewest chances.
+        right = [write for write in possible if write.code in (code, INDETERMINATE)]
+        found.append(min(right or possible, key=_deadline_us))
         same.remove(found[-1])
     for writes in waiting.values():
         for write in writes:
