@@ -27,13 +27,17 @@ TICK_S = 0.01
 AGAIN_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
 PATIENCE_MS = 1500  # a read that does not advance for this long moves to another node
 _CONFIRMATIONS = 5  # linearizable reads per timeout, which confirm the copy that `watch` follows
+_OWN_CLOCK = "use the host's own clock"
 # {attribute of an app's `cluster` that a host lacks: what to do}
 APP_ONLY = {
     "lock": "a lock belongs to a node; use cas() to claim a key instead",
     "node": "a host is not a node",
     "leader": "use 'raftnow status --json'",
     "has_quorum": "a read raises Unavailable if there is no quorum",
-    "clock_ms": "use the host's own clock",
+    "clock_ms": _OWN_CLOCK,
+    "time": _OWN_CLOCK,
+    "localtime": _OWN_CLOCK,
+    "set_time": "use 'raftnow time set'",
 }
 
 

@@ -78,7 +78,9 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
 
 def test_script_is_told_what_only_an_app_can_do(demo):
     async def script(cluster):
-        for name in ("lock", "node", "leader", "has_quorum", "clock_ms"):
+        app_only = {name for name in dir(raftnow.Cluster) if name[0] != "_"} - set(dir(cluster))
+        assert {"lock", "time"} <= app_only
+        for name in app_only:
             with pytest.raises(AttributeError, match="only in an app"):
                 getattr(cluster, name)
         with pytest.raises(AttributeError, match="has no attribute 'put'"):

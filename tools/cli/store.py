@@ -43,7 +43,7 @@ Ttl = Annotated[
     typer.Option(
         "--ttl",
         metavar="SECONDS",
-        help="Delete the key after this long. Without it, the key stays.",
+        help="Delete the key after this many seconds. Without it, the key stays.",
     ),
 ]
 Through = Annotated[
