@@ -105,7 +105,9 @@ class Cluster(StoreApi):
         self, replica: "Replica", before_call: "Callable[[], object]" = lambda: None
     ) -> None:
         self._replica = replica
-        self._before_call = before_call  # it may raise, to stop an app that is out of memory
+        # This raises if the app is out of memory. Call it before the node imports or allocates
+        # anything for the app: what it keeps would otherwise hold on to the memory of Wi-Fi.
+        self._before_call = before_call
         self._calls = 0  # in progress, or in the backlog
         self._raft = replica.raft
         self._leases: Leases | None = None  # once the app uses a lock or an ephemeral key
@@ -245,7 +247,7 @@ class Cluster(StoreApi):
             StoreFull: From `async with`: the store has no space for the lock.
             RuntimeError: Another task was to enter it, as in `wait_for(lock.__aenter__(), 5)`.
         """
-        self._before_call()  # modules that are imported into a full heap could never be freed
+        self._before_call()
         from raftnow.firmware.api.lock import Lock
 
         return Lock(self, name, ttl, timeout)
@@ -260,7 +262,7 @@ class Cluster(StoreApi):
         Raises:
             Unavailable: There is no quorum.
         """
-        self._before_call()  # as in `lock`
+        self._before_call()
         from raftnow.firmware.api.lock import holder_of, lock_key
 
         key = lock_key(name)
@@ -338,6 +340,7 @@ class Cluster(StoreApi):
         return service
 
     def _load_leases(self) -> "Leases":
+        self._before_call()
         if self._leases is None:
             from raftnow.firmware.services.leases import leases_of
 
@@ -365,7 +368,6 @@ class Cluster(StoreApi):
         return call.result
 
     def _begin(self, command: bytes | None) -> _Call:
-        self._before_call()
         call = _Call()
         deadline_ms = self._replica.now_ms() + self._raft.settings.proposal_ms
         if self._backlog or not call.begin(self._replica, command, deadline_ms):
@@ -383,8 +385,8 @@ class Cluster(StoreApi):
         self, command: bytes, ttl: float | None = None
     ) -> "Coroutine[Any, Any, tuple[int, int]]":
         # Not a coroutine itself, which saves 64 bytes for each task that waits.
+        self._before_call()
         if ttl is not None:
-            self._before_call()  # as in `lock`
             from raftnow.firmware.services.expiry import expiry_of
 
             command = expiry_of(self._replica).expiring(command, ttl)
@@ -396,6 +398,7 @@ class Cluster(StoreApi):
         if stale:
             await asyncio.sleep(0)
         else:
+            self._before_call()
             raise_unless_committed((await self._call(None))[0])
         # The store may have applied more since. Those writes were committed during the call, so
         # the read is still linearizable.
