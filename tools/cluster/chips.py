@@ -10,7 +10,7 @@ from typing import NamedTuple
 APP_KB = 15
 WIFI_APP_KB = 9  # with the setting `app_wifi`
 LARGE_APP_KB = 10  # in a cluster of 15 nodes instead of five
-GATEWAY_APP_KB, GATEWAY_TASKS = 5, 4  # a node that may be the MQTT gateway has room for fewer tasks
+GATEWAY_APP_KB, GATEWAY_TASKS = 3, 4  # a node that may be the MQTT gateway has room for fewer tasks
 FEW_TASKS_KB = 2  # any app may hold this much more if only one of its tasks writes
 
 ESP32 = "ESP32"
