@@ -22,7 +22,7 @@ from typing import Any, Self
 
 from raftnow.firmware.api.runner import BLOCKED
 from raftnow.firmware.services.expiry import with_ttl
-from raftnow.firmware.services.time_of_day import TimeOfDay, check_unix_time
+from raftnow.firmware.services.time_of_day import check_unix_time
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.cluster_config import check_names, check_size
 from raftnow.host_ui.client.printing import echo
@@ -114,7 +114,7 @@ class SimulationNode:
 
     def time(self) -> int | None:
         """Return what `cluster.time()` is on this node, or None if it is off."""
-        unix_ms = self._node.service(TimeOfDay).unix_ms() if self.alive else None
+        unix_ms = self._node.time_of_day.unix_ms() if self.alive else None
         return None if unix_ms is None else unix_ms // 1000
 
     def press(self, pin: int) -> None:

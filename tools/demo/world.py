@@ -15,7 +15,7 @@ from random import Random
 
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
-from raftnow.firmware.services.time_of_day import END_S, FIRST_S, TimeOfDay
+from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
@@ -184,7 +184,7 @@ class AppWorld(World):
     def set_time(self, unix_s: int) -> None:
         """Set the time of day of all running nodes, as a host that reaches each of them would."""
         for node in self.alive():
-            set_time = partial(node.service(TimeOfDay).set, FIRST_CLIENT_ID, unix_s - FIRST_S)
+            set_time = partial(node.time_of_day.set, FIRST_CLIENT_ID, unix_s - FIRST_S)
             self._call(node, lambda driver, call=set_time: call())
 
     def _set_time_of_host(self, _=None) -> None:

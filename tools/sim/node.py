@@ -17,6 +17,7 @@ from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import Leases, leases_of
+from raftnow.firmware.services.time_of_day import TimeOfDay
 from raftnow.firmware.storage.app_files import load
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
@@ -338,6 +339,10 @@ class SimulatedNode:
     @property
     def channels(self) -> Channels:
         return self.service(Channels)
+
+    @property
+    def time_of_day(self) -> TimeOfDay:
+        return self.service(TimeOfDay)
 
     @property
     def leases(self) -> Leases:
