@@ -3,6 +3,7 @@
 import ctypes
 import math
 import operator
+from functools import partial
 
 SPEED = 0x40000584  # returns the processor's speed in MHz
 
@@ -32,9 +33,9 @@ def _divide(one, other):
     return abs(one) // abs(other) * (1 if (one < 0) == (other < 0) else -1)
 
 
-def _compare(one, other):
-    """Compare two floats that are not NaN."""
-    return (one > other) - (one < other)
+def _compare(unordered, one, other):
+    """Compare two floats. If one is NaN, return `unordered`, which makes the comparison false."""
+    return unordered if math.isnan(one) or math.isnan(other) else (one > other) - (one < other)
 
 
 def _swap_bytes(value):
@@ -66,11 +67,11 @@ ARITHMETIC = {
     0x400007F0: ("f>I", int),  # __fixunssfsi
     0x40000800: ("i>f", float),  # __floatsisf
     0x40000810: ("I>f", float),  # __floatunsisf
-    0x4000081C: ("ff>I", _compare),  # __gesf2
-    0x40000824: ("ff>I", _compare),  # __gtsf2
-    0x4000082C: ("ff>I", _compare),  # __lesf2
+    0x4000081C: ("ff>I", partial(_compare, -1)),  # __gesf2
+    0x40000824: ("ff>I", partial(_compare, -1)),  # __gtsf2
+    0x4000082C: ("ff>I", partial(_compare, 1)),  # __lesf2
     0x40000830: ("QI>Q", operator.rshift),  # __lshrdi3
-    0x40000838: ("ff>I", _compare),  # __ltsf2
+    0x40000838: ("ff>I", partial(_compare, 1)),  # __ltsf2
     0x40000854: ("ff>f", operator.mul),  # __mulsf3
     0x4000087C: ("ff>I", operator.ne),  # __nesf2
     0x40000888: ("I>I", int.bit_count),  # __popcountsi2
