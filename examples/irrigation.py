@@ -34,7 +34,7 @@ async def main(cluster):
                 tried = claim
                 last = claim if await cluster.cas("watered", last, claim) else None
         except (raftnow.Unavailable, raftnow.Indeterminate):
-            continue  # the next `get` shows whether the claim was committed
+            last = None  # the next `get` shows whether the claim was committed
         if tried == last == claim:
             tried = None
             print("watering on", today)
