@@ -279,7 +279,8 @@ async def main(cluster):
     raise ValueError("lost")
 """
     with ClusterWithApp(source) as running:
-        running.wait_for(1, "restarts in 2 s")
+        # After the first boot, the crash log waits while the node fills its reserve of flash.
+        running.wait_for(1, "restarts in 4 s")
         with running.link() as link:
             assert link.read(1, 10, STALE, WEAR).values  # this imports a module
         assert running.boots()[0] == 1

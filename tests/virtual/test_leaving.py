@@ -1,5 +1,7 @@
 """However a lock's body, its app or the firmware ends on a virtual board, its output goes off."""
 
+import os
+
 import pytest
 from typer.testing import CliRunner
 
@@ -21,7 +23,8 @@ class Pumps(VirtualCluster):
     """Virtual boards that run `source`, one of which has switched its output on."""
 
     def __init__(self, source: str, nodes: int = 1):
-        super().__init__("test-leaving", nodes=nodes, app=source)
+        worker = os.environ.get("PYTEST_XDIST_WORKER", "")  # other test files use this class too
+        super().__init__("test-leaving" + worker, nodes=nodes, app=source)
         try:
             wait_until(self.on)
         except BaseException:

@@ -60,7 +60,7 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
         flash.read(at, sector)
         seen.append(sector.count(0xFF))
 
-    monkeypatch.setattr(nor.time, "sleep", sleep)
+    monkeypatch.setattr(nor, "sleep_us", sleep)
     flash.program(at + 2, b"\x0f\xf0")
     flash.program(at + 2, b"\xf3\xff")
     flash.read(at, sector)
