@@ -162,8 +162,8 @@ async def main(cluster):
         pass
     micropython.heap_unlock()
     core_ms = cluster._raft.now_ms
-    time.sleep_ms(200)
-    print("runs" if cluster._raft.now_ms > core_ms else "waits", "ENDS")
+    time.sleep_ms(1000)  # until its first election, the core may have nothing to do
+    print("runs" if cluster._raft.now_ms > core_ms + 500 else "waits", "ENDS")
 """
     with VirtualCluster("sleeping", nodes=1, app=source) as running:
         assert "runs ENDS" in running.boards.wait_for("node1", "ENDS")
