@@ -17,7 +17,7 @@ except BaseException as error:
 
         print("raftnow: safe mode, the firmware does not start: 'raftnow flash' repairs it")
         sys.print_exception(error)
-        with open("boot.log", "w") as log:
+        with open("raftnow-boot.log", "w") as log:
             sys.print_exception(error, log)
     except BaseException:
         pass

@@ -42,7 +42,7 @@ found = {}
 for name in %r:
     try:
         module = __import__(name.replace("/__init__", "").replace("/", "."), None, None, ["*"])
-        found[name] = module.VERSION, not module.__file__.startswith("/program")
+        found[name] = module.VERSION, not module.__file__.startswith("/raftnow-modules")
     except (ImportError, AttributeError):
         pass
 print(json.dumps(found))
@@ -53,7 +53,7 @@ before = gc.mem_alloc()
 __import__(names[0])
 gc.collect()
 size = gc.mem_alloc() - before
-pushed = [name for name in names if "/program" in getattr(sys.modules.get(name), "__file__", "")]
+pushed = [name for name in names if "-modules/" in getattr(sys.modules.get(name), "__file__", "")]
 print(json.dumps([size, pushed]))
 """
 RAISES = """

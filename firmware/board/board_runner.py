@@ -44,7 +44,7 @@ _MEASURE_LOW_MS = const(250)  # the same while little of it is free
 # A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
 # 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
 STACK_BYTES = const(6000)
-_FOLDER = "/program"  # where the modules of a deployed app are mounted
+_FOLDER = "/raftnow-modules"  # where the modules of a deployed app are mounted
 _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 
 # The originals of the functions that are replaced while an app runs.

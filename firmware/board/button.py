@@ -5,7 +5,7 @@ import os
 
 import machine
 
-_CONFIG = "config.json"
+_CONFIG = "raftnow-config.json"
 _BUTTON = "button"  # the setting with the button's GPIO, or -1 for none
 # The BOOT button's GPIO (active low) by chip name. Other chips use GPIO 0.
 _BUTTONS = (("C2", 9), ("C3", 9), ("C6", 9), ("C5", 28))

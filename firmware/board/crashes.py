@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files, Integers
 
-FOLDER = "logs"  # of their own, for the reason in firmware.board.files
+FOLDER = "raftnow-logs"  # of their own, for the reason in firmware.board.files
 LOG = FOLDER + "/crash.log"
 OLD_LOG = FOLDER + "/crash.old"
 LOG_MAX = 4096  # bytes in each file

@@ -6,6 +6,7 @@ whenever it needs a block, and uses that block at once, before the running app c
 
 The reserve, the apps and the crash log each have a folder, because littlefs blocks the chip longer
 the more files the changed folder has: compacting one of 15 files takes 11,000 reads.
+All our files and folders have names that begin with "raftnow-", which no app uses by accident.
 """
 
 import os
@@ -19,9 +20,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-_APPS = ("app.py", "app.bundle")  # the second is app_files.FLASHED, which costs heap to import
+_APPS = ("app.py", "raftnow-app.bundle")  # app_files.FLASHED would cost heap to import
 _COUNT = const(16)  # blocks: the largest app, plus what firmware.services.deploy keeps free
-_RESERVE = "reserve"
+_RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)
 _SIZES = const(4)  # sizes of blocks that are looked up in one step
 _CHUNKS = const(16)  # a block is written in this many chunks, to save memory

@@ -144,7 +144,7 @@ class Config:
         return KeyValueStore(self.bytes_max)
 
 
-def load(path: str = "config.json"):
+def load(path: str = "raftnow-config.json"):
     """Read and validate a config file.
 
     Raises:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 APP_CHUNK_MAX = BODY_MAX - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
-FLASHED = "app.bundle"  # the file of app 0
+FLASHED = "raftnow-app.bundle"  # the file of app 0
 FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
 _FILES = APP_FOLDER + "/"  # path prefix, followed by the number
 _NEW = _FILES + "new"  # an app that is incomplete or not yet verified

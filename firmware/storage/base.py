@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Buffer
 
 FULL = const(28)  # the errno of a full flash: ENOSPC, for which MicroPython has no name
-APP_FOLDER = "programs"  # the folder of the apps that were deployed by radio
+APP_FOLDER = "raftnow-pushed"  # the folder of the apps that were deployed by radio
 # In bytes, with header and checksum. Time goes by the record, and eight of these fill a sector.
 RECORD_MAX = const(508)
 HEAD = const(9)

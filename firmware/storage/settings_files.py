@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.interfaces import Files, Integers
 
-FLASHED = "config.json"
+FLASHED = "raftnow-config.json"
 SETTINGS_FILE = APP_FOLDER + "/%d.json"  # by the number of its bundle
 # The keys of a config that a push replaces. Nodes may disagree about each of them.
 PUSHED = (

@@ -279,7 +279,7 @@ class ClusterConfig:
         return settings
 
     def node_config(self, node: int) -> dict:
-        """Return the config.json of `node`. A node that joins later gets an empty voter list."""
+        """Return the board config of `node`. A node that joins later gets an empty voter list."""
         voters = self.first_voters
         config = {
             "role": "node",
@@ -319,7 +319,7 @@ class ClusterConfig:
         return SecretRing(self.secret).discovery_key(0)
 
     def collector_config(self, chip: str = "") -> dict:
-        """Return the config.json of a collector, with the own settings of the board `chip`.
+        """Return the board config of a collector, with the own settings of the board `chip`.
 
         In a rotation the collector is updated after all nodes, because nodes discard the old secret
         once they receive a frame that uses the new one.

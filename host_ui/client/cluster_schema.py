@@ -130,7 +130,7 @@ _TYPE_NAMES = {
 COMPONENTS = ("binary_sensor", "button", "event", "light", "number", "sensor", "switch", "text")
 # With other values for these options of an entity, commands could be lost without a result.
 _GATEWAY_OPTIONS = ("command_topic", "qos")
-# The firmware's errors start with a config.json name. These names differ in cluster.toml.
+# The firmware's errors start with a name in a board's config. These differ in cluster.toml.
 _NAMES_IN_FILE = {
     "cluster": "name",
     "udp_host": "host",

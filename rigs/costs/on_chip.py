@@ -171,7 +171,9 @@ def attach(driver):
 
 
 def boot():
-    put_files(Partition(1), {"config.json": config, "app.py": "from measured_app import main"})
+    put_files(
+        Partition(1), {"raftnow-config.json": config, "app.py": "from measured_app import main"}
+    )
     put_modules(mac, Partition(0), ESPNow, ipoll)
     sys.modules["measured_app"] = Fake(main=main)
 

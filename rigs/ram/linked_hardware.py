@@ -109,7 +109,7 @@ class I2C:
 def install():
     """Put the fakes into sys.modules, and the config onto a new file system. Return its flash."""
     disk = on_chip.Partition(1)
-    put_files(disk, {"config.json": on_chip.config})
+    put_files(disk, {"raftnow-config.json": on_chip.config})
     put_modules(on_chip.mac, on_chip.Partition(0), ESPNow, None)
     modules = sys.modules
     modules["esp32"].idf_heap_info = lambda kind: [(0, memory.free, memory.free, 0)]

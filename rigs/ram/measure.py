@@ -278,7 +278,7 @@ class Replayed:
 def _replay(chip: OfficialInterpreter, simulation: MeasuredCluster, node_id: int) -> list[dict]:
     """Replay the trace of a node, and return what replay.py reports."""
     node = simulation.world.nodes[node_id]
-    files = {"config.json": json.dumps(simulation.world.config_of(node_id))}
+    files = {"raftnow-config.json": json.dumps(simulation.world.config_of(node_id))}
     if simulation.profile.app:
         files["app.py"] = simulation.profile.app
     lines = [{"mac": node.mac.hex(), "files": files}, *simulation.traces[node_id].lines]

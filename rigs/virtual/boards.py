@@ -99,7 +99,7 @@ class VirtualBoards:
 
         Args:
             name: The board's name, which is also that of its folder.
-            config: Written to /config.json.
+            config: Written to /raftnow-config.json.
             mac: 6 bytes. Defaults to 02:52:41:46:54:n for the n-th board.
             files: {path on the board: bytes, string or Path}. They replace existing files.
             layout: The partition table of a new image, a key of image.LAYOUTS.
@@ -129,7 +129,7 @@ class VirtualBoards:
         board = VirtualBoard(directory, mac, options, self._clock, self.air, self._router)
         contents = dict(files or {})
         if config is not None:
-            contents["/config.json"] = json.dumps(config)
+            contents["/raftnow-config.json"] = json.dumps(config)
         if not board.image.exists():
             image.create(board.image, contents, layout)
         elif contents:

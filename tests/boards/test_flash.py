@@ -96,7 +96,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         done = bench.run("flash", "--port", port, "--role", "collector", "--cluster", file)
         assert done.returncode == 0 and "raftnow: collector, UDP port" in done.stderr, done.stderr
         with serial.SerialBoard(port) as board:
-            assert board.files().keys() == {"/boot.py", "/main.py", "/config.json"}
+            assert board.files().keys() == {"/boot.py", "/main.py", "/raftnow-config.json"}
         with Link.to(cluster) as link:
             leader = link.wait_leader(WAIT_S)
             assert link.set(leader, 2, 34, WAIT_S).state == "committed"
@@ -195,7 +195,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
         assert CliRunner().invoke(cli.app, words).exit_code == 0
         assert not file.exists()
         for name in names:
-            demo.boards.wait_for(name, "there is no config.json")
+            demo.boards.wait_for(name, "there is no raftnow-config.json")
 
 
 # The steps at which a run can be killed: writes to the chip, and commands to the board.
@@ -552,7 +552,7 @@ def test_unprovisioned_board_is_not_an_initial_voter(flashed_cluster, boards, tm
     """Otherwise the other nodes would wait for it forever."""
     _, port = flashed_cluster
     with serial.SerialBoard(port.name) as board:
-        board.write("/config.json", b'{"cluster": "the neighbour\'s"}')
+        board.write("/raftnow-config.json", b'{"cluster": "the neighbour\'s"}')
     boards.add("board2", modules=modules())
     boards.start("board2")
     file = tmp_path / "new.toml"
@@ -621,7 +621,7 @@ def test_board_swapped_at_a_port_is_not_provisioned_as_the_original(flashed_clus
     run._assign = swap
     assert not run.run([port]) and "another board is at" in reporter.lines[-1]
     with serial.SerialBoard(port.name) as board:
-        assert "/config.json" not in board.files()
+        assert "/raftnow-config.json" not in board.files()
 
 
 def test_path_traversal_in_a_board_backup_is_rejected(tmp_path):

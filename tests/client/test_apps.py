@@ -383,7 +383,7 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(make_testbed):
     bundle = bundle_of(b"a", 2000)
     push = testbed.pushes(bundle)
     assert testbed.run(20_000, lambda: next(push))
-    damaged = testbed[2].files.open("programs/%d" % number_of(bundle), "wb")
+    damaged = testbed[2].files.open("raftnow-pushed/%d" % number_of(bundle), "wb")
     damaged.write(bytes(2100) + bytes(range(10)) + (2000).to_bytes(2, "little"))
     damaged.close()
     testbed.boot(1)
@@ -421,7 +421,7 @@ def test_corrupt_app_file_does_not_crash_a_node(make_testbed):
     assert testbed.run(20_000, lambda: next(push))
     (number,) = app_files.numbers(testbed[2].files)
     for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
-        file = testbed[2].files.open("programs/%d" % number, "wb")
+        file = testbed[2].files.open("raftnow-pushed/%d" % number, "wb")
         file.write(end)
         file.close()
         for offset in (0, 1 << 15):

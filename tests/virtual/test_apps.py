@@ -188,7 +188,9 @@ def test_app_that_raises_is_restarted():
         assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots()[1] == 1
-        log = logs(str(running.boards.directory / running.board(1) / "port"))["/logs/crash.log"]
+        log = logs(str(running.boards.directory / running.board(1) / "port"))[
+            "/raftnow-logs/crash.log"
+        ]
         assert "app.py: ValueError(" in log and 'File "app.py", line 2, in main' in log
         assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
 
@@ -286,7 +288,9 @@ async def main(cluster):
         assert running.boots()[0] == 1
         assert (
             "lost"
-            in logs(str(running.boards.directory / running.board(1) / "port"))["/logs/crash.log"]
+            in logs(str(running.boards.directory / running.board(1) / "port"))[
+                "/raftnow-logs/crash.log"
+            ]
         )
 
 
@@ -305,6 +309,19 @@ def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
         for node in running.cluster.nodes:
             running.wait_for(node, expected)
         running.commits(1, 2, 34)
+
+
+def test_files_of_an_app_do_not_collide_with_those_of_the_node():
+    source = """
+import machine, os
+async def main(cluster):
+    print("found", sorted(name for name in os.listdir() if not name.startswith("raftnow-")))
+    with open("config.json", "w") as file:
+        file.write('{"goal": 21}')
+    machine.reset()
+"""
+    with VirtualCluster("own-files", nodes=1, app=source) as running:
+        running.boards.wait_for("node1", "found ['app.py', 'boot.py', 'config.json', 'main.py']")
 
 
 def test_app_that_fills_nvs_and_crashes_the_board_is_disabled():

@@ -138,7 +138,7 @@ def test_node_with_a_stalled_transmitter_restarts():
             assert link.run(lambda: demo.boards.boots(board) > 1, WAIT_S)
             assert link.wait_leader(WAIT_S)
         demo.boards.kill(board)
-        log = demo.boards.read_file(board, "/logs/crash.log")
+        log = demo.boards.read_file(board, "/raftnow-logs/crash.log")
         assert b"restarts: its radio has stopped sending" in log
 
 

@@ -161,7 +161,7 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     assert boards.boots("board") == 1
     assert boards.ask("board", "safe_mode") == "True\n", "boot.py ran to completion"
     boards.kill("board")
-    assert why in boards.read_file("board", "boot.log").decode()
+    assert why in boards.read_file("board", "raftnow-boot.log").decode()
     repair_and_restart(boards)
 
 
@@ -177,15 +177,15 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
 )
 def test_a_broken_config_stays_at_the_prompt(boards, config, says):
     add(boards)
-    good = boards.read_file("board", "config.json")
+    good = boards.read_file("board", "raftnow-config.json")
     if isinstance(config, dict):
         config = json.dumps(json.loads(good) | config)
-    boards.write_files("board", {"/config.json": config})
+    boards.write_files("board", {"/raftnow-config.json": config})
     boards.start("board")
     assert "raftnow: config: " + says in prompt(boards)
     assert boards.boots("board") == 1
     assert "config: " in log(boards)
-    repair_and_restart(boards, {"/config.json": good})
+    repair_and_restart(boards, {"/raftnow-config.json": good})
 
 
 @pytest.mark.parametrize("is_log_there", [True, False])

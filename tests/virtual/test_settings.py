@@ -76,5 +76,5 @@ def test_names_change_and_an_led_that_the_chip_lacks_rolls_back():
         link.run(lambda: False, 2)
         assert names() == named
         running.kill(1)
-        log = running.boards.read_file(running.board(1), "logs/crash.log")
+        log = running.boards.read_file(running.board(1), "raftnow-logs/crash.log")
         assert b"the new settings cannot be used: led is 48" in log

@@ -91,7 +91,8 @@ def test_boot_order(boards):
         "board",
         config={"id": 3},
         files={
-            "boot.py": "import json\nprint('boot', json.load(open('config.json')))\nshared = 5\n",
+            "boot.py": "import json\nprint('boot', json.load(open('raftnow-config.json')))\n"
+            "shared = 5\n",
             "main.py": "import lib_of_mine\nprint('main', shared)\nraise ValueError('bad')\n",
             "/lib/lib_of_mine.py": "print('lib', __name__)\n",
         },

@@ -205,7 +205,7 @@ def test_retry_succeeds_after_the_cable_is_unplugged(page, usb, bench):
         usb.plug(name)
         assert "The board is up" in install(page, usb, name)
         with contextlib.closing(serial.SerialBoard(bench.boards.port(name))) as board:
-            assert {"/boot.py", "/main.py", "/config.json"} <= board.files().keys()
+            assert {"/boot.py", "/main.py", "/raftnow-config.json"} <= board.files().keys()
         bench.stop(name)
     members = ["Node %d ✓" % number for number in range(1, 1 + len(bench.names))]
     assert page.locator("#boards li").all_inner_texts() == members

@@ -467,7 +467,7 @@ def _parallel_map(do, items):
 
 
 def _config(cluster, board):
-    """Return the contents of config.json for a BoardEntry."""
+    """Return the board config for a BoardEntry."""
     if board.role == NODE:
         return cluster.node_config(board.id)
     return cluster.collector_config(board.chip)

@@ -12,15 +12,15 @@ import re
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-from raftnow.firmware.storage import app_files, nvs
+from raftnow.firmware.storage import app_files, nvs, settings_files
 from raftnow.host_ui.client.apps import read_modules
 from raftnow.tools.boards import BoardError, images, partitions
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cluster import apps, chips
 
-CONFIG = "/config.json"
+CONFIG = "/" + settings_files.FLASHED
 _APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"
-_LOGS = ("/boot.log", "/logs/crash.old", "/logs/crash.log")
+_LOGS = ("/raftnow-boot.log", "/raftnow-logs/crash.old", "/raftnow-logs/crash.log")
 _UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
 
 _IDENTIFY = """
@@ -62,11 +62,11 @@ print(binascii.hexlify(end).decode())
 # The config is deleted first: without it, the firmware does not start after an interruption.
 _FORGET = """
 import os, esp32
-if "config.json" in os.listdir("/"):
-    os.remove("/config.json")
-if "programs" in os.listdir("/"):
-    for name in os.listdir("/programs"):
-        os.remove("/programs/" + name)
+if "raftnow-config.json" in os.listdir("/"):
+    os.remove("/raftnow-config.json")
+if "raftnow-pushed" in os.listdir("/"):
+    for name in os.listdir("/raftnow-pushed"):
+        os.remove("/raftnow-pushed/" + name)
 block = bytearray(4096)
 for p in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft"):
     for n in range(p.ioctl(4, 0)):

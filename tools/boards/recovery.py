@@ -13,10 +13,10 @@ from raftnow.host_ui.client.link import Link
 from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import STALE, STATUS, VOTER
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.provision import CONFIG
 
 LISTEN_S = 4  # long enough for two status reports per node, and for any election to finish
 LEADER_S = 20
-CONFIG = "/config.json"
 
 
 @dataclass(slots=True)

@@ -1,7 +1,7 @@
 """Access to a MicroPython board over its serial port: files, code, restarts and console output.
 
     with SerialBoard("/dev/ttyUSB0") as board:
-        print(board.read("/logs/crash.log").decode())
+        print(board.read("/raftnow-logs/crash.log").decode())
 
 mpremote implements the protocol. A virtual board has such a port too:
 

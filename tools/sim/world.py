@@ -166,7 +166,7 @@ class World(Actions):
     # Nodes
 
     def config_of(self, node_id):
-        """Return the contents of /config.json on node `node_id`, as a dict."""
+        """Return the flashed config of node `node_id`, as a dict."""
         return {**self._settings, "id": node_id, **self._own_settings.get(node_id, {})}
 
     def alive(self) -> list[SimulatedNode]:

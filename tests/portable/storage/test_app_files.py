@@ -118,14 +118,14 @@ def test_an_incomplete_or_damaged_app_is_deleted():
         download.close()
         assert not app_files.is_intact(FILES, number)
         arrive(bundle, Rng(3))
-        with open("programs/%d" % number, "r+b") as file:
+        with open("raftnow-pushed/%d" % number, "r+b") as file:
             file.seek(250)
             file.write(b"b")
         assert not app_files.is_intact(FILES, number) and FILES.names() == [], (
             "the damaged file must be deleted"
         )
         for size in (0, 1, 2, 5):
-            with open("programs/%d" % number, "wb") as file:
+            with open("raftnow-pushed/%d" % number, "wb") as file:
                 file.write(b"\xff" * size)
             assert not app_files.is_intact(FILES, number)
 
@@ -152,7 +152,7 @@ def test_app_that_does_not_fit_leaves_no_file():
     bundle = bundle_of(b"a", 40 * APP_CHUNK_MAX)
     for free in range(0, 4 * _BLOCK, _BLOCK):
         with AppFolder("apps") as folder:
-            os.mkdir("programs")  # as a board does before it starts any app
+            os.mkdir("raftnow-pushed")  # as a board does before it starts any app
             if folder.disk:
                 fill(free)
             download = app_files.Download(FILES, number_of(bundle), len(bundle))
@@ -193,7 +193,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
 def test_an_empty_block_of_the_reserve_is_filled_again():
     with AppFolder("apps"):
         assert sum(FILES.keep_reserve()) == FILES.reserve_kb() // 4
-        open("reserve/3", "wb").close()
+        open("raftnow-reserve/3", "wb").close()
         assert sum(FILES.keep_reserve()) == 1 and not sum(FILES.keep_reserve())
 
 
