@@ -206,7 +206,8 @@ class Cluster(StoreApi):
         """Set the time of day, for example from a clock chip or a GPS receiver.
 
         This node has it at once, and passes it on. The most recent setting wins, whatever its
-        source. It needs no quorum.
+        source. But while `time` is None, this only sets a fallback, which yields to any time that
+        another node already has. It needs no quorum.
 
         Args:
             seconds: The Unix time. On a board, that is `time.mktime(utc) + 946_684_800`.

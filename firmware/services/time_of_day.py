@@ -5,6 +5,9 @@ that it knows of, and counts its *age* on its own clock. Their sum is the time. 
 written to flash or to the log, or read from the RTC, because nobody could tell for how long the
 node was off: the time is unknown rather than wrong. It needs no quorum, and Raft never uses it.
 
+What an app sets while its node lacks the time is a *fallback*: the node may just be out of range of
+those that know better. A fallback has the serial number 0, and yields to all but later fallbacks.
+
 The leader broadcasts its setting. As in the Trickle algorithm (RFC 6206), another node sends its
 own only if it has not heard that one, or a newer one, for a while.
 
@@ -46,7 +49,8 @@ QUARTER_S = const(900)
 
 _PERIOD_SIZE = const(3)
 _SIZE = const(21)
-_SERIALS = const(1 << 30)
+_SERIAL_MAX = const(0x3FFFFFFF)
+_FALLBACK = b"\0\0\0\0"  # how such a setting begins
 _SOON_MS = const(100)  # this also limits the rate of a node's frames
 _LEADER_MS = const(2000)  # between two broadcasts of the leader
 _SILENCE_MS = const(5000)
@@ -125,10 +129,14 @@ class TimeOfDay:
     def set(self, source: int, seconds: int, ago_ms: int = 0) -> None:
         """Make a new setting: by `source`, it was `seconds` after FIRST_S, `ago_ms` ago."""
         now_ms = self._replica.now_ms()
-        serial = unpack_from(SETTING, self._setting)[0] + 1 if self._setting else 0
+        source = codes.id_of(source)
+        if self._setting:
+            serial = unpack_from(SETTING, self._setting)[0] % _SERIAL_MAX + 1
+        else:
+            serial = 0 if source == self._replica.raft.id else 1
         # Send it at once if the rate allows, because the app may put the node to sleep next.
         self._send_ms = min(self._send_ms, max(now_ms, self._set_at_ms + _SOON_MS))
-        self._adopt(pack(SETTING, serial % _SERIALS, codes.id_of(source), seconds), now_ms - ago_ms)
+        self._adopt(pack(SETTING, serial, source, seconds), now_ms - ago_ms)
         self._replica.schedule(self, self._send_ms)
 
     def on_peer(self, now_ms: int) -> None:
@@ -155,7 +163,7 @@ class TimeOfDay:
         return self._setting + age if self._setting else b""
 
     def _on_status(self, message: "Message") -> None:
-        """Follow the sender's setting, unless ours is more recent."""
+        """Follow the sender's setting, unless ours has priority."""
         if message.part != admin.TIME or len(message.data) != _SIZE:
             return
         raft = self._replica.raft
@@ -173,9 +181,13 @@ class TimeOfDay:
                 self._adopt(setting, at_ms)
         else:
             # If the ages are too close to tell, the serial numbers show which one followed.
-            is_close = abs(latest_ms - self._set_at_ms) < 3 * late_ms
-            is_newer = setting > self._setting if is_close else latest_ms > self._set_at_ms
-            if is_newer or not self._setting:
+            if not self._setting or abs(latest_ms - self._set_at_ms) < 3 * late_ms:
+                wins = setting > self._setting
+            elif setting.startswith(_FALLBACK):
+                wins = self._setting.startswith(_FALLBACK) and latest_ms < self._set_at_ms
+            else:
+                wins = self._setting.startswith(_FALLBACK) or latest_ms > self._set_at_ms
+            if wins:
                 self._adopt(setting, latest_ms)
         if raft.role == codes.LEADER or setting != self._setting and message.src == raft.leader:
             self._send_ms = min(self._send_ms, raft.now_ms + _SOON_MS)

@@ -1,8 +1,8 @@
 """The time of day in the runs of rigs.fuzz.api_runs, in which apps now and then set it.
 
     api time   `time()` is None, or within the documented bound of a time that was set. Once it is
-               known, it stays so until the node restarts. After the faults, all nodes have the most
-               recent setting that any of them had kept.
+               known, it stays so until the node restarts. A fallback never replaces another kind
+               of setting. After the faults, all nodes have the best setting that any had kept.
 
 The settings are a day apart, so a node's time shows which one it follows.
 """
@@ -30,6 +30,11 @@ class _Setting(NamedTuple):
     at_s: float
     boots: int
     jumped_s: float
+    is_fallback: bool
+
+    def rank(self, bonus_s: float = 0) -> tuple[bool, float]:
+        """Return a key by which the setting that must win is the greatest."""
+        return not self.is_fallback, (-self.at_s if self.is_fallback else self.at_s) + bonus_s
 
 
 class TimeChecker:
@@ -51,7 +56,8 @@ class TimeChecker:
         day = random.randrange(_DAYS)
         if day not in self._settings:
             unix_s = FIRST_S + _DAY_S * day + _DAY_S // 2
-            self._settings[day] = _Setting(unix_s, self._now_s(), self._boots(), self.jumped_s)
+            moment = self._now_s(), self._boots(), self.jumped_s
+            self._settings[day] = _Setting(unix_s, *moment, is_fallback=cluster.time() is None)
             await cluster.set_time(unix_s)
 
     def check(self, node: SimulatedNode, cluster: Cluster) -> None:
@@ -65,6 +71,8 @@ class TimeChecker:
         if setting is None:
             facts = "node %d has the time %d, which nobody has set" % (node.id, unix_s)
             raise self._world.violation("api time", facts)
+        if setting.is_fallback and not self._followed.get(boot, setting).is_fallback:
+            raise self._world.violation("api time", "node %d prefers a fallback" % node.id)
         self._followed[boot] = setting
         # The sum of all that the bound allows, on either side. `time()` rounds down.
         error_s = unix_s - setting.unix_s - (self._now_s() - setting.at_s)
@@ -75,9 +83,9 @@ class TimeChecker:
             raise self._world.violation("api time", facts)
 
     def note_kept(self) -> None:
-        """Remember the most recent setting of a running node. No node may lose power afterwards."""
+        """Remember the best setting of a running node. No node may lose power afterwards."""
         kept = [self._followed.get((node.id, node.boots)) for node in self._world.alive()]
-        self._kept = max(filter(None, kept), key=lambda setting: setting.at_s, default=None)
+        self._kept = max(filter(None, kept), key=_Setting.rank, default=None)
 
     def has_spread(self, clusters: list[Cluster]) -> bool:
         """Return True if all agree on that setting, or on one that they cannot tell from it."""
@@ -88,7 +96,7 @@ class TimeChecker:
             return False
         setting = self._settings[(times[0] - FIRST_S) // _DAY_S]
         close_s = _CLOSE_S + _HANDOVER_S * len(clusters) + 2 * self._drift_s(setting)
-        return setting.at_s >= self._kept.at_s - close_s
+        return setting.rank(close_s) >= self._kept.rank()
 
     def _drift_s(self, setting: _Setting) -> float:
         age_s = self._now_s() - setting.at_s

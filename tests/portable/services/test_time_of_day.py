@@ -3,7 +3,7 @@
 from struct import pack
 
 from raftnow.firmware.node import admin
-from raftnow.firmware.services.time_of_day import BOARD_EPOCH_S, END_S, FIRST_S, TimeOfDay
+from raftnow.firmware.services.time_of_day import BOARD_EPOCH_S, END_S, FIRST_S, SNTP, TimeOfDay
 from raftnow.raft.message import HELLO, STATUS
 from tests.portable.api.test_cluster import Nodes
 from tests.portable.network import raises
@@ -89,14 +89,32 @@ def test_time_survives_on_one_node_without_a_quorum_but_not_a_power_cut_of_all()
 def test_most_recent_setting_wins_after_a_partition_even_if_it_is_earlier():
     nodes = Clocks()
     alone = nodes.follower()
+    nodes.set_time(alone, NOON)  # so that its next setting is no fallback
     nodes.isolate(alone)
-    for _ in range(3):  # the serial number of this side is higher
+    for _ in range(4):  # the serial number of this side is higher
         nodes.set_time(nodes.leader(), NOON)
     nodes.run(1500)
     nodes.set_time(alone, NOON - HOUR)
     nodes.isolate()
     nodes.run(6500)
     assert nodes.times() == [NOON - HOUR + 6] * 3
+
+
+def test_setting_of_a_node_that_lacked_the_time_overrides_no_other():
+    for set_first in (
+        lambda nodes: nodes.set_time(nodes.leader(), NOON),  # a fallback too, but the earlier one
+        lambda nodes: nodes[nodes.leader()]._time_of_day().set(SNTP, NOON - FIRST_S),
+    ):
+        nodes = Clocks()
+        alone = nodes.follower()
+        set_first(nodes)
+        nodes.isolate(alone)
+        nodes.restart(alone)
+        nodes.run(1500)
+        nodes.set_time(alone, NOON - HOUR)
+        nodes.isolate()
+        nodes.run(6000)
+        assert nodes.times() == [NOON + 7] * 3
 
 
 def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_it():
