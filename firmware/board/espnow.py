@@ -165,7 +165,8 @@ class EspNowRadio:
         """Switch ESP-NOW off, which frees its receive buffer."""
         self.espnow.active(False)
 
-    def _restart(self):
+    def restart_espnow(self) -> None:
+        """Restart ESP-NOW, which drops the frames in the receive buffer."""
         self.resets += 1
         self._failures = 0
         self._start()
@@ -197,7 +198,7 @@ class EspNowRadio:
             if len(self._senders) > _SENDERS_MAX:
                 self._forget_senders()
         else:
-            self._restart()
+            self.restart_espnow()
         return length
 
     def _count_complete(self):
@@ -271,7 +272,7 @@ class EspNowRadio:
     def _recover(self):
         self._recoveries += 1
         self.is_silent = self._recoveries > _RECOVERIES_MAX
-        self._restart()
+        self.restart_espnow()
 
     def counts(self):
         """Return the counters since boot, in the order of firmware.node.counts.RADIO."""

@@ -3,12 +3,19 @@
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from typing import Protocol
 
-    from raftnow.firmware.board.espnow import EspNowRadio
+    class CheckedRadio(Protocol):
+        """What RadioCheck uses of a firmware.board.espnow.EspNowRadio."""
+
+        received: int
+        is_silent: bool
+
+        def restart_espnow(self) -> None: ...
+
 
 HEALTHY_MS = 60_000  # uptime after which the crash count is reset
 _DEAF_MS = 60_000
-_CLUSTER_FRAMES = 1000  # a cluster sends this many in minutes, an unrelated sensor in days
 # The threshold for automatic collection, in bytes. MicroPython allocates at the lowest free
 # address, so the free heap beyond this much stays in one block, which `make ram` measures.
 GARBAGE_MAX = 18_000
@@ -59,32 +66,30 @@ class Watchdog:
 
 
 class RadioCheck:
-    """A detector for faults of `radio` (an EspNowRadio) that only a restart can fix.
+    """A detector for faults of `radio`.
 
-    When ESP-NOW is short of memory, it may stop receiving without an error (micropython #18224).
+    A receiver that has failed cannot be told from a board that is alone. So silence restarts only
+    ESP-NOW: the board keeps its app, and what it knows of the time.
     """
 
-    def __init__(self, radio: "EspNowRadio"):
+    def __init__(self, radio: "CheckedRadio"):
         self._radio = radio
         self._received = 0
         self._received_ms = 0
 
-    def failure(self, now_ms: int, may_be_alone: bool = False):
-        """Return a description of the radio's fault, or None if it is healthy.
+    def failure(self, now_ms: int, has_leader: bool = False):
+        """Return why the board must restart, or None.
 
-        `may_be_alone` means that receiving nothing is normal right now. A board that really is
-        alone restarts only once, because the check starts only after _CLUSTER_FRAMES frames.
+        A node that `has_leader` although it receives nothing is the only voter, and is left alone.
         """
         radio = self._radio
         if radio.is_silent:
             return "its radio has stopped sending"
-        if radio.received != self._received:
-            self._received = radio.received
+        if radio.received != self._received or has_leader:
+            self._received, self._received_ms = radio.received, now_ms
+        elif self._received and now_ms - self._received_ms >= _DEAF_MS:
             self._received_ms = now_ms
-        if self._received < _CLUSTER_FRAMES or may_be_alone:
-            return None
-        if now_ms - self._received_ms >= _DEAF_MS:
-            return "it has received nothing for a minute"
+            radio.restart_espnow()
         return None
 
 

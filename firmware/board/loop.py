@@ -10,7 +10,6 @@ from raftnow.firmware.board import supervisor
 from raftnow.firmware.board.housekeeping import RESERVE_BYTES, RadioCheck, garbage_max
 from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.services.apps import AppManager
-from raftnow.firmware.services.channels import Channels
 from raftnow.raft.message import NOBODY, const
 
 TYPE_CHECKING = False
@@ -48,7 +47,6 @@ class MainLoop:
         assert apps is not None
         self.driver = driver
         self.apps = apps
-        self._channels = driver.replica.find(Channels)
         self.has_run_app = False  # since boot
         self._radio = radio
         self.watchdog = watchdog
@@ -89,8 +87,8 @@ class MainLoop:
     def _step_driver(self) -> int:
         try:
             return self.driver.step()
-        except MustRejoin:
-            supervisor.restart("its cluster was recovered without this node")
+        except MustRejoin as reason:
+            supervisor.restart(str(reason))
             raise  # not reached
 
     def wait(self, wait_ms: int) -> None:
@@ -113,10 +111,7 @@ class MainLoop:
         self._check_ms = now_ms + _CHECK_MS
         self.watchdog.check(due_ms, now_ms)
         supervisor.console.note_time(now_ms // 1000)
-        # Silence is normal for a single voter, and while a router holds the radio on another
-        # channel.
-        may_be_alone = self.driver.raft.leader != NOBODY or self._channels.is_held
-        failure = self._radio_check.failure(now_ms, may_be_alone)
+        failure = self._radio_check.failure(now_ms, self.driver.raft.leader != NOBODY)
         if failure is not None:
             # The app may have switched off the radio. If this repeats, the node starts without the
             # app.

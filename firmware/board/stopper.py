@@ -211,7 +211,10 @@ def is_in_handler() -> bool:
 
 
 def is_wifi_short():
-    """Return True if MicroPython's heap has grown into memory that Wi-Fi needs."""
+    """Return True if MicroPython's heap has grown into memory that Wi-Fi needs.
+
+    ESP-NOW may then stop receiving without an error (micropython #18224).
+    """
     try:
         left = 0
         for region in esp32.idf_heap_info(esp32.HEAP_DATA):

@@ -75,4 +75,4 @@ class LaterGenerations:
         if answer == HAS_LEADER:
             self._journal.generation += 1 + self._hashes.index(cluster)
             self._journal.reset(self._codec.src, 0, self._chip)
-            raise MustRejoin()
+            raise MustRejoin("its cluster was recovered without this node")

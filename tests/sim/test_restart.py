@@ -1,6 +1,8 @@
-"""What a node knows right after a power cut."""
+"""When a node restarts, and what it knows right afterwards."""
 
+from raftnow.firmware.services.time_of_day import SNTP
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.demo.world import Unchecked
 from raftnow.tools.sim.world import World
 
 
@@ -25,6 +27,31 @@ def test_node_restarts_with_its_last_values_without_a_quorum():
     before = world.nodes[1].running.state_machine.digest()
     restart_alone(world)
     assert world.nodes[1].running.state_machine.digest() == before
+
+
+def test_lone_node_restarts_only_if_its_radio_fails():
+    world = after_writes(1, 50_000)
+    node = world.nodes[world.leader() % 3 + 1]
+    node.time_of_day.set(SNTP, 0)
+    for node_id in world.nodes.keys() - {node.id}:
+        world.crash(node_id)
+    world.run(70_000)
+    assert node.boots == 1 and node.time_of_day.unix_ms()
+    node.is_silent = True
+    world.run(1000)
+    assert node.boots == 2
+
+
+def test_node_restarts_to_join_a_cluster_that_was_recovered_without_it():
+    world = after_writes(1, 100)
+    world.checks = Unchecked(world)  # they know only one generation
+    for node_id in world.nodes:
+        world.crash(node_id)
+    config = world.config_of(1)
+    world.nodes[1].flash(config | {"generation": 2, "voters": config["voters"][:1]})
+    world.restart(1)
+    world.restart(2)
+    assert world.run_until_true(lambda: world.nodes[2].running.replica.generation == 2, 5000)
 
 
 def test_steady_writes_cost_no_extra_journal_record():

@@ -13,7 +13,7 @@ from typing import TypeVar
 from raftnow.firmware.assemble import assemble
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import Console
-from raftnow.firmware.board.housekeeping import Watchdog
+from raftnow.firmware.board.housekeeping import RadioCheck, Watchdog
 from raftnow.firmware.config import Config
 from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.apps import AppManager
@@ -27,7 +27,7 @@ from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.apps import read_modules
 from raftnow.host_ui.client.client import original_of
 from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.message import COUNTER_LIMIT, Message, identity
+from raftnow.raft.message import COUNTER_LIMIT, NOBODY, Message, identity
 from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from raftnow.tools.sim.timed_files import TimedFiles
@@ -269,6 +269,7 @@ class SimulatedNode:
         # ESP-NOW's receive buffer: if it is full, the newest frame is dropped.
         self.frame = bytearray(FRAME_MAX)
         self.rssi = 0
+        self.received = 0
         self.rxbuf_limit = RXBUF_BYTES
         self.rxbuf_drops = 0
         self._ring = deque()
@@ -383,8 +384,8 @@ class SimulatedNode:
         if self.epoch_left_ms is not None:
             # So that the clock passes 2**30 as the epoch ends.
             self.shift_clock(COUNTER_LIMIT - EPOCH_MS)
-        self._ring.clear()
-        self._rxbuf_bytes = 0
+        self.restart_espnow()
+        self.is_silent = False  # as in EspNowRadio; only tests set it
         numbers = self.identity.numbers
         if self.config.pushed or numbers.get(nvs.SETTINGS) or numbers.get(nvs.TRIAL) > 0:
             self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
@@ -403,6 +404,7 @@ class SimulatedNode:
             self.processor = Processor(self, driver, self.world.timing)
         self._unfed_steps = 0
         self._watchdog = Watchdog(self._feed_watchdog, lambda: None, self.clock_ms())
+        self._radio_check = RadioCheck(self)
         self.driver = driver
         self.apps = self.service(AppManager)
         driver.start()
@@ -499,6 +501,8 @@ class SimulatedNode:
         self._unfed_steps += 1
         self._watchdog.check(deadline_ms, self.clock_ms())
         assert self._unfed_steps < _UNFED_STEPS_MAX, "the watchdog would restart the board"
+        if failure := self._radio_check.failure(self.clock_ms(), self.raft.leader != NOBODY):
+            self.restart(failure)
         if processor:
             processor.after_step()
         return deadline_ms
@@ -563,6 +567,7 @@ class SimulatedNode:
         if not self._ring:
             return 0
         frame, self.rssi = self._ring.popleft()
+        self.received += 1
         self._raw = original_of(frame)
         length = len(frame)
         self._rxbuf_bytes -= length + RXBUF_OVERHEAD
@@ -591,6 +596,11 @@ class SimulatedNode:
     def writes(self):
         if self.alive:
             self.world.checks.writing(self)
+
+    def restart_espnow(self) -> None:
+        """Drop the frames in the receive buffer, as EspNowRadio does."""
+        self._ring.clear()
+        self._rxbuf_bytes = 0
 
     def tune(self, channel):
         self.channel = channel

@@ -19,6 +19,7 @@ from random import Random
 from struct import pack
 from typing import Any
 
+from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.host_ui.client.client import original_of
 from raftnow.host_ui.client.store_text import contents
@@ -292,6 +293,9 @@ class World(Actions):
         except PowerCut:
             self.checks.after(node)
             self._die(node, "power off in a flash write")
+            return
+        except MustRejoin as reason:
+            self.reset(node.id, str(reason))
             return
         except Violation:
             raise

@@ -52,8 +52,11 @@ def test_crash_count_is_reset_once_after_a_healthy_minute():
 
 
 class CountingRadio:
-    received = 0
+    received = restarts = 0
     is_silent = False
+
+    def restart_espnow(self):
+        self.restarts += 1
 
 
 def test_radio_that_cannot_send_is_detected_immediately():
@@ -61,22 +64,16 @@ def test_radio_that_cannot_send_is_detected_immediately():
     check = RadioCheck(radio)
     assert check.failure(1000) is None
     radio.is_silent = True
-    assert "stopped sending" in check.failure(1010, may_be_alone=True)
+    assert "stopped sending" in check.failure(1010, has_leader=True)
 
 
-def test_node_that_stops_receiving_restarts_once():
-    radio = CountingRadio()
-    check = RadioCheck(radio)
-    for now_ms in range(0, 86_400_000, 60_000):
-        assert check.failure(now_ms) is None, "it has seen no cluster since it booted"
-        radio.received += now_ms % 300_000 == 0  # an unrelated sensor nearby
-    check = RadioCheck(radio)
-    radio.received = 1200
-    assert check.failure(200_000) is None and check.failure(259_999) is None
-    assert check.failure(260_000, may_be_alone=True) is None
-    assert "received nothing" in check.failure(260_000)
-    radio.received += 1
-    assert check.failure(260_010) is None
+def test_silence_restarts_only_espnow_and_only_once_a_minute():
+    for has_leader, restarts in (False, 3), (True, 0):
+        radio = CountingRadio()
+        check, radio.received = RadioCheck(radio), 1200
+        for now_ms in range(0, 200_000, 1000):
+            assert check.failure(now_ms, has_leader) is None
+        assert radio.restarts == restarts
 
 
 class Heap:
