@@ -245,7 +245,7 @@ class Cluster(StoreApi):
 
         Raises:
             asyncio.TimeoutError: From `async with`: the lock was not acquired within `timeout`.
-            StoreFull: From `async with`: the store has no space for the lock.
+            StoreFull: From `async with`: the store is full, and so are its 240 bytes for locks.
             RuntimeError: Another task was to enter it, as in `wait_for(lock.__aenter__(), 5)`.
         """
         self._before_call()

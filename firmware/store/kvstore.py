@@ -81,6 +81,9 @@ OWNER_ID_AT = const(2)  # a lease begins with the incarnation (u16) and the id o
 
 BYTES_MAX = const(4500)  # 281 keys of ten letters, each with any integer
 BYTES_PER_KEY = const(9)  # limits the number of keys, and so the size of the index
+# Beyond the capacity, and only for locks: a write could otherwise take the space that a dead
+# holder's lock has freed. It holds five locks with the longest names.
+LOCK_BYTES = const(240)
 _GROUP = const(8)  # records per offset in the index
 _DIGEST_MAX = const(0x3FFFFFFF)
 
@@ -226,11 +229,11 @@ class KeyValueStore:
     `len(_sizes) // _GROUP`.
 
     Args:
-        bytes_max: The capacity in bytes, at most 65535. It must be the same on all nodes, because
-            they must reject the same commands.
+        bytes_max: The capacity in bytes, at most 65535 - LOCK_BYTES. It must be the same on all
+            nodes, because they must reject the same commands.
 
     Attributes:
-        keys_max: The maximum number of keys, a ninth of `bytes_max`.
+        keys_max: The capacity in keys, a ninth of `bytes_max`.
         buffer: The snapshot itself. Only read it, and keep no memoryview of it.
         change_log: The keys that changed most recently.
         deadlines: An integer for each timer, in key order, which is not replicated. The store sets
@@ -253,12 +256,13 @@ class KeyValueStore:
         """Set the capacity of a store to which nothing has been applied yet, and allocate it."""
         self.bytes_max = bytes_max
         self.keys_max = bytes_max // BYTES_PER_KEY
+        size_max = bytes_max + LOCK_BYTES
         # MicroPython keeps the memory of an array that shrinks, and grows it there again.
-        self.buffer = bytearray(bytes_max)
+        self.buffer = bytearray(size_max)
         self.buffer[:] = b""
-        self._sizes = bytearray(self.keys_max)
+        self._sizes = bytearray(size_max // BYTES_PER_KEY)
         self._sizes[:] = b""
-        self._starts = array("H", bytes(2 * (self.keys_max // _GROUP + 1)))
+        self._starts = array("H", bytes(2 * (size_max // BYTES_PER_KEY // _GROUP + 1)))
 
     def get(self, key: "Key") -> "Value | None":
         """Return the value of `key`, or None if it is missing. Raises as `set_command` does."""
@@ -366,6 +370,7 @@ class KeyValueStore:
         if clauses is None:
             return BAD_COMMAND
         self.output = 0
+        size_max = self.bytes_max + (LOCK_BYTES if clauses[0][1][0] == LOCK[0] else 0)
         if command[0] >= AS_EPHEMERAL or self.deadlines or self.has_leases(OWNER_OF):
             if not self._add_lease_clauses(command, clauses):
                 return NOT_OWNER
@@ -396,7 +401,9 @@ class KeyValueStore:
                 writes.append((len(record) - replaced, key, position, at, replaced, record))
                 size += len(record) - replaced
                 count += (not replaced) - (not record)
-        if size > self.bytes_max or count > self.keys_max:
+        # While locks exceed the capacity, a write that needs no more space must still succeed.
+        count_max = max(size_max // BYTES_PER_KEY, len(self._sizes))
+        if size > max(size_max, len(self.buffer)) or count > count_max:
             return FULL
         writes.sort()  # those that shrink first, so that the store never outgrows its memory
         for _, key, position, at, replaced, record in writes:
@@ -509,8 +516,9 @@ class KeyValueStore:
         Raises:
             ValueError: The data is malformed or exceeds the capacity. The store is unchanged.
         """
-        sizes = record_sizes(parts, self.bytes_max)
-        if sizes is None or len(sizes) > self.keys_max:
+        size_max = self.bytes_max + LOCK_BYTES
+        sizes = record_sizes(parts, size_max)
+        if sizes is None or len(sizes) > size_max // BYTES_PER_KEY:
             text = "the snapshot is too large: the store has space for %d bytes and %d keys"
             raise ValueError(text % (self.bytes_max, self.keys_max))
         self.buffer[:] = b""

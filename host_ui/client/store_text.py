@@ -60,7 +60,7 @@ _NOTHING = "nothing"
 
 def store_of(data: bytes) -> KeyValueStore:
     """Restore a store of any size from snapshot data. Raises ValueError if that is corrupt."""
-    store = KeyValueStore(0xFFFF)
+    store = KeyValueStore(0xFF00)
     store.restore([data])
     return store
 

@@ -250,13 +250,12 @@ class _ApiHolder:
 
     Attributes:
         token: The fencing token while the task is inside, otherwise 0.
-        is_rejected: True once the store has had no space for the lock.
         keeps_running: Set it to False to end the task, and with it the app's leases.
     """
 
     def __init__(self, node: "_ApiNode") -> None:
         self.node, self._world = node, node.world
-        self.token, self.is_rejected, self.keeps_running = 0, False, True
+        self.token, self.keeps_running = 0, True
         self._random = Random("%d/api holder %d" % (node.world.seed, node.id))
 
     async def run(self, cluster: Cluster) -> None:
@@ -268,10 +267,9 @@ class _ApiHolder:
             await asyncio.wait([task], timeout=self._random.uniform(0.1, Holder.hold_mean_s))
             is_cancelled = task.cancel()
             [ending] = await asyncio.gather(task, return_exceptions=True)
-            self.is_rejected |= isinstance(ending, StoreFull)
             if is_cancelled and isinstance(ending, LockLost):
                 raise self._world.violation("api lock", "a cancellation has become LockLost")
-            if not isinstance(ending, (asyncio.CancelledError, LockLost, StoreFull)):
+            if not isinstance(ending, (asyncio.CancelledError, LockLost)):
                 task.result()
             await asyncio.sleep(0.1)
         end_leases(cluster)

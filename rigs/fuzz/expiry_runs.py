@@ -109,7 +109,7 @@ class ExpiryWorld(ApiWorld):
             except TimeoutError:
                 if node.clock_ms() - began_ms < 1000 * timeout:
                     raise self.violation("api timeout", "a wait ends early") from None
-            except (LockLost, StoreFull):
+            except LockLost:
                 pass
 
         while self.are_apps_calling:
@@ -173,8 +173,6 @@ class ExpiryWorld(ApiWorld):
         inside, node = asyncio.Event(), self.nodes[self._draws.choice(list(self.nodes))]
         task = node.call(hold(node.cluster))
         demand(self, lambda: inside.is_set() or task.done(), "the result of trying a lock")
-        if task.done() and isinstance(task.result(), StoreFull):
-            return
         holder = self._on_any_node(lambda cluster: cluster.holder(_LOCK))
         seen = inside.is_set(), holder and holder.id, self._on_any_node(is_free)
         if seen != (True, node.id, False):

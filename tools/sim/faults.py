@@ -612,7 +612,7 @@ def settle(world):
         return world.leader() and world.checks.all_equal()
 
     if any(holder.keeps_running for holder in world.holders):
-        demand(world, lambda: any(h.token or h.is_rejected for h in world.holders), "a lock holder")
+        demand(world, lambda: any(h.token for h in world.holders), "a lock holder")
         for holder in world.holders:
             holder.keeps_running = False
         demand(world, lambda: not world.checks.store.has_leases(), "the end of all leases")

@@ -103,11 +103,6 @@ class Holder:
         is_running = node.alive and node.boots == self._boot
         return claim.token if is_running and claim is not None and claim.index else 0
 
-    @property
-    def is_rejected(self) -> bool:
-        """True if the store had no space for the lock."""
-        return self._claim is not None and self._claim.is_full
-
     def _real_us(self) -> int:
         return self._world.now_us + self._world.skipped_us
 
@@ -134,12 +129,12 @@ class Holder:
         elif claim is None or claim not in leases.claims:  # after a restart, or the end of an app
             self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
             self._boot, self._is_lost = self.node.boots, False
-        elif not claim.token and not claim.is_full:
+        elif not claim.token:
             if leases.enter(claim):
                 self._check_entry()
                 self.valid_us = now_us
                 self._leave_us = now_us + int(1e6 * self._random.expovariate(1 / self.hold_mean_s))
-        elif claim.is_full or now_us >= self._leave_us:
+        elif now_us >= self._leave_us:
             leases.release(claim)
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):

@@ -30,6 +30,7 @@ from raftnow.firmware.store.kvstore import (
     AS_OWNER,
     BYTES_MAX,
     BYTES_PER_KEY,
+    LOCK_BYTES,
     OWNER_ID_AT,
     WITH_TTL,
 )
@@ -196,13 +197,19 @@ def execute(store: Values, command: bytes, bytes_max: int) -> tuple[Values, int,
     for key, value in list(changes.items()):
         changes |= _side_effects(store, command, key, value)
     after: Values = {key: value for key, value in (store | changes).items() if value is not None}
-    size = sum(
-        1 + len(key.encode(errors="surrogateescape")) + len(encode_value(value))
-        for key, value in after.items()
-    )
-    if size > bytes_max or len(after) > bytes_max // BYTES_PER_KEY:
+    if any(key[0] == _LOCK for key in changes):
+        bytes_max += LOCK_BYTES
+    keys_max = max(bytes_max // BYTES_PER_KEY, len(store))
+    if len(after) > keys_max or bytes_max < _size(after) > _size(store):
         return store, FULL, None
     return after, COMMITTED, total
+
+
+def _size(store: Values) -> int:
+    return sum(
+        1 + len(key.encode(errors="surrogateescape")) + len(encode_value(value))
+        for key, value in store.items()
+    )
 
 
 def _side_effects(store: Values, command: bytes, key: str, value: Any) -> Values:

@@ -160,19 +160,28 @@ def test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock():
     nodes.do(main(), 2000)
 
 
-def test_bad_arguments_and_a_full_store_raise():
-    nodes = Nodes(bytes_max=100)
+def test_bad_arguments_raise():
+    nodes = Nodes()
     for name, ttl in (("", 2), ("x" * 33, 2), ("x", 0.5), ("x", 3601), ("x", float("nan"))):
         assert raises(ValueError, lambda name=name, ttl=ttl: nodes[1].lock(name, ttl=ttl))
     for name, ttl in ((1, 2), ("x", "2"), ("x", True)):
         assert raises(TypeError, lambda name=name, ttl=ttl: nodes[1].lock(name, ttl=ttl))
-    nodes.do(nodes[1].set("a", "x" * 90))
 
-    async def enter():
-        async with nodes[1].lock("pump"):
-            pass
 
-    assert raises(raftnow.StoreFull, nodes.do, enter())
+def test_full_store_has_space_for_five_locks_with_the_longest_names():
+    async def enter(count):
+        if count:
+            async with nodes[1].lock("%32d" % count):
+                await enter(count - 1)
+        else:  # a write that needs no more space still succeeds
+            await nodes[2].update(values)
+
+    for values in {"a": "x" * 97}, {key: 0 for key in range(11)}:  # all bytes, all keys
+        nodes = Nodes(bytes_max=100)
+        nodes.do(nodes[2].update(values))
+        nodes.do(enter(5), 3000)
+        assert raises(raftnow.StoreFull, nodes.do, nodes[2].set("b", 0))
+        assert raises(raftnow.StoreFull, nodes.do, enter(7), 3000)
 
 
 def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():

@@ -4,6 +4,7 @@ from struct import pack, unpack
 
 from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import (
+    LOCK_BYTES,
     KeyValueStore,
     add_command,
     cas_command,
@@ -316,9 +317,10 @@ def test_a_bad_snapshot_changes_nothing():
     for snapshot_data in bad:
         raises(ValueError, store.restore, [snapshot_data])
     assert list(store.items()) == [("k", 1)]
-    long = holding({"a": "v" * 20}).snapshot()
-    for data in (good, long):  # too many keys, too many bytes
-        assert "space" in str(raises(ValueError, KeyValueStore(len(long) - 1).restore, [data]))
+    long = holding({"a": "v" * 128, "b": "v" * 128}).snapshot()
+    small = KeyValueStore(len(long) - LOCK_BYTES - 1)
+    for data in (holding({key: 0 for key in range(30)}).snapshot(), long):  # keys, bytes
+        assert "space" in str(raises(ValueError, small.restore, [data]))
     small = KeyValueStore(len(long))
     small.restore([long])
     assert small.apply(set_command("x", "")) == FULL, "the limit counts from what was restored"
