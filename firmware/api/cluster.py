@@ -378,7 +378,10 @@ class Cluster(StoreApi):
 
     def _cancel(self, call: _Call) -> None:
         self._calls -= 1
-        self._backlog = [waiting for waiting in self._backlog if waiting[0] is not call]
+        for position, waiting in enumerate(self._backlog):  # no copy: the heap may be full
+            if waiting[0] is call:
+                del self._backlog[position]
+                break
         if call.pending is not None:
             call.pending.cancel()
 

@@ -72,6 +72,9 @@ IDLE_APP_MS = const(250)  # an app none of whose tasks is due is supervised this
 POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
 _CALL_BYTES = const(512)  # at most this much heap for a new task, or for a call that waits
+# Cancelling a task takes heap too. The node's reserve covers the first few, as `make ram` checks.
+_CANCEL_BYTES = const(224)
+_COVERED_TASKS = const(10)
 # These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
 _OUTAGES = (Unavailable, Indeterminate, LockLost)
 _BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
@@ -131,6 +134,7 @@ class Run:
         self.is_out_of_memory = False
         self._platform = platform
         self._tasks = []
+        self._prune_at = 0  # with this many tasks, the finished ones are dropped
         self._no_memory = _OutOfMemory()  # made while there is memory for it
         self._load_max = 1  # with more tasks and calls than this, the free memory is measured
         self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
@@ -149,10 +153,15 @@ class Run:
         """Replace asyncio.create_task to track the app's tasks, which MicroPython does not do."""
         if not hasattr(coroutine, "send"):
             raise TypeError("coroutine expected")
-        self._tasks = [task for task in self._tasks if not task.done()]
+        if len(self._tasks) >= self._prune_at:
+            self._prune()
         self._before_growing()
         self._tasks.append(self._platform.create_task(self._guard(coroutine)))
         return self._tasks[-1]
+
+    def _prune(self) -> None:
+        self._tasks = [task for task in self._tasks if not task.done()]
+        self._prune_at = len(self._tasks) * 9 // 8  # so that starting n tasks takes linear time
 
     def _before_growing(self) -> None:
         """Terminate the app unless there is memory for one more task or call.
@@ -172,6 +181,9 @@ class Run:
         if self.is_out_of_memory:
             return
         free_bytes = self._platform.free_memory()
+        if free_bytes >= 0 and len(self._tasks) > _COVERED_TASKS:
+            self._prune()
+            free_bytes -= _CANCEL_BYTES * max(0, len(self._tasks) - _COVERED_TASKS)
         self._load_max = len(self._tasks) + count_calls(self.cluster) + free_bytes // _CALL_BYTES
         if free_bytes < 0:
             self.fail(self._no_memory, OUT_OF_MEMORY)

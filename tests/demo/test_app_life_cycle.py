@@ -5,6 +5,7 @@ import re
 from datetime import datetime
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -189,22 +190,24 @@ async def main(cluster):
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("seed", range(6))
 def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
-    """Each takes 500 bytes of an imaginary heap. They are too many at once, or once they call."""
+    """They are too many for an imaginary heap at once, or once they call."""
     random = Random(seed)
     room = random.randrange(8, 40)
-    tasks = random.randrange(room // 2 + 1, room - 1) if seed % 2 else random.randrange(room, 200)
+    tasks = random.randrange(room * 3 // 4, room) if seed % 2 else random.randrange(2 * room, 200)
     lowest = []
 
     def free_memory(platform):
         run = platform._runner.run
-        lowest.append(500 * (room - (len(run._tasks) + count_calls(run.cluster) if run else 0)))
-        return lowest[-1]
+        started, calls = (len(run._tasks), count_calls(run.cluster)) if run else (0, 0)
+        free_bytes = 500 * (room - calls) - 260 * started
+        lowest.append(free_bytes - 160 * max(0, started - 10))  # after cancelling them
+        return free_bytes
 
     monkeypatch.setattr(SimulatedPlatform, "free_memory", free_memory)
     world, output = runs(CROWD % tasks)
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
     assert re.search(r"line \d+ ran out of memory and was stopped", reports(world)[0].error)
-    assert min(lowest) == -500 and boots(world) == [1]
+    assert min(lowest) >= -500 and boots(world) == [1]
     gc.collect()  # the task that was refused
 
 
@@ -431,6 +434,17 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     push(world, "idle", IDLE)
     world.run(1000)
     assert shown(world) == {1: None} and not any(map(is_on, chip.parts.values()))
+
+
+def test_starting_a_task_does_not_examine_all_others():
+    testbed, task = Testbed(), Mock(**{"done.return_value": False})
+    testbed.boot(1)
+    platform = Mock(create_task=lambda coroutine: coroutine.close() or task)
+    platform.free_memory.return_value, platform.is_heap_full.return_value = 1 << 20, False
+    run = Run(testbed[1].driver.replica, platform)
+    for _ in range(200):
+        run.create_task(Mock())
+    assert task.done.call_count < 200 * 12
 
 
 def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
