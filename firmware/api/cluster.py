@@ -237,8 +237,9 @@ class Cluster(StoreApi):
 
         Args:
             name: 1 to 32 bytes. Locks have their own namespace, so a key may have the same name.
-            ttl: How long the others wait for a holder that has died, from 1 to 3600 seconds. The
-                default of 2 outlasts an election; it is 6.5 if `rate` is `farthest`.
+            ttl: How long the others wait for a holder that has died, from 1 to 3600 seconds. Each
+                new leader restarts that wait. The default of 2 outlasts an election; it is 6.5 if
+                `rate` is `farthest`.
             timeout: How many seconds to wait for the lock, or None for no limit. It does not limit
                 the body. A free lock is always tried, so 0 tries once; like any call, that waits up
                 to 3 s for a quorum.
@@ -282,9 +283,9 @@ class Cluster(StoreApi):
             ttl: Delete the key this many seconds after this write, from 1 to 2,592,000 (30 days),
                 unless it is written again. With None, it does not expire, even if it did before.
             ephemeral: Delete the key when this app is stopped, or this node has been out of contact
-                for 5 s (the setting `ephemeral_s`). It then stays deleted until it is set again.
-                While it exists, it stays ephemeral, and only this app can change it. It cannot
-                also have a `ttl`.
+                for 5 s (the setting `ephemeral_s`). Each new leader restarts that time. The key
+                then stays deleted until it is set again. While it exists, it stays ephemeral, and
+                only this app can change it. It cannot also have a `ttl`.
 
         Raises:
             Unavailable: There is no quorum. Nothing was changed.

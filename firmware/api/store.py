@@ -41,7 +41,8 @@ class StoreApi:
             key: The key to read.
             default: What to return if the key does not exist.
             stale: Read the local copy instead. That needs no quorum, but may be out of date. On a
-                node, it is at most 4 s behind the leader while `has_quorum` is True.
+                node, it is at most 4 s behind the leader while `has_quorum` is True. After a power
+                cut, it may return to a value that was replaced up to 5 s before the cut.
 
         Raises:
             Unavailable: There is no quorum. A stale read on a node never raises this.
@@ -155,7 +156,8 @@ class StoreApi:
         It yields the current values first, and then each change. The value is None for a deleted
         key, and at first if the one `key` does not exist. It follows the local copy, so it needs no
         quorum, and it never yields an older value of a key after a newer one. On a node that is cut
-        off it just waits, so check `has_quorum` if an old value could do harm.
+        off it just waits, so check `has_quorum` if an old value could do harm. After a power cut,
+        the first values may be 5 s older than the last ones before it, as for a stale `get`.
 
         It reports state, not events: of several changes in quick succession, it may yield only the
         last. So count button presses, as in docs/how-to/count-events.md. The keys of an `update`

@@ -38,6 +38,7 @@ _RENEWALS = const(8)  # per TTL
 _TTL_UNIT_MS = const(100)
 _SPREAD_MS = const(50)  # waiters try at random times, so that the fastest does not always win
 _SLOT_MS = const(10)  # what a renewal takes the leader, rounded up
+_EXPIRIES_MAX = const(4)  # in flight at once: all renewals wait until they are applied
 _RETRY_MS = const(20)  # while something is overdue
 
 
@@ -112,6 +113,7 @@ class Leases:
         self._term = 0  # the term that these two belong to; 0 on a follower
         self._contact_ms: dict[bytes, int] = {}  # lease -> when its TTL last began
         self._expiry_index = 0  # of the last entry that expires a lease
+        self._expiries_left = 0  # in this tick
         replica.admits_read = self.on_read
 
     def tick(self, now_ms: int) -> int:
@@ -131,7 +133,9 @@ class Leases:
             if self._read_code:
                 self._count_renewal()
             due_ms = self._end_extension(now_ms)
-            for key in self.held:
+            # Until an expiry is applied, its lease is still in `held`.
+            self._expiries_left = _EXPIRIES_MAX if raft.applied_index >= self._expiry_index else 0
+            for key in sorted(self.held):  # locks first
                 due_ms = min(due_ms, self._maintain(key, self.held[key], now_ms))
             for claim in self.claims:
                 due_ms = min(due_ms, self._acquire(claim, now_ms))
@@ -341,7 +345,8 @@ class Leases:
         extended_ms = contact_ms if self._extension % 2 else min(contact_ms, self._extension_ms)
         due_ms = max(contact_ms + ttl_ms_of(lease), extended_ms + EXTENDED_MS) + 1
         # The owner may have found an extension that this leader has not applied yet.
-        if now_ms >= due_ms and raft.applied_index >= self._expiry_index and raft.is_current():
+        if now_ms >= due_ms and self._expiries_left and raft.is_current():
+            self._expiries_left -= 1
             try:
                 self._expiry_index = self.replica.append(kvstore.swap_command(key, lease, None))
             except Busy:

@@ -60,14 +60,16 @@ def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard
     assert is_true_within(cluster, 2000, lambda: not api(cluster, leader).has_quorum)
 
 
-def test_ephemeral_key_of_a_learner_lasts_five_seconds_after_its_death(cluster):
-    world = cluster.world
-    cluster.write(NODES_MAX, world.nodes[NODES_MAX].leases.as_ephemeral(set_command("here", 1)))
+def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(cluster):
+    world, count = cluster.world, 60
+    for key in range(count):
+        cluster.write(NODES_MAX, world.nodes[NODES_MAX].leases.as_ephemeral(set_command(key, 1)))
     world.run(1000)
     world.crash(NODES_MAX)
     world.run(4000)
-    assert world.checks.store.get("here")
-    assert is_true_within(cluster, 1200, lambda: not world.checks.store.get("here"))
+    assert len(world.checks.store.leases()) == count
+    assert is_true_within(cluster, 1200, lambda: len(world.checks.store.leases()) < count)
+    assert is_true_within(cluster, 1000 * count // 30, lambda: not world.checks.store.leases())
 
 
 def test_lock_has_a_new_holder_after_its_ttl_and_an_election():
