@@ -693,11 +693,13 @@ class Runner:
         self._replica.read(done)
 
     def _may_sleep(self, now_ms: int) -> bool:
+        settings = self._replica.find(SettingsManager)
+        if settings.is_trying():
+            return False  # each wake-up would use up one of the boots that new settings get
         if self._read_ms is not None:
             polled_ms = self._replica.logs_polled_ms
             if max(0, now_ms - _FOLLOWED_MS) < polled_ms < self._read_ms:
                 return False  # somebody follows the logs, and has yet to fetch the last lines
-            settings = self._replica.find(SettingsManager)
             is_outdated = self._apps.is_outdated() or settings.is_outdated()
             return now_ms >= self._read_ms + _UPDATE_MS or not is_outdated
         # The time since the boot counts as waiting for a leader, or an app would wait twice.

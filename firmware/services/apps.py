@@ -1,19 +1,21 @@
-"""Selection of the app that this node runs.
+"""Selection of the app that this node runs, and the trial rule for apps and settings.
 
 Its number is in the cluster metadata (raft.sessions). The leader proposes a new number, and all
 nodes switch apps once it is committed. A node that was offline switches when it has caught up and
 has all chunks (firmware.services.deploy). The app runner reads `running_app`, and reports back:
 
-    started -> (failed -> started)... -> mark_stable: no failure for a minute, so no rollback
-                                      -> give_up: if most nodes report this, all roll back to
-                                         the previous app
+    started -> (failed -> started)... -> mark_stable: no failure for a minute
+                                      -> give_up: a vote for a rollback
+
+Trial rule: a push begins ON_TRIAL, and only then can failures roll it back. The leader ends the
+trial after a fixed time, so it also ends if nodes sleep, are off, or keep failing.
 """
 
 from struct import pack
 
 from raftnow.firmware import unload
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import APP, GATEWAY, PREVIOUS_APP
+from raftnow.firmware.node.metadata import APP, GATEWAY, ON_TRIAL, PREVIOUS_APP, SETTINGS, TURN
 from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES, METADATA
 from raftnow.firmware.storage import nvs
 from raftnow.raft import message as codes
@@ -25,7 +27,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from raftnow.firmware.interfaces import Files, Integers, RaftView
+    from raftnow.firmware.interfaces import Files, Integers
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.node.status import Status
     from raftnow.raft.message import Message
@@ -37,7 +39,8 @@ HEAD = "<IIIIIHB"
 _JOBS_MS = const(100)
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
-_REPORTS = const(30)
+_APP_TRIAL_MS = const(60_000)
+_SETTINGS_TRIAL_MS = const(5000)  # without a turn: by then, each node that is awake has had one
 # How long a node does not offer to lead after its app has blocked it: once, and again in that time.
 _BLOCKED_ONCE_MS = const(60_000)
 _BLOCKED_AGAIN_MS = const(86_400_000)
@@ -75,18 +78,29 @@ class AppManager:
         self._module = ""  # name of the running module, or empty
         self._error = b""  # its last error
         self.rollback_error = b""  # the error of the newer app that was rolled back
-        self._reports_left = 0  # remaining failure reports to send to the leader
-        self._report_ms = 0
-        self._failed_nodes = []  # leader only: nodes that have reported a failure
+        self._report_ms: int | None = None  # when to report next that the app fails; None: never
+        # An app that this node need not fetch if it is the cluster's previous one.
+        self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
+        if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
+            self._previous_app = 0
+        # Leader only: what must not change until a trial ends, and since when it has not.
+        self._trial: tuple | None = None
+        self._trial_ms = 0
+        self._failed_nodes = []  # the nodes that have reported the app's failure in that time
         self._suited_ms = 0  # from when this node offers to relieve a leader
         self._asked = 0  # how often it has asked to be relieved itself
         replica.route(codes.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
         replica.route(codes.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
         replica.on_poll(admin.APP_STATUS, self.status)
-        replica.on_admin(admin.ADMIN_RUN, lambda sender, number: self.activate(number))
+        replica.on_admin(admin.ADMIN_RUN, lambda _, number: self.activate(number))
+        replica.on_admin(admin.ADMIN_CONFIGURE, lambda _, number: self.activate(number, SETTINGS))
         replica.on_admin(admin.ADMIN_FAILS, self.note_failure)
         replica.on_admin(admin.ADMIN_RELIEVE, self._on_relieve)
         replica.on_admin(admin.ADMIN_RESTART_APP, self._on_restart)
+
+    def _is_voter(self) -> bool:
+        raft = self._replica.raft
+        return raft.identity in raft.configuration.voters
 
     def _is_intact(self, number: int) -> bool:
         from raftnow.firmware.storage import app_files
@@ -119,15 +133,18 @@ class AppManager:
         """Switch apps, download and report as needed. Return the next deadline (ms)."""
         raft = self._replica.raft
         metadata = self._replica.metadata()
-        app = metadata[APP]
+        app, previous = metadata[APP], metadata[PREVIOUS_APP] % ON_TRIAL
+        due_ms = min(self._watch_trials(now_ms), self._report_failure(now_ms))
         missing = 0
         if app != self.running_app and raft.is_current():
             missing = app
             if self.deployment().holds(app):
-                self._change(app, metadata[PREVIOUS_APP], now_ms)
-        due_ms = now_ms + _RARELY_MS
-        if self._reports_left:
-            due_ms = min(due_ms, self._report_failure(raft, now_ms))
+                self._change(app, previous, now_ms)
+        elif previous != self._previous_app and raft.is_current() and self._is_voter():
+            # A leader can go back only to an app that it has, however late it has joined.
+            if self.deployment().prefetch(previous, now_ms):
+                return min(due_ms, now_ms + _JOBS_MS)
+            self._previous_app = previous
         if self._deployment is None:
             return due_ms
         if missing or not self._deployment.is_idle(now_ms):
@@ -165,10 +182,9 @@ class AppManager:
         # `app` equals `before` only after the leader has rolled back a newer app.
         self.rollback_error = self._error if app == before else b""
         self._error = b""
-        self.running_app = app
+        self._previous_app, self.running_app = self.running_app, app
         self._since_ms = now_ms
-        self._reports_left = self._suited_ms = 0
-        self._failed_nodes.clear()
+        self._report_ms, self._suited_ms = None, 0
         self.write_files(self.deployment().remove_old())
 
     def _on_restart(self, sender: int, argument: int) -> None:
@@ -207,7 +223,7 @@ class AppManager:
             (0, b"", 0) if deployment is None else deployment.progress()
         )
         metadata = self._replica.metadata()
-        app, before = metadata[APP], metadata[PREVIOUS_APP]
+        app, before = metadata[APP], metadata[PREVIOUS_APP] % ON_TRIAL
         since_s = (self._replica.now_ms() - self._since_ms) // 1000
         head = pack(
             HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
@@ -222,14 +238,14 @@ class AppManager:
         return (head + text)[:STATUS_DATA_MAX]
 
     def mark_stable(self):
-        """Record that the app has run for a minute without failing, which rules out a rollback."""
+        """Record that the app has run for a minute without failing, so its push is not to blame."""
         self.started(self._module)
+        self._report_ms = None
         self._numbers.set(nvs.GOOD_APP, self.running_app)
 
     def give_up(self):
-        """Report that the app does not work here. If most nodes do so, the cluster rolls back."""
+        """Report that the app does not work here. If most nodes do so in its trial, all go back."""
         if self.running_app and self._numbers.get(nvs.GOOD_APP) != self.running_app:
-            self._reports_left = _REPORTS
             self._report_ms = 0
             self._replica.schedule(self)
 
@@ -254,17 +270,21 @@ class AppManager:
         if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
             replica.tell(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 
-    def _report_failure(self, raft: "RaftView", now_ms: int):
+    def _report_failure(self, now_ms: int) -> int:
+        replica = self._replica
+        if self._report_ms is None or not replica.metadata()[PREVIOUS_APP] & ON_TRIAL:
+            return now_ms + _RARELY_MS
         if now_ms >= self._report_ms:
             self._report_ms = now_ms + _REPORT_EVERY_MS
-            self._reports_left -= 1
-            self._replica.tell(raft.leader, admin.ADMIN_FAILS, self.running_app)
+            replica.tell(replica.raft.leader, admin.ADMIN_FAILS, self.running_app)
         return self._report_ms
 
-    # Leader only.
+    # The trial rule, on the leader. `field` is APP or SETTINGS; `field + 1` has the previous one.
 
-    def activate(self, number: int):
-        """As leader, propose that all nodes switch to app `number`.
+    def activate(self, number: int, field: int = APP) -> None:
+        """As leader, propose that all nodes switch to the app or the settings `number`.
+
+        Going back to the previous one begins no trial: nodes must not undo that decision.
 
         Raises:
             Busy: The change cannot be proposed now, or this node does not have the file. In that
@@ -272,22 +292,55 @@ class AppManager:
         """
         if not self.deployment().holds(number):
             raise Busy()
-        app = self._replica.metadata()[APP]
-        if number != app:
-            self._replica.set_metadata({APP: number, PREVIOUS_APP: app})
-
-    def note_failure(self, peer: int, number: int):
-        """As leader, record that app `number` fails on the node with identity `peer`."""
-        raft = self._replica.raft
         metadata = self._replica.metadata()
-        app, before = metadata[APP], metadata[PREVIOUS_APP]
-        if not number == app == self.running_app or number == before:
+        if number != metadata[field]:
+            trial = 0 if number == metadata[field + 1] % ON_TRIAL else ON_TRIAL
+            self._replica.set_metadata({field: number, field + 1: metadata[field] | trial})
+
+    def note_failure(self, peer: int, number: int) -> None:
+        """As leader, record that the app or the settings `number` fail on the node `peer`.
+
+        All nodes try an app at once, so it takes most of them to roll it back. Settings are tried
+        by one node at a time, and the first failure spares the others.
+
+        Raises:
+            Busy: The rollback cannot be proposed now.
+        """
+        replica = self._replica
+        metadata, configuration = replica.metadata(), replica.raft.configuration
+        field = APP if number == metadata[APP] else SETTINGS
+        if number != metadata[field] or not metadata[field + 1] & ON_TRIAL:
             return
-        nodes = raft.configuration.voters + raft.configuration.learners
-        self._failed_nodes = [one for one in nodes if one == peer or one in self._failed_nodes]
-        if 2 * len(self._failed_nodes) > len(nodes):
-            try:
-                # APP then equals PREVIOUS_APP, which prevents a second rollback.
-                self._replica.set_metadata({APP: before})
-            except Busy:
-                pass  # the nodes repeat their reports
+        if field == APP:
+            voters, learners = configuration.voters, configuration.learners
+            failed = [one for one in voters + learners if one == peer or one in self._failed_nodes]
+            self._failed_nodes = failed
+            # A silent learner does not count: it may sleep through the whole trial.
+            awake = [
+                one for one in learners if one in failed or replica.is_online(codes.id_of(one))
+            ]
+            if 2 * len(failed) <= len(voters) + len(awake):
+                return
+        previous = metadata[field + 1] % ON_TRIAL
+        replica.set_metadata({field: previous, field + 1: previous})
+
+    def _watch_trials(self, now_ms: int) -> int:
+        """As leader, end each trial that has lasted long enough. Return the next deadline (ms).
+
+        The time begins again in each term, because no failure can be reported without a leader.
+        """
+        raft, metadata = self._replica.raft, self._replica.metadata()
+        if raft.role != codes.LEADER or max(metadata[APP + 1], metadata[SETTINGS + 1]) < ON_TRIAL:
+            self._trial = None
+            return now_ms + _RARELY_MS
+        trial = raft.term, metadata[APP], metadata[SETTINGS], metadata[TURN]
+        if trial != self._trial:
+            self._trial, self._trial_ms, self._failed_nodes = trial, now_ms, []
+        for field, trial_ms in (APP, _APP_TRIAL_MS), (SETTINGS, _SETTINGS_TRIAL_MS):
+            is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & 0xFF
+            if is_due and metadata[field + 1] & ON_TRIAL:
+                try:
+                    self._replica.set_metadata({field + 1: metadata[field + 1] % ON_TRIAL})
+                except Busy:
+                    pass
+        return now_ms + _REPORT_EVERY_MS

@@ -19,7 +19,7 @@ deferred jobs (firmware.node.replica) write them. Further chunks are dropped, an
 
 from errno import EINVAL
 
-from raftnow.firmware.node.metadata import APP, PREVIOUS_APP, PREVIOUS_SETTINGS, SETTINGS
+from raftnow.firmware.node.metadata import APP, ON_TRIAL, PREVIOUS_APP, PREVIOUS_SETTINGS, SETTINGS
 from raftnow.firmware.storage import app_files
 from raftnow.firmware.storage.base import FULL
 from raftnow.raft import message as codes
@@ -44,6 +44,7 @@ _RARELY_MS = const(5000)  # request interval when no peer answers
 _TRIES = const(3)  # requests to one peer before trying the next
 _TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
 _PUSH_MS = const(3000)  # a client that is silent for this long has abandoned its push
+_PREFETCH_MS = const(120_000)  # then a prefetch is abandoned: maybe no node has that app any more
 
 
 class Deployment:
@@ -84,6 +85,7 @@ class Deployment:
         self._due_ms = 0  # when to request the next chunk
         self._tries = 0  # requests since the last answer
         self._peer_position = 0  # selects the peer to ask
+        self._prefetch_end_ms = 0  # 0 if there is no prefetch
         write_files(self._find_apps())
 
     def _find_apps(self):
@@ -110,6 +112,18 @@ class Deployment:
         if now_ms >= self._due_ms and now_ms - self._pushed_ms >= _PUSH_MS:
             self._ask(missing, now_ms)
         return now_ms + _PAUSE_MS if self._is_saving else max(now_ms + _PAUSE_MS, self._due_ms)
+
+    def prefetch(self, number: int, now_ms: int) -> bool:
+        """Continue to download app `number`, after any other. Return False once that has ended."""
+        self._prefetch_end_ms = self._prefetch_end_ms or now_ms + _PREFETCH_MS
+        if self._is_saving or (not self.holds(number) and now_ms < self._prefetch_end_ms):
+            if self._wanted == number or self.holds(self._wanted):
+                self.tick(0 if self.holds(number) else number, now_ms)
+            return True
+        if self._wanted == number:
+            self._want(0)
+        self._prefetch_end_ms = self._free_kb = 0
+        return False
 
     def on_app_chunk(self, message: "Message"):
         """Handle an APP_CHUNK."""
@@ -197,8 +211,8 @@ class Deployment:
         """
         while self._raft.is_current():
             metadata = self._replica.metadata()
-            kept = self._complete[-1:] + [self._running(), metadata[APP], metadata[PREVIOUS_APP]]
-            kept += [metadata[SETTINGS], metadata[PREVIOUS_SETTINGS]]
+            kept = self._complete[-1:] + [self._running(), metadata[APP], metadata[SETTINGS]]
+            kept += [metadata[PREVIOUS_APP] % ON_TRIAL, metadata[PREVIOUS_SETTINGS] % ON_TRIAL]
             old = [number for number in self._complete if number not in kept]
             if not old:
                 return

@@ -6,16 +6,19 @@ Settings take effect at a restart, and could cut a node off. So each node gives 
     2. It takes the turn, a field of the cluster metadata. So one node restarts at a time.
     3. It sets nvs.TRIAL to their number, and restarts with them (firmware.storage.settings_files).
     4. If it completes a linearizable read, it confirms them by setting nvs.SETTINGS. Otherwise it
-       negates nvs.TRIAL, restarts with its old settings, and makes the leader roll back.
-       The only voter must also be received by a learner or a client.
+       negates nvs.TRIAL, and restarts with its old settings. The only voter must also be received
+       by a learner or a client.
     5. It releases the turn.
+
+After a failure, it makes the leader roll back if the push is ON_TRIAL (firmware.services.apps).
+Otherwise it tries again while it has boots left, because the cause may have been an outage.
 
 Each durable step changes one persistent integer, so a power cut leaves the old settings or the new
 ones. This module is loaded only during a change.
 """
 
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import PREVIOUS_SETTINGS, SETTINGS, TURN
+from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN
 from raftnow.firmware.storage import nvs
 from raftnow.raft.message import COMMITTED, LEADER, NO_LEADER, NOBODY, const
 
@@ -28,6 +31,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.services.apps import AppManager
 
 TRIAL_MS = const(30_000)
+TRIAL_BOOTS_MAX = const(3)
 TURN_MS = const(60_000)  # then the leader takes the turn from a node, which may be off
 _STEP_MS = const(100)
 _REPEAT_MS = const(300)  # between two requests to the leader
@@ -60,6 +64,7 @@ class Rollout:
         trial = numbers.get(nvs.TRIAL)
         self._is_on_trial = 0 < trial == number
         self._failed = 0 if self._is_on_trial else abs(trial)  # a full NVS may not be negated
+        self._may_retry = trial < 0 < numbers.get(nvs.TRIAL_BOOTS)
         self._turn = None  # the value of that field
         self._turn_ms = 0  # when this node first saw that value
         self._request_ms = 0  # when the next request may be sent
@@ -121,17 +126,17 @@ class Rollout:
         wanted, holder = metadata[SETTINGS], metadata[TURN] & 0xFF
         waited_ms = now_ms - self._turn_ms
         has_failed = 0 < wanted == self._failed != self._number
-        is_settled = has_failed or wanted == self._number
+        is_settled = (has_failed and not self._may_retry) or wanted == self._number
         is_leader = raft.role == LEADER
         if is_leader and holder and waited_ms >= TURN_MS:
             self._pass_turn(metadata, NOBODY)
-        elif has_failed and wanted != metadata[PREVIOUS_SETTINGS]:
-            self._request(admin.ADMIN_SETTINGS_FAIL, wanted)  # before the next node can try them
+        elif has_failed and metadata[PREVIOUS_SETTINGS] & ON_TRIAL:
+            self._request(admin.ADMIN_FAILS, wanted)  # before the next node can try them
         elif is_settled and holder == raft.id:
             self._pass_turn(metadata, NOBODY)
         elif is_settled:
             return not (is_leader and holder)
-        elif not (self._is_proven(wanted) or self._apps.deployment().holds(wanted)):
+        elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
             if not self._apps.is_outdated():  # a node downloads one bundle at a time
                 self._apps.deployment().tick(wanted, now_ms)
         elif holder == raft.id:
@@ -140,7 +145,7 @@ class Rollout:
             self._pass_turn(metadata, raft.id)
         return False
 
-    def _is_proven(self, number: int) -> bool:
+    def _is_known(self, number: int) -> bool:
         """Return True for the flashed settings, and for those that this node had before."""
         return number in (0, self._numbers.get(nvs.PREVIOUS_SETTINGS))
 
@@ -157,18 +162,18 @@ class Rollout:
         latest = replica.metadata()
         if not is_current or (latest[SETTINGS], latest[TURN]) != (wanted, metadata[TURN]):
             return
-        if self._is_proven(wanted):
+        if self._is_known(wanted):
             is_saved = numbers.set(nvs.SETTINGS, wanted)
         else:
             is_saved = (
                 numbers.set(nvs.PREVIOUS_SETTINGS, self._number)
-                and numbers.set(nvs.TRIAL_BOOTS, 0)
+                and (wanted == self._failed or numbers.set(nvs.TRIAL_BOOTS, TRIAL_BOOTS_MAX))
                 and numbers.set(nvs.TRIAL, wanted)
             )
         if is_saved:
             yield from self._reboot("the cluster's settings have changed")
         print("raftnow: the settings cannot be changed, because NVS is full")
-        self._failed = wanted
+        self._failed, self._may_retry = wanted, False
 
     def _catch_up(self, end_ms: int):
         """Return True once a linearizable read succeeds, or False at `end_ms`."""

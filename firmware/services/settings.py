@@ -2,16 +2,16 @@
 
 Their number is in the cluster metadata, like that of the app; 0 stands for the flashed settings.
 This module has only what must always be loaded. The change itself is in firmware.services.rollout.
+The leader begins, ends and rolls back their trial like an app's, in firmware.services.apps.
 """
 
 from struct import pack
 
 from raftnow.firmware import unload
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import PREVIOUS_SETTINGS, SETTINGS, TURN
+from raftnow.firmware.node.metadata import SETTINGS, TURN
 from raftnow.firmware.node.replica import IDLE_MS, LEADER_CHANGE, METADATA
 from raftnow.firmware.storage import nvs
-from raftnow.raft.core import Busy
 from raftnow.raft.message import LEADER, const
 
 TYPE_CHECKING = False
@@ -61,8 +61,6 @@ class SettingsManager:
         self._rollout = None  # the generator of a change in progress
         replica.on_poll(admin.SETTINGS_STATUS, self.status)
         replica.on_poll(admin.SETTINGS_VALUES, self._report)
-        replica.on_admin(admin.ADMIN_CONFIGURE, self.activate)
-        replica.on_admin(admin.ADMIN_SETTINGS_FAIL, self._roll_back)
         replica.on_admin(admin.ADMIN_TURN, self._pass_turn)
 
     def tick(self, now_ms: int) -> int:
@@ -89,6 +87,10 @@ class SettingsManager:
         metadata = self._replica.metadata()
         return metadata[SETTINGS] != self._settled or metadata[TURN] & 0xFF == self._replica.raft.id
 
+    def is_trying(self) -> bool:
+        """Return True while this node has yet to confirm the settings with which it has booted."""
+        return 0 < self._numbers.get(nvs.TRIAL) == self._number
+
     def status(self) -> bytes:
         """Return the answer to a POLL for SETTINGS_STATUS."""
         metadata, trial = self._replica.metadata(), self._numbers.get(nvs.TRIAL)
@@ -105,22 +107,7 @@ class SettingsManager:
         except (OSError, ValueError, MemoryError):
             return b""
 
-    # Leader only. Each may raise Busy.
-
-    def activate(self, sender: int, number: int) -> None:
-        """Propose that all nodes change to the settings `number`, whose bundle we must have."""
-        if not self._apps.deployment().holds(number):
-            raise Busy()
-        current = self._replica.metadata()[SETTINGS]
-        if number != current:
-            self._replica.set_metadata({SETTINGS: number, PREVIOUS_SETTINGS: current})
-
-    def _roll_back(self, sender: int, number: int) -> None:
-        metadata = self._replica.metadata()
-        if number == metadata[SETTINGS] != metadata[PREVIOUS_SETTINGS]:
-            self._replica.set_metadata({SETTINGS: metadata[PREVIOUS_SETTINGS]})
-
     def _pass_turn(self, sender: int, turn: int) -> None:
-        """Compare and set: of all requests that were derived from one value, only one succeeds."""
+        """As leader, compare and set: of all requests derived from one value, only one succeeds."""
         if turn >> 8 == ((self._replica.metadata()[TURN] >> 8) + 1) & 0xFFFF:
             self._replica.set_metadata({TURN: turn})

@@ -22,7 +22,7 @@ import io
 from hashlib import sha256
 
 from raftnow.firmware.storage.base import APP_FOLDER, FULL
-from raftnow.raft.message import APP_CHUNK, COUNTER_LIMIT, const
+from raftnow.raft.message import APP_CHUNK, const
 from raftnow.raft.wire import BODY_MAX, BODY_SIZES
 
 TYPE_CHECKING = False
@@ -43,8 +43,8 @@ _IS_FOLDER = const(0x4000)
 
 
 def number_of(digest: bytes):
-    """Return the number of the app whose SHA-256 is `digest`. It is never 0."""
-    return int.from_bytes(digest[:4], "little") % (COUNTER_LIMIT - 1) + 1
+    """Return the number of the app whose SHA-256 is `digest`: 0 < number < 2**29."""
+    return int.from_bytes(digest[:4], "little") % ((1 << 29) - 1) + 1
 
 
 def count_chunks(total: int):

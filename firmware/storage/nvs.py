@@ -5,6 +5,6 @@ GOOD_APP = "good program"  # the last app that ran for a minute without failing
 SETTINGS = "settings"  # the number of the pushed settings that have passed their trial
 PREVIOUS_SETTINGS = "old settings"  # the same, before the latest trial
 TRIAL = "trial"  # the number of the settings that are on trial, negated if they have failed
-TRIAL_BOOTS = "trial boots"  # how often the node has booted with those
+TRIAL_BOOTS = "trial boots"  # how many more times the node may boot with those
 # The incarnation whose store has diverged, negated once its journal is to be discarded.
 DIVERGED = "diverged"

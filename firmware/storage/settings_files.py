@@ -54,7 +54,6 @@ PUSHED = (
 )
 # Nodes must agree on the first two. A wrong button would stop a board before its trial begins.
 USB_ONLY = ("rate", "bytes_max", "button", "faults")
-TRIAL_BOOTS_MAX = const(3)
 _BLOCK = const(16)
 _CBC = const(2)
 
@@ -89,7 +88,7 @@ def load_pushed(
             _extract(flashed, files, trial, number)
             new_values = _merged(flashed, files, trial)
             number, config = trial, new_config(new_values)
-            # What changes nothing cannot fail. A new board must not roll the cluster back.
+            # What changes nothing cannot fail, as on a new board.
             if new_values | {"revision": 0} == values | {"revision": 0}:
                 numbers.set(nvs.SETTINGS, trial)
         except (OSError, ValueError, IndexError, MemoryError) as error:
@@ -115,13 +114,18 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
         is_pushed = _merged(flashed, files, number) is not flashed
     except (OSError, ValueError):
         return False
-    return is_pushed and numbers.set(nvs.TRIAL, -number) and numbers.set(nvs.SETTINGS, 0)
+    return (
+        is_pushed
+        and numbers.set(nvs.TRIAL_BOOTS, 0)
+        and numbers.set(nvs.TRIAL, -number)
+        and numbers.set(nvs.SETTINGS, 0)
+    )
 
 
 def _count_boot(numbers: "Integers") -> None:
     """End a trial that keeps resetting the board. A brownout does not count as a crash."""
-    boots = numbers.get(nvs.TRIAL_BOOTS) + 1
-    if boots > TRIAL_BOOTS_MAX or not numbers.set(nvs.TRIAL_BOOTS, boots):
+    boots = numbers.get(nvs.TRIAL_BOOTS)
+    if not (boots and numbers.set(nvs.TRIAL_BOOTS, boots - 1)):
         raise ValueError("the board keeps restarting with them")
 
 

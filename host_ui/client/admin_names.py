@@ -10,18 +10,17 @@ ADMIN_TEXTS = {
     admin.ADMIN_DEMOTE: "make the node a learner",
     admin.ADMIN_MOVE: "move the cluster to that channel",
     admin.ADMIN_RUN: "run that app on all nodes",
-    admin.ADMIN_FAILS: "roll back an app that fails on most nodes",
+    admin.ADMIN_FAILS: "report that the app or the settings on trial fail on the sender",
     admin.ADMIN_GATEWAY_REPORT: "report that the sender can be the MQTT gateway",
     admin.ADMIN_CONFIGURE: "change all nodes to those settings",
-    admin.ADMIN_SETTINGS_FAIL: "roll back settings that have failed on the sender",
     admin.ADMIN_TURN: "pass on the turn to restart with new settings",
+    admin.ADMIN_RESTART_APP: "restart its app",
     admin.ADMIN_RESTART: "restart the node",
     admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
     admin.ADMIN_REPAIR: "replace the node's data with a copy of the leader's",
     admin.ADMIN_PACE: "tell all followers to send fewer requests",
     admin.ADMIN_RELIEVE: "ask a voter to take over from a leader whose app keeps blocking",
     admin.ADMIN_SET_TIME: "set the time of day",
-    admin.ADMIN_RESTART_APP: "restart its app",
 }
 
 # The meaning of the `argument` field for each operation.
@@ -32,18 +31,17 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_DEMOTE: "node id",
     admin.ADMIN_MOVE: "radio channel",
     admin.ADMIN_RUN: "app number",
-    admin.ADMIN_FAILS: "app number",
+    admin.ADMIN_FAILS: "number of the app or the settings",
     admin.ADMIN_GATEWAY_REPORT: "the sender's gateway state",
     admin.ADMIN_CONFIGURE: "number of the settings",
-    admin.ADMIN_SETTINGS_FAIL: "number of the settings",
     admin.ADMIN_TURN: "node id or 0, plus 256 times the next serial number of the turn",
+    admin.ADMIN_RESTART_APP: "0",
     admin.ADMIN_RESTART: "the epoch of the node: in another one, it ignores the request",
     admin.ADMIN_DIVERGED: "applied index of the checkpoint",
     admin.ADMIN_REPAIR: "node id",
     admin.ADMIN_PACE: "mean gap between two requests of a node, ms",
     admin.ADMIN_RELIEVE: "0",
     admin.ADMIN_SET_TIME: "seconds since 2025-01-01 00:00 UTC, when this frame is sent",
-    admin.ADMIN_RESTART_APP: "0",
 }
 
 PART_TEXTS = {

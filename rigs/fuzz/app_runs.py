@@ -13,6 +13,7 @@ import io
 from collections.abc import Callable, Iterator
 from random import Random
 
+from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.services.gateway import appointer, entities, gateway
 from raftnow.firmware.storage import nvs
 from raftnow.raft.message import ADMIN_REQUEST, FORWARD, LEADER
@@ -23,7 +24,12 @@ from raftnow.tools.demo.gateway import gateway_settings
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim.faults import LIVENESS_MS, RandomFaults, demand, settle
 from raftnow.tools.sim.world import CLUSTER
-from rigs.fuzz.settings_pushes import INVALID, demand_one_settings, push_settings
+from rigs.fuzz.settings_pushes import (
+    INVALID,
+    demand_no_rollback,
+    demand_one_settings,
+    push_settings,
+)
 from rigs.memory_broker import MemoryBroker, MemoryRouter
 
 TIMERS = (
@@ -282,6 +288,8 @@ class FuzzedWorld(AppWorld):
             self.heal()
         self.note("app_stable", any(b.identity.numbers.get(nvs.GOOD_APP) for b in self.alive()))
         settle(self)
+        for field in APP, SETTINGS:
+            demand_no_rollback(self, field)
         self._demand_app("last")
         self._demand_gateway()
         settle(self)

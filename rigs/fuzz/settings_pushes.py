@@ -1,7 +1,7 @@
 """Pushes of settings into a simulated cluster, and what must hold once they have ended."""
 
-from raftnow.firmware.node.admin import ADMIN_CONFIGURE
-from raftnow.firmware.node.metadata import PREVIOUS_SETTINGS, SETTINGS, TURN
+from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_FAILS
+from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN
 from raftnow.firmware.services.rollout import TRIAL_MS, TURN_MS
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.node_settings import bundle_of
@@ -10,6 +10,7 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
 
 INVALID = {"txpower": 99}  # a node fails its trial with this at once
+_TRIAL_END_MS = 60_000 + LIVENESS_MS
 
 
 def marks_of(revision: int) -> dict:
@@ -39,14 +40,16 @@ def revision_of(node: SimulatedNode) -> int:
 def demand_one_settings(world: World) -> None:
     """Run until all nodes have the cluster's settings, and none is on trial. Raises Violation.
 
-    The exception is a node that has failed with the settings to which the cluster has rolled back.
+    The exception is a node that has failed for good with settings that are no longer on trial.
     """
 
     def is_settled(node: SimulatedNode) -> bool:
         if not node.alive or not node.running.replica.is_current():
             return False
-        metadata, trial = node.running.replica.metadata(), node.identity.numbers.get(nvs.TRIAL)
-        is_excused = metadata[SETTINGS] == metadata[PREVIOUS_SETTINGS] == -trial != 0
+        metadata, numbers = node.running.replica.metadata(), node.identity.numbers
+        trial = numbers.get(nvs.TRIAL)
+        may_change = metadata[PREVIOUS_SETTINGS] & ON_TRIAL or numbers.get(nvs.TRIAL_BOOTS)
+        is_excused = metadata[SETTINGS] == -trial != 0 and not may_change
         has_them = node.config.pushed == metadata[SETTINGS] or is_excused
         return has_them and trial <= 0 and not metadata[TURN] & 0xFF
 
@@ -56,3 +59,26 @@ def demand_one_settings(world: World) -> None:
     demand(world, are_settled, "the same settings on all nodes", TURN_MS + TRIAL_MS + LIVENESS_MS)
     for node in world.nodes.values():
         revision_of(node)
+
+
+def demand_no_rollback(world: World, field: int) -> None:
+    """Run until the trial of `field`, APP or SETTINGS, has ended. Then let it fail on all nodes.
+
+    Raises:
+        Violation: The trial does not end, or the cluster rolls back after it.
+    """
+
+    def pushes() -> set[tuple[int, ...]]:
+        return {node.running.replica.metadata()[field : field + 2] for node in world.alive()}
+
+    def is_proven() -> bool:
+        return bool(world.leader()) and [previous < ON_TRIAL for _, previous in pushes()] == [True]
+
+    demand(world, is_proven, "the end of the trial", _TRIAL_END_MS)
+    (proven,) = pushes()
+    for node in world.alive():
+        tell = node.running.replica.tell
+        world.touch(node.id, lambda raft, tell=tell: tell(raft.leader, ADMIN_FAILS, proven[0]))
+    world.run(500)
+    if (proven[1], proven[1]) in pushes() - {proven}:
+        raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

@@ -5,6 +5,7 @@ import pytest
 from raftnow.collector import protocol
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
+from raftnow.firmware.services import deploy
 from raftnow.firmware.storage import app_files
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus, Push
@@ -388,6 +389,20 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(make_testbed):
     damaged.close()
     testbed.boot(1)
     assert testbed.run(20_000, testbed.is_one)
+
+
+def test_node_stops_asking_for_a_previous_app_that_no_node_has(make_testbed, monkeypatch):
+    monkeypatch.setattr(deploy, "_PREFETCH_MS", 2000)
+    testbed = make_testbed(n=3)
+    for letter in b"a", b"b":
+        push = testbed.pushes(bundle_of(letter, 500))
+        assert testbed.run(9000, lambda push=push: next(push) and testbed.is_one())
+    for node in testbed.on():
+        app_files.remove(node.files, number_of(bundle_of(b"a", 500)))
+    testbed.boot(*testbed.nodes)
+    testbed.run(20_000)
+    assert testbed.recorded(CHUNK_REQUEST)
+    assert all(node.apps._deployment is None for node in testbed.on())
 
 
 def test_node_with_full_flash_writes_nothing_and_backs_off(make_testbed):

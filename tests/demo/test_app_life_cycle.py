@@ -20,6 +20,7 @@ from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
 from raftnow.tools.cluster.apps import pack
 from raftnow.tools.demo.apps import SimulatedPlatform
+from rigs.fuzz.settings_pushes import push_settings, revision_of
 from tests import app_endings
 from tests.demo.test_apps import runs, shown
 from tests.demo.test_world import LEADER_MS
@@ -397,6 +398,20 @@ def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sle
     world.partition([[1, 2, 3], [LEARNER]])
     assert world.run_until_true(lambda: sleeper.alive, 5000)
     assert world.run_until_true(lambda: not sleeper.alive, 3100)
+
+
+@pytest.mark.slow
+def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
+    world, sleeper = with_a_sleeper()
+    world.kill(LEARNER)
+    push_settings(world, 1)
+    world.run(15_000)
+    world.start(LEARNER)
+    assert world.run_until_true(lambda: sleeper.config.pushed, 10_000)
+    for node_id in 1, 2, 3:
+        world.kill(node_id, 40)
+    world.run(60_000)
+    assert [revision_of(node) for node in world.nodes.values()] == [1] * 4
 
 
 def test_invalid_sleep_time_is_reported_as_an_app_error():

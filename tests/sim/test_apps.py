@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.raft.core import Busy
+from raftnow.raft.message import VOTER
 from raftnow.tools.cluster import apps
 from raftnow.tools.sim.world import World
 
@@ -50,18 +51,72 @@ def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
         apps.activate(7)
 
 
-def test_an_app_that_fails_on_most_nodes_is_replaced_by_the_previous_one():
-    world = led(3)
-    world.app(1)
-    world.run(1000)
-    good = running(world)
-    world.app(2)
-    world.run(1000)
-    assert len(running(world)) == 1 and running(world) != good
-    for node_id in (1, 2, 3):
-        world.nodes[node_id].apps.failed("app.py line 1: NameError: x")
-        world.nodes[node_id].apps.give_up()
-    assert world.run_until_true(lambda: running(world) == good, 5000)
+def with_two_apps(nodes=3, **options):
+    """Return a world that has just switched apps, and the numbers of the old and the new one."""
+    world, numbers = World(3, nodes, **options), []
+    assert world.run_until_true(world.leader, 5000)
+    for app in 1, 2:
+        world.app(app)
+        world.run(1000)
+        numbers += running(world)
+    return world, *numbers
+
+
+def fail_everywhere(world):
+    """Return the apps that run after the present one has failed on all nodes that are up."""
+    for node in world.alive():
+        world.touch(node.id, lambda _, node=node: node.apps.give_up())
+    world.run(2000)
+    return running(world)
+
+
+def go_back(world, number):
+    apps = world.nodes[world.leader()].apps
+    assert world.run_until_true(lambda: apps.deployment().holds(number), 1000)
+    world.touch(world.leader(), lambda _: apps.activate(number))
+    assert world.run_until_true(lambda: running(world) == {number}, 5000)
+
+
+@pytest.mark.parametrize(("nodes", "seconds"), [(1, 0), (3, 0), (1, 55), (1, 62)])
+def test_app_that_fails_on_most_nodes_is_rolled_back_only_in_its_first_minute(nodes, seconds):
+    world, old, new = with_two_apps(nodes)
+    world.run(1000 * seconds)
+    assert fail_everywhere(world) == {old if seconds < 60 else new}
+
+
+def test_trial_outlasts_a_power_cut_of_all_nodes():
+    world, old, _ = with_two_apps()
+    for node_id in world.nodes:
+        world.crash(node_id)
+    world.run(100_000)
+    world.repair()
+    world.run(2000)
+    assert fail_everywhere(world) == {old}
+
+
+def test_learners_that_sleep_through_the_trial_do_not_prevent_a_rollback():
+    world, old, _ = with_two_apps(voters=1, own_settings={2: {"vote": False}, 3: {"vote": False}})
+    world.crash(2)
+    world.crash(3)
+    assert fail_everywhere(world) == {old}
+
+
+def test_nodes_do_not_undo_going_back():
+    world, old, _ = with_two_apps()
+    go_back(world, old)
+    assert fail_everywhere(world) == {old}
+
+
+def test_board_that_joins_later_can_go_back_as_leader():
+    world, old, _ = with_two_apps(2)
+    world.join(3)
+    world.run(3000)
+    world.change(VOTER, 3)
+    world.run(6000)
+    assert world.transfer(3)
+    assert world.run_until_true(lambda: world.leader() == 3, 1000)
+    world.run(500)
+    go_back(world, old)
 
 
 def test_failure_reports_of_former_members_are_neither_kept_nor_counted():

@@ -7,15 +7,16 @@ import pytest
 
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_TURN
 from raftnow.firmware.node.metadata import SETTINGS, TURN
-from raftnow.firmware.services.rollout import TRIAL_MS, TURN_MS
+from raftnow.firmware.services.rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TURN_MS
 from raftnow.firmware.storage import nvs
-from raftnow.firmware.storage.settings_files import TRIAL_BOOTS_MAX, give_up
+from raftnow.firmware.storage.settings_files import give_up
 from raftnow.host_ui.client.node_settings import bundle_of
 from raftnow.tools.sim.faults import RandomFaults, settle
 from raftnow.tools.sim.node import PowerCut, SimulatedNode
 from raftnow.tools.sim.world import World
 from rigs.fuzz.settings_pushes import (
     INVALID,
+    demand_no_rollback,
     demand_one_settings,
     marks_of,
     push_settings,
@@ -24,6 +25,7 @@ from rigs.fuzz.settings_pushes import (
 
 MUTE = {"txpower": 2}
 OFF_MS = 400
+PROVEN_MS = 7000  # after the last turn
 
 
 class Board(SimulatedNode):
@@ -186,8 +188,8 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
     assert site.settled() == [0, 0, 0]
 
 
-@pytest.mark.parametrize(("own", "end"), [({}, 2), (INVALID, 1)])
-def test_node_that_was_off_during_two_pushes_and_an_app_gets_its_trial(own, end):
+@pytest.mark.parametrize(("own", "tries"), [({}, 1), (INVALID, TRIAL_BOOTS_MAX)])
+def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone(own, tries):
     site = Site()
     late = site.followers()[0]
     site.crash(late.id)
@@ -196,8 +198,10 @@ def test_node_that_was_off_during_two_pushes_and_an_app_gets_its_trial(own, end)
         site.run(6000)
         site.app(revision)
         site.run(1000)
+    site.run(PROVEN_MS)
     site.restart(late.id)
-    assert site.settled() == [end] * 3
+    assert site.settled() == [0 if own and node is late else 2 for node in site.nodes.values()]
+    assert late.boots == 2 + tries
     assert len({node.apps.running_app for node in site.alive()}) == 1
 
 
@@ -244,18 +248,20 @@ def test_node_that_a_push_leaves_out_keeps_its_pushed_settings():
     assert sorted(site.settled()) == [1, 2, 2] and left_out.revisions == [0, 1, 1]
 
 
-def test_crashes_after_the_trial_roll_all_back_unless_the_board_was_flashed_since():
+def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_ones():
     site = Site()
     site.roll_out(1)
     site.roll_out(2)
+    site.run(PROVEN_MS)
     flashed, crashing = site.followers()
     flashed.flash(flashed.first_settings | marks_of(2))
     assert not give_up(flashed.files, flashed.identity.numbers)
+    site.reset(flashed.id)
     site.crash(crashing.id)
     assert give_up(crashing.files, crashing.identity.numbers)
     site.restart(crashing.id)
-    site.settled()
-    assert crashing.revisions == [0, 1, 2, 0, 1] and site.wanted()[0] == site.wanted()[1]
+    assert sorted(site.settled()) == [0, 2, 2] and crashing.revisions == [0, 1, 2, 0]
+    assert site.roll_out(3) == [3, 3, 3]
 
 
 def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back():
@@ -326,4 +332,5 @@ def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     site.repair()
     site.settled()
     assert set(site.roll_out(5)) == {5}
+    demand_no_rollback(site, SETTINGS)
     settle(site)

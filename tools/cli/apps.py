@@ -111,7 +111,10 @@ def back(cluster: ClusterFile = ""):
         status = reports[link.wait_leader(ANSWER_S)]
         if status is None or status.before == status.desired_app:
             fail("there is no previous app: use 'raftnow app push' to run another one")
-        link.admin_request(ADMIN_RUN, status.before, ANSWER_S)
+        try:
+            link.admin_request(ADMIN_RUN, status.before, ANSWER_S)
+        except LinkError as error:
+            fail("%s. If the leader lacks the previous app, use 'raftnow app push'" % error)
         await_switch(link, members, [node for node in members if reports[node]], status.before)
 
 

@@ -58,8 +58,9 @@ def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
         text = "not reached yet: %s. Each gets the cluster's settings when it returns"
         echo(text % settings.labels(config, outcome.late))
     if outcome.failed:
-        text = "the new settings failed on %s, so the nodes went back to the old ones:"
-        fail(text % settings.labels(config, outcome.failed) + " 'raftnow logs' says why")
+        result = "only the others have them" if outcome.is_kept else "the nodes went back"
+        text = "the new settings failed on %s, so %s: 'raftnow logs' says why"
+        fail(text % (settings.labels(config, outcome.failed), result))
     if not outcome.is_kept:
         fail("a node has failed with the new settings, or another push has replaced them")
     echo("%s nodes have the new settings" % ("the other" if outcome.late else "all"))

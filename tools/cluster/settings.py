@@ -276,7 +276,8 @@ def _follow(
                 break
         link.run(lambda: False, POLL_S / 4)
     failed = [node for node, report in reports.items() if report.trial == -number]
-    return Outcome(desired == number and not failed, failed, _late(found.members, reports, desired))
+    late = _late(found.members.keys() - failed, reports, desired)
+    return Outcome(desired == number, failed, late)
 
 
 def _late(nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int) -> list[int]:
