@@ -451,6 +451,14 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     assert shown(world) == {1: None} and not any(map(is_on, chip.parts.values()))
 
 
+def test_node_stays_in_safe_mode_after_three_crashes_in_a_row():
+    world, output = runs("async def main(cluster): pass")
+    for _ in range(3):
+        assert world.run_until_true(world.alive, 1000)
+        world.reset_after_crash(1, "after an error")
+    assert not world.run_until_true(world.alive, 2000) and "safe mode" in texts(output)[-1]
+
+
 def test_starting_a_task_does_not_examine_all_others():
     testbed, task = Testbed(), Mock(**{"done.return_value": False})
     testbed.boot(1)

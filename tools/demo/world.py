@@ -14,9 +14,8 @@ from functools import partial
 from io import BytesIO
 from random import Random
 
-from raftnow.firmware.board.crashes import Crashes
-from raftnow.firmware.board.housekeeping import HEALTHY_MS
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
+from raftnow.firmware.storage.settings_files import give_up
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_settings import digests
@@ -62,7 +61,6 @@ class LiveNode(SimulatedNode):
         app_random: The source of the app's random numbers.
         rtc: The RTC memory, which survives a reset.
         rtc_time: The RTC's time (FakeChip), which does too.
-        crashes: Counts consecutive crashes.
         platform: Runs the app.
     """
 
@@ -82,7 +80,6 @@ class LiveNode(SimulatedNode):
         self.app_random = Random("%d/app %d" % (self.world.seed, self.id))
         self.rtc = BytesIO(bytes(RTC_BYTES))
         self.rtc_time: dict[str, int] = {}
-        self.crashes = Crashes(self.identity.numbers)
         self.platform = SimulatedPlatform(self)
 
     def new_router(self):
@@ -97,8 +94,6 @@ class LiveNode(SimulatedNode):
 
     def run_app(self, driver):
         """Run one step of the app."""
-        if driver.replica.now_ms() - driver.replica.started_ms >= HEALTHY_MS:
-            self.crashes.forget()
         self.platform.step(self.world.own_app)
 
     def set_input(self, pin: int, value: float) -> None:
@@ -310,7 +305,11 @@ class AppWorld(World):
         if is_crash:
             node.crashes.crashed()
         self._stop(node, HARD_RESET)
-        self._reboot(node)
+        if node.crashes.limit_reached() and not give_up(node.files, node.crashes):
+            self.on_output(node_id, "stays in safe mode after its crashes: switch it on again")
+            self._rebooting.discard(node_id)
+        else:
+            self._reboot(node)
 
     def reset_after_crash(self, node_id: int, why: str) -> None:
         """Restart the node, and count that as a crash, as firmware.board.supervisor does."""

@@ -256,6 +256,7 @@ class SimulatedNode:
         self.id = config.id
         self.mac = mac
         self.identity = MemoryIdentity(chip_of(mac))
+        self.crashes = crashes.Crashes(self.identity.numbers)
         self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs
         self.storage = MemoryStorage()
         self.durable = DurableView()
@@ -403,7 +404,7 @@ class SimulatedNode:
         if self.world.timing is not None:
             self.processor = Processor(self, driver, self.world.timing)
         self._unfed_steps = 0
-        self._watchdog = Watchdog(self._feed_watchdog, lambda: None, self.clock_ms())
+        self._watchdog = Watchdog(self._feed_watchdog, self.crashes.forget, self.clock_ms())
         self._radio_check = RadioCheck(self)
         self.driver = driver
         self.apps = self.service(AppManager)
