@@ -113,8 +113,11 @@ def test_setting_of_a_node_that_lacked_the_time_overrides_no_other():
         nodes.run(1500)
         nodes.set_time(alone, NOON - HOUR)
         nodes.isolate()
-        nodes.run(6000)
-        assert nodes.times() == [NOON + 7] * 3
+        nodes.testbed.drop = lambda message, to, alone=alone: to == alone and is_time(message)
+        nodes.run(6000)  # the others hear the fallback first
+        nodes.testbed.drop = None
+        nodes.run(2100)
+        assert nodes.times() == [NOON + 9] * 3
 
 
 def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_it():
