@@ -44,6 +44,17 @@ _ROUTER_MS = const(5000)  # firmware.services.leases extends the TTLs for longer
 _MOVE_MS = const(10_000)
 _CONNECT_MS = const(3000)
 _RETRY_MS = const(60_000)  # delay before a failed node retries, so that the others can try first
+# For the console, by the kind of report. A user without a collector sees nothing else.
+_STATES = (
+    "is active",
+    "cannot join the Wi-Fi (status {}): check its name and password",
+    "cannot move the cluster to the router's channel {}",
+    "gets no answer from the broker: check its address",
+    "is rejected by the broker (MQTT code {}): check the user and password",
+    "has failed: please report the error above",
+    "is not connected yet",
+    "did not find the Wi-Fi, and the quorum needs it: switch on the missing nodes",
+)
 
 
 class GatewayError(Exception):
@@ -161,8 +172,7 @@ class Gateway(Appointer):
         if report != self.own_report:
             self.own_report = report
             self._report_due_ms = 0
-            state = "active" if kind == ACTIVE else "not active: error %d, %d" % (kind, number)
-            print("raftnow: the MQTT gateway is", state)
+            print("raftnow: the MQTT gateway", _STATES[kind].format(number))
 
     def _advance(self, task: "Generator", now_ms: int):
         """Run the gateway task until it next yields, and report any failure."""
