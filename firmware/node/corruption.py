@@ -96,12 +96,13 @@ class CorruptionCheck:
                 self._tell_outliers()
 
     def _tell_outliers(self) -> None:
-        raft, digests = self._raft, self._digests
+        configuration, digests = self._raft.configuration, self._digests
+        witnesses = configuration.voters
+        if len(witnesses) < 3:  # too few to tell which of them is wrong
+            witnesses = witnesses + configuration.learners
         for peer, digest in digests.items():
-            differing = [
-                digests.get(voter, digest) != digest for voter in raft.configuration.voters
-            ]
-            if sum(differing) < raft.configuration.majority or peer in self._told:
+            differing = [digests.get(witness, digest) != digest for witness in witnesses]
+            if sum(differing) <= len(witnesses) // 2 or peer in self._told:
                 continue
             self._told.append(peer)  # if the frame is lost, the next checkpoint repeats it
             self._replica.tell(codes.id_of(peer), admin.ADMIN_DIVERGED, self.index)
@@ -117,8 +118,10 @@ class CorruptionCheck:
 
     def repair(self) -> None:
         """Restart as a new member, which gets its data from the leader, as soon as that is safe."""
-        self.mark_diverged()
         raft = self._raft
+        if not codes.incarnation_of(raft.identity):
+            return  # it is joining already, and the mark on its old data must stay
+        self.mark_diverged()
         # By then, a leader that was about to promote this node has either done so, or will not.
         self._repair_ms = raft.now_ms + raft.settings.quorum_ms
         self._replica.schedule(self, self._repair_ms)

@@ -91,7 +91,8 @@ def _why_lost(
         return "its store is being repaired"
     if _is_left_behind(config, stored, generation):
         is_chosen = initial.members == ((node_id, incarnation, codes.VOTER, chip),)
-        if not (is_chosen and stored.holds_a_log()):
+        is_diverged = incarnation == identity.numbers.get(nvs.DIVERGED)
+        if is_diverged or not (is_chosen and stored.holds_a_log()):
             return "its cluster was recovered without it"
     return None
 

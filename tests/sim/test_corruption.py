@@ -60,3 +60,13 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     world.run(6000)
     assert diverged(world) == [] and world.nodes[victim].running.replica.is_current()
     assert "damage" not in world.stores()[victim] and world.stores()[victim]["count"]
+
+
+@pytest.mark.parametrize(("nodes", "voters"), [(2, 1), (2, 2), (3, 1), (3, 2), (4, 1)])
+def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, voters):
+    world = UncheckedWorld(lambda node, text: None, 1, nodes, voters=voters)
+    victim = world.run_until_true(world.leader, FOUND_MS)
+    world.run(4000)
+    world.nodes[victim].running.state_machine.apply(set_command("damage", True))
+    world.run(3000)
+    assert diverged(world) == ([victim] if nodes > 2 else [])

@@ -2,6 +2,7 @@
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.node import metadata
+from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
@@ -88,6 +89,16 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
     testbed.boot(4)
     testbed.run(1500)
     assert testbed.leader().number == 4 and testbed.values() == {4: 7, 5: 7}
+
+
+def test_diverged_node_does_not_continue_the_cluster():
+    testbed, _, _ = majority_gone()
+    testbed[4].driver.replica.find(CorruptionCheck).mark_diverged()
+    testbed.recover(4, 2)
+    testbed[4].driver.replica.find(CorruptionCheck).repair()
+    testbed.boot(4)
+    testbed.run(1500)
+    assert testbed.leader() is None and testbed.rejoined == []
 
 
 def recovered():
