@@ -95,13 +95,14 @@ class LossySocket:
 class DemoCluster(Demo):
     """`nodes` nodes whose configs have `settings`. They are a rigs.clock.Task, not a thread."""
 
-    def __init__(self, nodes: int = 5, names=(), **settings):
+    def __init__(self, nodes: int = 5, names=(), learners=(), **settings):
         self._folder = tempfile.TemporaryDirectory()
         super().__init__(
             nodes,
             seed=1,
             file=Path(self._folder.name, "cluster.toml"),
             names=names,
+            learners=learners,
             settings=settings,
         )
         self.name, self.secret, self.port = (

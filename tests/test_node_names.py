@@ -61,6 +61,13 @@ def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):
         ClusterConfig.load(tmp_path / "cluster.toml")
 
 
+def test_name_that_a_node_tells_overrules_an_outdated_cluster_file():
+    with DemoCluster(3, names=["house", "shed"]) as demo:
+        demo.cluster.boards[1].name, demo.cluster.boards[2].name = "", "shed"
+        with demo.link() as link:
+            assert link.node_id("shed") == 2
+
+
 @pytest.mark.parametrize("is_in_file", [True, False])
 def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
     with DemoCluster(3, names=["house", "to-do", "2 gates"]) as demo:

@@ -19,6 +19,7 @@ from raftnow.firmware.config.collector import LINKS
 from raftnow.firmware.config.values import FAST, check_node_name
 from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client import cluster_schema
+from raftnow.host_ui.client.apps import node_names
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.node_settings import digests
@@ -102,6 +103,7 @@ class ClusterConfig:
     secret_number: int = 0  # number of secret rotations, modulo 16
     # Set only during a secret rotation (tools.boards.secret_rotation).
     next_secret: bytes = b""
+    is_compromised: bool = False  # True during the rotation after a board was lost
     settings: dict = field(default_factory=dict)  # additional settings for all nodes
     created_with: dict = field(default_factory=dict)  # see `begin`; empty until then
     # Wi-Fi and MQTT broker (firmware.config.gateway.GatewaySettings)
@@ -189,7 +191,7 @@ class ClusterConfig:
         for chip in values["boards"]:
             del values["boards"][chip]["chip"]  # it is already the name of the table
         del values["path"]
-        for name in ("next_secret", "created_with"):
+        for name in ("next_secret", "is_compromised", "created_with"):
             if not values[name]:
                 del values[name]
         try:
@@ -264,6 +266,21 @@ class ClusterConfig:
         different lists could form two clusters, so a later `planned_voters` does not change it.
         """
         return self.nodes[: self.created_with.get("planned_voters", self._planned_voters)]
+
+    @property
+    def node_ids(self) -> set[int]:
+        """The nodes that this file knows. The cluster may have other members."""
+        return {board.id for board in self.boards if board.id} or set(self.nodes)
+
+    @property
+    def sleepers(self) -> list[int]:
+        """The nodes that may sleep, because they never vote."""
+        return [board.id for board in self.boards if not board.vote]
+
+    def lacks(self, members: Iterable[int]) -> str:
+        """Return a sentence that names those of the `members` that this file lacks, or ""."""
+        strangers = set(members) - self.node_ids
+        return "the cluster file lacks " + node_names(strangers, 0, {}) if strangers else ""
 
     @property
     def names(self) -> dict[int, str]:

@@ -51,6 +51,7 @@ TOP = Section(
         "revision": (int, "Incremented by each `raftnow config push`." + _AUTOMATIC),
         "secret_number": (int, "The number of secret rotations, modulo 16." + _AUTOMATIC),
         "next_secret": (str, "The new secret, during a secret rotation." + _AUTOMATIC),
+        "is_compromised": (bool, "Set during `rotate-secret --lost`." + _AUTOMATIC),
         "created_with": (dict, "The settings with which the cluster was created." + _AUTOMATIC),
         "settings": (dict, "The settings of all nodes."),
         "gateway": (dict, "The settings of the MQTT gateway."),

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from raftnow.firmware.api.errors import Indeterminate, Unavailable
 from raftnow.firmware.api.lock import lock_key
 from raftnow.firmware.api.store import StoreApi
-from raftnow.firmware.node.admin import MEMBERS, STORE
+from raftnow.firmware.node.admin import CORRUPTION, MEMBERS, STORE
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.firmware.store.pages import ALL_KEYS
@@ -215,6 +215,10 @@ class Connection(StoreApi):
         failed: dict[int, int] = {}  # {node: when its last read began}
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
+            if level == STALE and node not in (self._node, self._link.leader(), *failed):
+                if (await self._read_once(node, ALL_KEYS, STALE, CORRUPTION)).values:
+                    failed[node] = self._link.now_ms()  # a diverged node is the last choice
+                    continue
             reading = await self._read_once(node, keys, level, part)
             if reading.state == DONE:
                 return reading

@@ -22,6 +22,7 @@ from raftnow.firmware.node.admin import (
     ADMIN_RESTART,
     ADMIN_RUN,
     ADMIN_TRANSFER,
+    CORRUPTION,
     MEMBERS,
     STORE,
 )
@@ -362,23 +363,27 @@ class Link:
     def with_names(self, read: Callable[[Mapping[int, str]], _T]) -> _T:
         """Return `read({node id: name})`, which parses input that may contain node names.
 
-        Names come from the cluster file. While `read` raises ValueError, this listens for up to
-        NAMES_S, because each node also tells its name when it answers a new client.
+        Each node tells its name when it answers a new client. While `read` raises ValueError, this
+        listens for up to NAMES_S. Only then does it use the cluster file, which may be outdated.
 
         Raises:
             ValueError: From `read`.
             LinkError: A name is unknown, and no node answers. The message includes a diagnosis.
         """
 
+        def told() -> dict[int, str]:
+            return {node: self.client.names.get(node, "") for node in self.client.nodes}
+
         def is_readable() -> bool:
             try:
-                read(self.client.names)
+                read(told())
             except ValueError:
                 return False
             return True
 
-        if not is_readable() and not self.run(is_readable, NAMES_S):
-            self.wait_node(0)
+        if is_readable() or self.run(is_readable, NAMES_S):
+            return read(told())
+        self.wait_node(0)
         return read(self.client.names)
 
     def node_id(self, node: str | int) -> int:
@@ -558,9 +563,13 @@ class Link:
         The only voter of a cluster keeps its data, and trusts them again.
 
         Raises:
-            LinkError: If the node is not a member, or is not repaired within `timeout_s`.
+            LinkError: If the node is not a member, the leader has diverged too, or the node is not
+                repaired within `timeout_s`.
         """
         self._check_member(node)
+        leader = self.wait_leader(timeout_s)
+        if leader != node and self.is_diverged(leader):
+            raise LinkError("the leader's store has diverged: see 'raftnow status' first")
         request = self.client.admin_request(node, ADMIN_REPAIR, node, self.now_ms())
         if self._end(request, timeout_s).state != DONE:
             raise LinkError(request.text)
@@ -573,6 +582,17 @@ class Link:
                     % self.client.label(node)
                 )
             self.run(lambda: False, AGAIN_S)
+
+    def is_diverged(self, node: int) -> bool:
+        """Return True if `node` reports that it has failed the corruption check."""
+        return bool(self.read(node, MEMBERS_S, STALE, CORRUPTION).values)
+
+    def known_members(self) -> dict[int, int]:
+        """Return what `members` does, from any node that answers, or {}. This needs no leader."""
+        for node in sorted(self.client.nodes, key=lambda node: (node != self.leader(), node)):
+            if members := self.read(node, MEMBERS_S, STALE, MEMBERS).values_as(tuple):
+                return {member: role for member, _, role, _ in members}
+        return {}
 
     def members(self):
         """Return {id: role} of all nodes. A role is raft.message.VOTER, LEARNER or REMOVED.

@@ -6,6 +6,7 @@ import os
 import re
 import socket
 import unittest.mock
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,6 +16,8 @@ from typer.testing import CliRunner
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.node.admin import MEMBERS
+from raftnow.firmware.storage import app_files, nvs
+from raftnow.firmware.storage.base import APP_FOLDER
 from raftnow.firmware.storage.settings_files import SETTINGS_FILE
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
@@ -33,10 +36,12 @@ from raftnow.tools.boards.chip import Chip
 from raftnow.tools.boards.ports import Port
 from raftnow.tools.build import ROOT, modules
 from raftnow.tools.cli import main as cli
+from raftnow.tools.cluster import apps
 from rigs.virtual import image as virtual_image
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster, free_port
 from tests import flash_bench
+from tests.demo_cluster import DemoCluster
 from tests.flash_bench import Bench
 from tests.waiting import WAIT_S
 
@@ -123,7 +128,7 @@ def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_upda
         frozen = {entry.id: entry.frozen for entry in entries if entry.model == "ESP32"}
         assert frozen[1] == frozen[2] == frozen[3] != frozen[4] == ""
         for name in first:
-            places = re.findall(r"a lamp /(\.frozen|program)", boards.log(name).read_text("latin1"))
+            places = re.findall(r"a lamp /(\.frozen|raftnow)", boards.log(name).read_text("latin1"))
             assert len(places) > 1 and places[-1] == ".frozen"
 
 
@@ -179,7 +184,9 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
                 files = "from raftnow.firmware.board.files import Files; "
                 board.run(files + "Files().open(%r, 'wb').close()" % (SETTINGS_FILE % 5))
                 assert "/" + SETTINGS_FILE % 5 in board.files()
+                board.write("/" + app_files.FLASHED, b"an old app")
                 provision.forget(board)
+                assert not provision.app_on(board)
                 assert board.run(integers + "print(any(map(n.get, names)))").strip() == "False"
                 assert "/" + SETTINGS_FILE % 5 not in board.files()
             assert flash.Flasher(file, FakeReporter()).run(connected_ports[2:3])
@@ -546,6 +553,65 @@ def test_cluster_is_reported_lost_only_if_no_board_remembers_it(flashed_cluster,
     with serial.SerialBoard(port.name) as board:
         board.run("import esp32; n = esp32.NVS('raftnow'); n.set_i32('joined', 1); n.commit()")
     assert flash.Flasher(file, FakeReporter()).run([port])
+
+
+@pytest.mark.parametrize(
+    ("older", "why"),
+    [
+        ({"boards": []}, "is not in it"),
+        ({"generation": 1}, "knows of a later recovery"),
+        ({"secret_number": 0}, "has another secret"),
+        ({"revision": 2}, "has newer settings"),
+        ({"name": "house"}, "belongs to cluster garden"),
+    ],
+)
+def test_board_that_knows_better_than_the_cluster_file_is_not_flashed(flashed_cluster, older, why):
+    file, port = flashed_cluster
+    old = ClusterConfig.load(file)
+    newest = replace(old, generation=2, secret_number=1, revision=2)
+    with serial.SerialBoard(port.name) as board:
+        provision.provision(board, {}, newest.node_config(1))
+        if "revision" in older:
+            board.run("import os; os.mkdir(%r)" % APP_FOLDER)
+            board.write("/" + SETTINGS_FILE % 5, b'{"revision": 3}')
+    replace(newest, **older).save(file)
+    before, reporter = file.read_bytes(), FakeReporter(agrees=False)
+    assert not flash.Flasher(file, reporter).run([port])
+    assert why in reporter.lines[-2] and file.read_bytes() == before
+    if "name" in older:
+        assert flash.destroy(file, reporter, [port]) == old.boards
+
+
+def test_new_board_does_not_get_the_id_of_a_member_that_the_cluster_file_lacks():
+    with DemoCluster(3) as demo:
+        demo.world.join(4)
+        demo.cluster.boards.append(BoardEntry("0123456789ab", "collector", 0, is_ready=True))
+        demo.cluster.save(demo.cluster.path)
+        demo.sleep(3)
+        reporter = FakeReporter()
+        flasher = flash.Flasher(demo.cluster.path, reporter)
+        assert flasher._assign([provision.BoardIdentity("0123456789ac", "")]).boards[-1].id == 5
+    assert "lacks node 4" in reporter.lines[-1]
+
+
+def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
+    flashed_cluster, tmp_path, monkeypatch
+):
+    file, port = flashed_cluster
+    modules = {"lamp": b"M1", "microdot": b"M2"}
+    pushed, identify = apps.pack("lamp.py", modules), provision.identify
+    frozen = " ".join(apps.digests(modules).values())
+    monkeypatch.setattr(
+        provision, "identify", lambda board: identify(board)._replace(frozen=frozen)
+    )
+    with serial.SerialBoard(port.name) as board:
+        board.run("import os; os.mkdir(%r)" % APP_FOLDER)
+        board.write("/%s/%d" % (APP_FOLDER, pushed.number), app_files.file_data(pushed.bundle))
+        board.run("import esp32; esp32.NVS('raftnow').set_i32(%r, %d)" % (nvs.APP, pushed.number))
+    (tmp_path / "new.py").write_text("async def main(cluster): pass")
+    reporter = FakeReporter(agrees=False)
+    assert not flash.Flasher(file, reporter, app=tmp_path / "new.py").run([port])
+    assert "The pushed app lamp needs microdot" in reporter.lines[-2]
 
 
 def test_unprovisioned_board_is_not_an_initial_voter(flashed_cluster, boards, tmp_path):

@@ -1,16 +1,18 @@
-"""`raftnow cluster rotate-secret`: a running cluster replaces the secret of a stolen board."""
+"""`raftnow cluster rotate-secret`: with and without a stolen board."""
 
 import threading
 import time
+from dataclasses import replace
 
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.firmware.node.admin import COUNTS
+from raftnow.firmware.node.admin import APP_STATUS, COUNTS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli import main as cli
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
@@ -48,44 +50,71 @@ class BackgroundWriter(Thread):
         self.join()
 
 
-def test_a_stolen_board_cannot_use_the_cluster_after_a_secret_rotation():
-    with VirtualCluster("rotated", 4) as demo:
+def run_cli(demo, *words):
+    file = demo.boards.directory / "cluster.toml"
+    return CliRunner().invoke(cli.app, [*map(str, words), "--cluster", str(file)])
+
+
+def rotate_secret(demo, *ports, lost=()):
+    words = [word for port in ports for word in ("--port", demo.boards.port(port))]
+    return run_cli(demo, "cluster", "rotate-secret", *words, *("--lost=%d" % n for n in lost))
+
+
+def test_secret_is_rotated_without_downtime():
+    with VirtualCluster("rotated", 3) as demo:
         boards, file = demo.boards, demo.boards.directory / "cluster.toml"
-        stolen = ClusterConfig.load(file)
-
-        def rotate_secret(*ports, lost=()):
-            words = [word for port in ports for word in ("--port", boards.port(port))]
-            words += [word for node in lost for word in ("--lost", str(node))]
-            command = ["cluster", "rotate-secret", "--cluster", str(file), *words]
-            return CliRunner().invoke(cli.app, command)
-
+        old = ClusterConfig.load(file)
+        replace(old, boards=old.boards[1:]).save(file)
+        assert "the cluster file lacks node 1" in str(rotate_secret(demo, "node2").exception)
+        old.save(file)
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
-            # Node 4 is stolen after it has received the next secret.
-            for ports, lost, left in (
-                (["node4"], (), "new secret yet: 1, 2, 3."),
-                (["node1"], (4,), "new secret yet: 2, 3."),
-                (["node2", "node3"], (), "plug in the collector"),
+            for ports, left in (
+                (["node1"], "new secret yet: 2, 3."),
+                (["node2", "node3"], "plug in the collector"),
             ):
-                done = rotate_secret(*ports, lost=lost)
+                done = rotate_secret(demo, *ports)
                 assert isinstance(done.exception, BoardError) and left in str(done.exception)
-                with Link.to(stolen) as thief:
-                    assert thief.set(thief.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
-            done = rotate_secret("collector")
+                with Link.to(old) as link:
+                    assert link.set(link.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
+            done = rotate_secret(demo, "collector")
             assert done.exit_code == 0, done.output
             assert "all boards use the new secret" in done.output
             changed = time.monotonic()
             wait_until(lambda: writer.written[-1] > changed + 1)
-        gaps = [b - a for a, b in zip(writer.written, writer.written[1:], strict=False)]
-        print("longest gap %.1f s, %d writes" % (max(gaps), len(gaps)))
-        with Link(stolen.host, stolen.port, stolen.network_name, stolen.secret) as thief:
+        with Link(old.host, old.port, old.network_name, old.secret) as link:
             with pytest.raises(LinkError, match="wrong secret"):
-                thief.wait_leader(10)
+                link.wait_leader(10)
         for node in (1, 2, 3):
             boards.kill(demo.board(node))
         boards.start_all()
         with Link.to(ClusterConfig.load(file)) as link:
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
-            assert link.run(lambda: {1, 2, 3} <= link.client.nodes.keys(), WAIT_S)
-            for node in (1, 2, 3):
-                assert link.read(node, 10, STALE, COUNTS).values["secret"] > 0, "node 4 is in range"
-            assert 4 not in link.client.nodes
+
+
+def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_path):
+    spy = "async def main(cluster):\n    open('loot', 'w').close()\n"
+    (tmp_path / "spy.py").write_text(spy + "    print(open('raftnow-config.json').read())\n")
+    with VirtualCluster("stolen", 3) as demo:
+        boards, file = demo.boards, demo.boards.directory / "cluster.toml"
+        own = ClusterConfig.load(file)
+        replace(own, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
+        assert run_cli(demo, "config", "push", "--yes").exit_code == 0
+        own.save(file)
+        assert run_cli(demo, "app", "push", tmp_path / "spy.py").exit_code == 0
+        own.begin_secret_rotation()  # node 3 may have that secret too
+        own.save(file)
+        assert "new secret yet: 2," in str(rotate_secret(demo, "node1", lost=[3]).exception)
+        time.sleep(5)  # the others would send their app
+        done = rotate_secret(demo, "node2", "collector")
+        assert done.exit_code == 0, done.exception
+        cluster = ClusterConfig.load(file)
+        assert cluster.secret not in (own.secret, own.next_secret) and not cluster.is_compromised
+        with Link.to(cluster) as link:
+            assert link.present().keys() == {1, 2}
+            assert link.read(1, WAIT_S, STALE, COUNTS).values["secret"] > 0, "node 3 is in range"
+            assert link.read(1, WAIT_S, part=APP_STATUS).values.desired_app == 0
+        assert "all nodes have the settings" in run_cli(demo, "config", "push").output
+        for name in ("node1", "node2"):
+            assert cluster.secret.hex() not in boards.log(name).read_text("latin1")
+            with SerialBoard(boards.port(name)) as board:
+                assert "/loot" not in board.files()

@@ -503,7 +503,48 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         [problem] = status.collect(cluster.cluster)["problems"]
         assert "the store of shed differs" in problem["what"]
         assert "'raftnow cluster repair 2'" in problem["do"] and store.get("damage")
-        arguments = ["cluster", "repair", "shed", "--yes", "--cluster", str(cluster.cluster.path)]
-        assert CliRunner().invoke(cli.app, arguments).stdout == "shed is repaired\n"
+        assert run_cli(cluster, "cluster", "repair", "shed", "--yes").stdout == "shed is repaired\n"
         assert cluster.world.stores()[2] == cluster.world.stores()[1]
         assert status.collect(cluster.cluster)["problems"] == []
+
+
+def run_cli(cluster, *words):
+    return CliRunner().invoke(cli.app, [*words, "--cluster", str(cluster.cluster.path)])
+
+
+def test_diverged_copy_is_chosen_only_if_there_is_no_other():
+    with DemoCluster(5) as cluster:
+        cluster.nodes[2].running.state_machine.apply(set_command("damage", True))
+        cluster.sleep(3)
+        for node in (1, 4, 5):
+            cluster.kill(node)
+        cluster.sleep(2)
+        assert "damage" not in json.loads(run_cli(cluster, "get", "--stale", "--json").stdout)
+        assert recovery.examine(cluster.cluster).seed[0] == 3
+        cluster.kill(3)
+        found = recovery.examine(cluster.cluster)
+    assert found.seed[0] == 2 and "has diverged" in " ".join(recovery.warnings(found))
+
+
+def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():
+    with DemoCluster(1, learners=["hall", "shed"]) as cluster:
+        cluster.nodes[1].running.state_machine.apply(set_command("damage", True))
+        cluster.sleep(3)
+        done = run_cli(cluster, "cluster", "repair", "shed", "--yes")
+        assert "the leader's store has diverged" in str(done.exception)
+        assert not cluster.nodes[3].running.replica.is_diverged
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("founders", [[1], [7, 8, 9]])
+def test_commands_do_not_take_the_founders_for_the_members(founders):
+    with DemoCluster(3, learners=["asleep"]) as cluster:
+        cluster.cluster.nodes = founders
+        cluster.cluster.save(cluster.cluster.path)
+        cluster.kill(4)
+        for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
+            assert run_cli(cluster, *words.split()).exit_code == 0, words
+        assert all(node["uptime_s"] for node in status.collect(cluster.cluster)["nodes"][:3])
+        cluster.kill(2)
+        cluster.sleep(1)
+        assert "node 2 does not answer" in run_cli(cluster, "logs").stderr

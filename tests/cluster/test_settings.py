@@ -60,6 +60,9 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden):
     assert garden.run_command("status")[0] == 0
     assert "all nodes have the settings of the file" in garden.push()[1]
     assert [node.boots for node in garden.nodes.values()] == [2, 2, 2]
+    garden.cluster.save(garden.cluster.path)  # a copy from before the push
+    for words in (["status"], ["config", "push"]):
+        assert "from another copy of the cluster file" in garden.run_command(*words)[1]
 
 
 def test_setting_that_needs_usb_stops_the_whole_push(garden):
@@ -152,6 +155,15 @@ def test_sleeping_node_stays_awake_for_its_change(garden):
     assert sleeper.identity.numbers.get("settings") == garden.nodes[1].config.pushed
 
 
+def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
+    garden.edit(lambda cluster: setattr(cluster, "revision", 2**30 - 2))
+    garden.edit(lambda cluster: cluster.settings.update(ephemeral_s=9))
+    assert garden.push()[0] == 0
+    garden.cluster.save(garden.cluster.path)
+    assert "rotate-secret --lost" in garden.push()[1]
+    assert ClusterConfig.load(garden.cluster.path).revision == 0
+
+
 def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkeypatch):
     received, drain = [], Client.received
     monkeypatch.setattr(Client, "received", lambda c: received.extend(got := drain(c)) or got)
@@ -162,6 +174,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     garden.edit(lambda cluster: cluster.gateway.update(gateway))
     code, output = garden.push()
     assert code == 3 and "the router rejects the password" in output
+    assert "cannot join the Wi-Fi (status 202)" in output  # on the console
     assert [each.wifi_password for each in garden.each("gateway")] == ["at the door"] * 3
 
     def write(_):  # a node's settings take several frames, between which the store changes

@@ -321,6 +321,7 @@ async def main(cluster):
     machine.reset()
 """
     with VirtualCluster("own-files", nodes=1, app=source) as running:
+        running.boards.wait_for("node1", "found ['app.py', 'boot.py', 'main.py']")
         running.boards.wait_for("node1", "found ['app.py', 'boot.py', 'config.json', 'main.py']")
 
 

@@ -26,13 +26,14 @@ from raftnow.host_ui.client.cluster_config import (
     check_names,
     check_size,
 )
+from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, images, provision
 from raftnow.tools.boards.chip import Chip
 from raftnow.tools.boards.firmware import app_modules, firmware_image, with_fast_flash
 from raftnow.tools.boards.serial import NotRunning, SerialBoard
-from raftnow.tools.cluster import chips
+from raftnow.tools.cluster import apps, chips
 from raftnow.tools.cluster.budget import WARNING, Footprint, Target
 
 NODE, COLLECTOR = "node", "collector"
@@ -74,8 +75,9 @@ class Flasher:
         self._images = {}  # {(chip model, app file): images.Image with the firmware and that app}
         self._written = {}  # {Port: chip model} of the boards that this run has flashed
         self._blank = set()  # chip ids of the nodes that have lost their cluster state
+        self._confirmed = set()  # the questions that the user has answered
         self._has_failed = False
-        self._lock = threading.Lock()  # guards the images and the cluster file
+        self._lock = threading.Lock()  # guards the images, the questions and the cluster file
         self._cluster: ClusterConfig  # as last read from the file
         self._here = set()  # chip ids of the boards in this run
 
@@ -146,7 +148,7 @@ class Flasher:
             with contextlib.suppress(NotRunning):
                 identity = provision.identify(board)
             if identity:
-                app = self._app_for(board, identity)
+                app = self._prepare(board, identity)
             if identity and self._is_current(board, identity, app):
                 self._reporter.info(port.name, "runs MicroPython, board %s" % identity.chip)
                 return identity
@@ -164,15 +166,44 @@ class Flasher:
         self._reporter.info(port.name, "starting MicroPython: if it takes long, press RESET")
         with self._restore_official_on_failure(port), _connect(port) as board:
             identity = provision.identify(board)
-            return identity, self._app_for(board, identity)
+            return identity, self._prepare(board, identity)
 
-    def _app_for(self, board, identity):
-        """Return the app that the board is to have, like provision.compiled_app."""
-        known = ClusterConfig.load(self._path).boards if self._app and self._path.exists() else []
-        role = next((entry.role for entry in known if entry.chip == identity.chip), self._role)
+    def _prepare(self, board, identity):
+        """Check a board against the cluster file. Return its app to be, as a `compiled_app`."""
+        role = self._role
+        if self._path.exists():
+            cluster = ClusterConfig.load(self._path)
+            entry = next((each for each in cluster.boards if each.chip == identity.chip), None)
+            role = entry.role if entry else role
+            if entry and cluster.is_compromised and entry.secret_number != cluster.secret_number:
+                self._reporter.info(board.port, "deleting its apps, pushed settings and files")
+                provision.delete_files(board)
+            elif why := identity.is_ours and _contradiction(cluster, entry, board):
+                text = "%s may be an old copy: the board at %s %s. Overwrite the board?"
+                self._confirm_once(text % (self._path, board.port, why))
         if self._app and role == NODE:
+            self._check_pushed_app(board, identity)
             return self._app
         return provision.app_on(board) if identity.is_ours else {}
+
+    def _check_pushed_app(self, board, identity):
+        """Ask before the new app displaces frozen libraries that the pushed app runs from."""
+        if not (identity.pushed_app and identity.frozen):
+            return
+        used = apps.digests(provision.pushed_modules(board, identity.pushed_app))
+        gone = set(identity.frozen.split())
+        gone -= set(apps.digests(provision.modules_of(self._app)).values())
+        if names := [name for name in list(used)[1:] if used[name] in gone]:
+            self._confirm_once(
+                "The pushed app %s needs %s, which will no longer be frozen. It may then run out of"
+                " memory, until you push the new app. Continue?" % ([*used][0], ", ".join(names))
+            )
+
+    def _confirm_once(self, question):
+        with self._lock:
+            if question not in self._confirmed:
+                self._reporter.confirm(question)
+                self._confirmed.add(question)
 
     def _is_current(self, board, identity, app):
         """Return whether the board already runs the image that we would write."""
@@ -305,6 +336,8 @@ class Flasher:
             cluster.settings["bytes_max"] = self._bytes_max
         known = {board.chip for board in cluster.boards}
         taken = {board.id for board in cluster.boards} | set(cluster.nodes)
+        if self._role == NODE and any(identity.chip not in known for identity in identities):
+            taken |= self.members(cluster)
         free = (number for number in range(1, FIRST_CLIENT_ID) if number not in taken)
         for identity in identities:
             if identity.chip not in known:
@@ -334,6 +367,21 @@ class Flasher:
                 str(self._path), "created, with a new secret: keep it, and do not share it"
             )
         return cluster
+
+    def members(self, cluster):
+        """Return the ids that are in use according to the cluster, if this host can reach it."""
+        if not any(board.role == COLLECTOR and board.is_ready for board in cluster.boards):
+            return set()
+        try:
+            with Link.to(cluster) as link:
+                members = set(link.present())
+        except LinkError as error:
+            text = "cannot ask the cluster whether this copy lacks any node: %s"
+            self._reporter.info(str(self._path), WARNING + text % error)
+            return set()
+        if text := cluster.lacks(members):
+            self._confirm_once("It seems that %s, and is an old copy. Use it anyway?" % text)
+        return members
 
     def _make_collector(self, cluster, chip):
         """Convert a node into the collector, after confirmation.
@@ -385,7 +433,7 @@ class Flasher:
                     self._blank.add(entry.chip)
             count = provision.provision(board, files, config)
             entry.is_ready = True
-            entry.secret_number = (config["secret_number"] + ("next_secret" in config)) % 16
+            entry.secret_number = _secret_number(config)
             self._save_entry(entry)
             board.restart()
             line = board.wait_for(_UP[entry.role], _START_S)
@@ -466,6 +514,29 @@ def _parallel_map(do, items):
         return job.get()
 
 
+def _contradiction(cluster, entry, board):
+    """Return what `board` knows and the file does not, or "". `entry` is its BoardEntry or None."""
+    config = provision.config_of(board)
+    if config.get("cluster") != cluster.name:
+        # A new board is asked about in `_leave_other_cluster`.
+        is_taken = config.get("cluster") and entry and entry.is_ready
+        return "belongs to cluster %s" % config["cluster"] if is_taken else ""
+    if entry is None:
+        return "is not in it, but belongs to this cluster, and would lose its data"
+    if config.get("generation", 1) > cluster.generation:
+        return "knows of a later recovery"
+    if _secret_number(config) not in (entry.secret_number, cluster.newest_secret_number):
+        return "has another secret"
+    if max(config.get("revision", 0), provision.pushed_revision(board)) > cluster.revision:
+        return "has newer settings"
+    return ""
+
+
+def _secret_number(config):
+    """Return the number of the newest secret in a board's config."""
+    return (config.get("secret_number", 0) + ("next_secret" in config)) % 16
+
+
 def _config(cluster, board):
     """Return the board config for a BoardEntry."""
     if board.role == NODE:
@@ -490,7 +561,8 @@ def destroy(path, reporter, ports):
             with SerialBoard(port.name) as board:
                 chip = provision.identify(board).chip
                 entry = next((entry for entry in cluster.boards if entry.chip == chip), None)
-                if entry is None:
+                name = provision.config_of(board).get("cluster", cluster.name)
+                if entry is None or name != cluster.name:
                     raise BoardError("the board at %s is not in this cluster" % port.name)
                 provision.forget(board)
         except BoardError as error:

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from raftnow.firmware.storage import app_files, nvs, settings_files
+from raftnow.firmware.storage.base import APP_FOLDER
 from raftnow.host_ui.client.apps import read_modules
 from raftnow.tools.boards import BoardError, images, partitions
 from raftnow.tools.boards.serial import SerialBoard
@@ -20,6 +21,7 @@ from raftnow.tools.cluster import apps, chips
 
 CONFIG = "/" + settings_files.FLASHED
 _APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"
+_PUSHED = "/" + APP_FOLDER
 _LOGS = ("/raftnow-boot.log", "/raftnow-logs/crash.old", "/raftnow-logs/crash.log")
 _UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
 
@@ -51,28 +53,37 @@ print(json.dumps([
     head[12] if head[0] == 0xE9 else None,
     any(region[0] > 1000000 for region in esp32.idf_heap_info(esp32.HEAP_DATA)),
     frozen,
+    number(%r),
 ]))
-""" % (partitions.JOURNAL[:4], app_files.FROZEN)
+""" % (partitions.JOURNAL[:4], app_files.FROZEN, nvs.APP)
 _END = """
 import binascii, esp32
 end = bytearray(32)
 esp32.Partition(esp32.Partition.RUNNING).readblocks(%d, end, %d)
 print(binascii.hexlify(end).decode())
 """
-# The config is deleted first: without it, the firmware does not start after an interruption.
-_FORGET = """
-import os, esp32
-if "raftnow-config.json" in os.listdir("/"):
-    os.remove("/raftnow-config.json")
-if "raftnow-pushed" in os.listdir("/"):
-    for name in os.listdir("/raftnow-pushed"):
-        os.remove("/raftnow-pushed/" + name)
+_DELETE = """
+import os
+def delete(folder, is_chosen):
+    for name in os.listdir(folder or "/"):
+        path = folder + "/" + name
+        if is_chosen(path):
+            if os.stat(path)[0] & 0x4000:
+                delete(path, bool)
+            os.remove(path)
+delete("", lambda path: path %s)
+"""
+_ERASE_JOURNAL = """
+import esp32
 block = bytearray(4096)
 for p in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft"):
     for n in range(p.ioctl(4, 0)):
         p.readblocks(n, block)
         if block != b"\\xff" * 4096:
             p.ioctl(6, n)
+"""
+_ERASE_INTEGERS = """
+import esp32
 nvs = esp32.NVS("raftnow")
 for name in %r:
     try:
@@ -81,6 +92,7 @@ for name in %r:
         pass
 nvs.commit()
 """
+_PUSHED_KEYS = nvs.APP, nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL
 
 
 class BoardIdentity(NamedTuple):
@@ -93,6 +105,7 @@ class BoardIdentity(NamedTuple):
     number: int | None = None  # the chip model (images.Kind.number); None for a virtual board
     has_psram: bool = False
     frozen: str = ""  # the digests of the frozen modules of an app, separated by spaces
+    pushed_app: int = 0  # the number of the pushed app that it runs
 
     @property
     def kind(self) -> images.Kind | None:
@@ -123,20 +136,40 @@ def runs(board, application):
 
 def config_of(board):
     """Return the board's config, or {} if missing or invalid. Raise BoardError if unreadable."""
-    if CONFIG not in board.files():
-        return {}
+    return _table(board, CONFIG) if CONFIG in board.files() else {}
+
+
+def pushed_revision(board: SerialBoard) -> int:
+    """Return the highest revision of the settings that were pushed to a board, or 0."""
+    paths = [path for path in board.files() if re.fullmatch(_PUSHED + r"/\d+\.json", path)]
+    return max((_table(board, path).get("revision", 0) for path in paths), default=0)
+
+
+def _table(board: SerialBoard, path: str) -> dict:
     try:
-        values = json.loads(board.read(CONFIG))
+        values = json.loads(board.read(path))
     except ValueError:
         return {}
     return values if isinstance(values, dict) else {}
 
 
 def forget(board):
-    """Wipe a board's cluster state: config, what was pushed, journal and the "joined" flag."""
-    keys = "joined", nvs.APP, nvs.GOOD_APP, nvs.DIVERGED
-    keys += nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL
-    board.run(_FORGET % (keys,))
+    """Wipe a board's cluster state: config, apps, pushed settings, journal and "joined" flag."""
+    # The config is deleted first: without it, the firmware does not start after an interruption.
+    board.run(_DELETE % ("== %r" % CONFIG))
+    board.run(_DELETE % ("in %r" % [_APP, _PUSHED]) + _ERASE_JOURNAL)
+    erase_integers(board, "joined", nvs.DIVERGED, *_PUSHED_KEYS)
+
+
+def delete_files(board: SerialBoard) -> None:
+    """Delete all files except the config, and so all code and settings that an app could leave."""
+    board.run(_DELETE % ("!= %r" % CONFIG))
+    erase_integers(board, *_PUSHED_KEYS)
+
+
+def erase_integers(board: SerialBoard, *names: str) -> None:
+    """Erase persistent integers of the firmware (firmware.storage.nvs)."""
+    board.run(_ERASE_INTEGERS % (names,))
 
 
 def compiled_app(path):
@@ -155,6 +188,12 @@ def app_on(board):
     """Return the app that was flashed on a board, like `compiled_app`, or {} if there is none."""
     has_app = board.run("import os; print(%r in os.listdir('/'))" % app_files.FLASHED)
     return {_APP: board.read(_APP)} if has_app.strip() == "True" else {}
+
+
+def pushed_modules(board: SerialBoard, number: int) -> dict[str, bytes]:
+    """Return the `modules_of` the pushed app `number`, or {} if the board does not have it."""
+    path = "%s/%d" % (_PUSHED, number)
+    return modules_of({_APP: board.read(path)} if path in board.files() else {})
 
 
 def modules_of(app):

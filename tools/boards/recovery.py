@@ -1,19 +1,21 @@
 """Disaster recovery after the permanent loss of a quorum.
 
-The node with the most up-to-date log becomes the only member of a new generation of the cluster
+The healthy node with the most up-to-date log becomes the only member of a new generation
 (firmware.node.recovery). It must be connected by USB. The other nodes then rejoin
 automatically.
 """
 
 import json
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from raftnow.firmware.node.admin import MEMBERS
+from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import STALE, STATUS, VOTER
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.provision import CONFIG
+from raftnow.tools.boards.provision import CONFIG, erase_integers
 
 LISTEN_S = 4  # long enough for two status reports per node, and for any election to finish
 LEADER_S = 20
@@ -27,11 +29,13 @@ class Survivors:
         logs: {node id: (term, index) of its last entry}.
         seed: (id, incarnation, chip) of the node with the most up-to-date log (§5.4.1).
         voters: The ids of all voters in that node's configuration.
+        diverged: The nodes whose store has diverged. One is the seed only if no other has data.
     """
 
     logs: dict[int, tuple[int, int]]
     seed: tuple[int, int, int]
     voters: list[int]
+    diverged: Collection[int] = ()
 
     @property
     def missing(self):
@@ -53,7 +57,8 @@ def examine(cluster):
         if found is not None:
             return found
     raise BoardError(
-        "no node answers: switch on those that are left, near the collector, and try again"
+        "no node answers: switch on those that are left, near the collector. Is this the newest"
+        " cluster file?"
     )
 
 
@@ -72,7 +77,9 @@ def _examine(cluster):
             raise BoardError(text % link.leader())
         if not logs:
             return None
-        newest = max(logs, key=lambda node: (logs[node], -node))
+        diverged = [node for node in list(logs) if link.is_diverged(node)]
+        healthy = [node for node in logs if logs[node][1] and node not in diverged]
+        newest = max(healthy or logs, key=lambda node: (logs[node], -node))
         members = link.read(newest, LISTEN_S, STALE, MEMBERS).values_as(tuple)
     if members is None:
         raise BoardError("node %d does not answer any more: try again" % newest)
@@ -84,7 +91,7 @@ def _examine(cluster):
     if not logs[newest][1]:
         raise BoardError("the remaining nodes have no data: create a new cluster")
     seed = next((m[0], m[1], m[3]) for m in members if m[0] == newest)
-    return Survivors(logs, seed, voters)
+    return Survivors(logs, seed, voters, diverged)
 
 
 def warnings(found):
@@ -97,6 +104,9 @@ def warnings(found):
         index,
         term,
     )
+    for other in found.diverged:
+        fate = "becomes the cluster's" if other == node else "is discarded, with any later entries"
+        yield "the store of node %d has diverged, and %s" % (other, fate)
     yield "changes that only nodes %s have are lost permanently" % others
     yield "if nodes %s come back, they delete their data, and join as new nodes" % others
     yield "until two other nodes have joined and can vote, everything depends on node %d" % node
@@ -120,7 +130,7 @@ def recover(cluster, path, found, board):
         cluster: The current ClusterConfig.
         path: The cluster file, which is updated.
         found: The result of `examine`.
-        board: An object with read(path), write(path, data) and restart(), whose errors propagate.
+        board: A tools.boards.serial.SerialBoard.
 
     Returns:
         The new ClusterConfig.
@@ -138,6 +148,8 @@ def recover(cluster, path, found, board):
     fresh.save(path)
     config["generation"] = fresh.generation
     config["voters"] = [[member, incarnation, chip]]
+    if member in found.diverged:  # the user has accepted its data
+        erase_integers(board, nvs.DIVERGED)
     board.write(CONFIG, json.dumps(config).encode())
     board.restart()
     with Link.to(fresh) as link:

@@ -5,15 +5,22 @@
    new secret switches to it and deletes the old one (firmware.node.secret_rotation).
 3. The old secret is deleted from the cluster file. Running clients reload the new one from there.
 
+If a board is lost, its thief can push an app that reads the new secret from a node that has both.
+So the file then changes to the new secret at once. Each board loses its files, and gets only the
+new secret (tools.boards.flash). To Raft, that is a partition, which the nodes cross one by one.
+
 The file records which board has which secret, so an interrupted rotation can be run again.
 """
 
+from collections.abc import Collection
+from dataclasses import replace
+
 from raftnow.firmware.config import ROLES
+from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_REMOVE, ADMIN_RUN
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.update import BACK_S, rolling
+from raftnow.tools.boards.update import BACK_S, LEADER_S, rolling
 
 NODE, COLLECTOR = ROLES
 _REACHED_AGAIN = {
@@ -30,20 +37,27 @@ def run_rotation(path, boards, on_progress, lost=()):
         path: The cluster file.
         boards: The connected boards, as for tools.boards.update.rolling.
         on_progress: Called with a message at each step.
-        lost: The ids of permanently lost nodes, which are removed from the cluster file.
+        lost: The ids of permanently lost nodes, which are removed from the cluster and its file.
 
     Raises:
         BoardError: The rotation is incomplete. The message says which boards are missing.
         LinkError: The cluster is unreachable.
     """
     cluster = ClusterConfig.load(path)
-    _remove_lost(cluster, lost)
+    if lost:
+        cluster = _without(cluster, lost)
+        cluster.save(path)
+    if cluster.is_compromised:
+        _lock_out(path, boards, on_progress)
+        return
     cluster.begin_secret_rotation()
     cluster.save(path)
     missing = {board.id for board in cluster.without_newest_secret(NODE)}
     if missing:
         # `board.node` is None until the board at that port has been identified.
         with Link.to(cluster) as link:
+            if text := cluster.lacks(link.present()):
+                raise BoardError(text + ": use its newest copy, or 'raftnow cluster remove' that")
             rolling(
                 link, [board for board in boards if board.node in (None, *missing)], on_progress
             )
@@ -76,28 +90,41 @@ def run_rotation(path, boards, on_progress, lost=()):
     _wait_for_all(cluster, on_progress)
 
 
-def _remove_lost(cluster, lost):
-    """Remove the `lost` nodes from `cluster`.
+def _without(cluster: ClusterConfig, lost: Collection[int]) -> ClusterConfig:
+    """Return `cluster` without the `lost` nodes, and with a secret that none of them has."""
+    kept = [board for board in cluster.boards if board.id not in lost]
+    if cluster.is_compromised and kept == cluster.boards:
+        return cluster  # the same command is run again
+    if cluster.next_secret:
+        cluster = cluster.with_next_secret()
+    cluster.begin_secret_rotation()
+    return replace(cluster.with_next_secret(), boards=kept, is_compromised=True)
 
-    If one of them already has the new secret, that secret is compromised, and is discarded so that
-    another is generated.
-    """
-    gone = [board for board in cluster.boards if board.id and board.id in lost]
-    if not gone:
-        return
-    with Link.to(cluster) as link:
-        voters = [node for node, role in link.members().items() if role == VOTER]
-    left = set(voters) - set(lost)
-    if len(left) <= len(voters) // 2:
-        text = "with %d of %d voters, there could be no leader: first remove the lost boards with"
-        raise BoardError(text % (len(left), len(voters)) + " 'raftnow cluster remove'")
-    newest = cluster.newest_secret_number
-    cluster.boards = [board for board in cluster.boards if board not in gone]
-    if cluster.next_secret and newest in [board.secret_number for board in gone]:
-        cluster.next_secret = b""
-        for board in cluster.boards:
-            if board.secret_number == newest:
-                board.secret_number = cluster.secret_number
+
+def _lock_out(path, boards, on_progress):
+    """Give `boards` the new secret. Once all have it, undo what a thief may have committed."""
+    cluster = ClusterConfig.load(path)
+    missing = {board.id for role in ROLES for board in cluster.without_newest_secret(role)}
+    for board in boards:
+        if board.node in (None, *missing):
+            board.install()
+    cluster = ClusterConfig.load(path)
+    if left := [board for role in ROLES for board in cluster.without_newest_secret(role)]:
+        raise BoardError(
+            "these boards do not have the new secret yet: %s. Plug them in, and run this again"
+            % ", ".join(str(board.id or "collector " + board.chip) for board in left)
+        )
+    try:
+        with Link.to(cluster) as link:
+            for operation in (ADMIN_RUN, ADMIN_CONFIGURE):
+                link.admin_request(operation, 0, LEADER_S)  # 0 is what was flashed
+            for node in link.present().keys() - cluster.node_ids:
+                link.admin_request(ADMIN_REMOVE, node, LEADER_S)
+    except LinkError as error:
+        text = "all boards have the new secret, but: %s. %s; then run this again"
+        raise BoardError(text % (error, _REACHED_AGAIN[cluster.link])) from None
+    replace(cluster, is_compromised=False).save(path)
+    on_progress("all boards use the new secret now. Flash or push your app, and check the store")
 
 
 def _wait_for_all(cluster, on_progress):

@@ -175,7 +175,7 @@ def rotate_secret(
     port: Ports = None,
     lost: Annotated[
         list[str] | None,
-        typer.Option(help="The id or name of a permanently lost node. Can be repeated."),
+        typer.Option(help="The id or name of a lost or stolen node. Can be repeated."),
     ] = None,
     cluster: ClusterFile = "",
 ):
@@ -183,6 +183,9 @@ def rotate_secret(
 
     Updates the boards that are on USB now. Connect the others later, and run
     it again. Once all boards have the new secret, the old one stops working.
+
+    With --lost, each board first loses its apps and other files, and the
+    cluster is unavailable until most voters and the collector are done.
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports

@@ -12,6 +12,7 @@ from raftnow.host_ui.client.logs import SILENT_MS, Line, LogFollower
 from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.model.output import with_time
 from raftnow.host_ui.watch import quietly
+from raftnow.raft.message import REMOVED
 from raftnow.tools.cli.common import All, ClusterFile, Nodes, Ports, fail, node_ids, progress
 
 group = typer.Typer()
@@ -50,7 +51,11 @@ def logs(
         named = node_ids(link, nodes)
         link.wait_node(ANSWER_S)
         follower = LogFollower(link.client, named, with_old_crashes=True)
-        expected = named or [*config.nodes]
+        expected = named or [
+            node
+            for node, role in link.known_members().items()
+            if role != REMOVED and node not in config.sleepers
+        ]
         # Crash logs are older than all output. The order of each node's lines stays.
         lines = _read_kept(link, follower, expected, are_all=not named)
         _show(link, sorted(lines, key=lambda line: (not line.is_crash_log, line.at_ms)))

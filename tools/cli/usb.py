@@ -80,7 +80,7 @@ def flash(
         ok = run.run(chosen)
     # Id 0 is a collector, without which no app can have been pushed.
     if ok and app and 0 in [board.id for board in ClusterConfig.load(cluster).boards]:
-        text = "if the cluster has an app from 'raftnow app push', it still runs that one:"
+        text = "if the cluster has an app from 'raftnow app push', that takes precedence:"
         progress("%s 'raftnow app push %s' replaces it" % (text, app))
     raise typer.Exit(0 if ok else 1)
 

@@ -21,7 +21,7 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.node_settings import SettingsStatus, bundle_of
-from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
+from raftnow.raft.message import COUNTER_LIMIT, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.cluster import apps
 from raftnow.tools.cluster.budget import Target
 
@@ -32,6 +32,7 @@ STALLED_S = (TURN_MS + TRIAL_MS) // 1000  # without progress for this long, the 
 GATEWAY_S = 45  # the leader may pause for 31 s before it appoints the next gateway
 _SECRETS = ("gateway.wifi_password", "gateway.password")
 _ABSENT = "(not set)"
+_OUTDATED = "the nodes have newer settings, from another copy of the cluster file"
 
 
 @dataclass
@@ -100,6 +101,8 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
             do = "'raftnow logs' says why; correct the file, then run 'raftnow config push'"
         elif any(reports[node].running != reports[node].desired for node in pushable):
             do = "wait: a push is in progress"
+        elif _is_outdated(cluster, reports):
+            do = _OUTDATED + ", so use that"
         found.append((what, do))
     if fixed:
         what = "the cluster file has another %s or %s than %s"
@@ -114,16 +117,18 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
     Raises:
         UserError: The cluster is unreachable, or the file is not fit for a push.
     """
-    if cluster.next_secret:
+    if cluster.next_secret or cluster.is_compromised:
         raise UserError("a new secret needs USB: first finish 'raftnow cluster rotate-secret'")
     try:
         members = link.present()
     except LinkError as error:
         raise LinkError("%s. A new secret or cluster name cannot be pushed: it needs USB" % error)
     found = Plan(members, read_reports(link, members, ANSWER_S))
-    if strangers := found.reports.keys() - _listed(cluster):
-        text = "the cluster file lacks %s: use the file with which that was flashed"
-        raise UserError(text % labels(cluster, strangers))
+    if text := cluster.lacks(found.reports):
+        raise UserError(text + ": use the file with which that was flashed")
+    if any(report.revision == COUNTER_LIMIT - 1 for report in found.reports.values()):
+        text = "somebody with the secret has pushed the last possible revision:"
+        raise UserError(text + " run 'raftnow cluster rotate-secret --lost NODE'")
     if not _may_vote(cluster, members):
         raise UserError("no node could vote: remove vote = false from the sections of some boards")
     for node, report in found.reports.items():
@@ -148,6 +153,8 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
 
 def warnings(cluster: ClusterConfig, found: Plan) -> Iterator[str]:
     """Yield the consequences of a push that its differences do not show, and no trial notices."""
+    if _is_outdated(cluster, found.reports):
+        yield _OUTDATED
     voters = [node for node, role in found.members.items() if role == VOTER]
     if len(found.reports.keys() & voters) - 1 <= len(voters) // 2:
         yield "the cluster cannot spare a voter, so writes pause and locks are lost in each restart"
@@ -164,8 +171,8 @@ def _may_vote(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:
     return [node for node in nodes if cluster.own_settings(node).get("vote", True)]
 
 
-def _listed(cluster: ClusterConfig) -> set[int]:
-    return {board.id for board in cluster.boards if board.id} or set(cluster.nodes)
+def _is_outdated(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> bool:
+    return any(report.revision > cluster.revision for report in reports.values())
 
 
 def _read_values(link: Link, cluster: ClusterConfig, node: int) -> dict | None:
@@ -213,7 +220,7 @@ def push(
     """
     revisions = [report.revision for report in found.reports.values()]
     cluster.revision = max([cluster.revision, *revisions]) + 1
-    bundle = bundle_of({node: cluster.node_config(node) for node in sorted(_listed(cluster))})
+    bundle = bundle_of({node: cluster.node_config(node) for node in sorted(cluster.node_ids)})
     if len(bundle) > apps.SIZE_MAX:
         raise UserError("the settings have over %d KB: remove entities" % (apps.SIZE_MAX // 1024))
     # First, so that a board that is flashed from this file later ignores this push.

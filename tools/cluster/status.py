@@ -5,7 +5,6 @@ from datetime import timedelta
 
 from raftnow.firmware.node.admin import (
     APP_STATUS,
-    CORRUPTION,
     GATEWAY_STATUS,
     MEMBERS,
     NEIGHBOURS,
@@ -73,13 +72,15 @@ def collect(cluster, seconds=LISTEN_S):
             hellos[received.message.src, received.message.chip] = received.message.state
 
     with Link.to(cluster, take) as link:
+        end_ms = link.now_ms() + 1000 * seconds
+        link.run(link.leader, seconds)
+        expected = link.known_members()
 
         def is_complete():
-            nodes = model.nodes.values()
-            known = {node.node_id for node in nodes if node.uptime_s is not None}
-            return link.leader() is not None and set(cluster.nodes) <= known
+            known = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
+            return all(node in known or role == REMOVED for node, role in expected.items())
 
-        link.run(is_complete, seconds)
+        link.run(is_complete, (end_ms - link.now_ms()) / 1000)
         if not link.client.nodes:
             link.run(lambda: link.client.subscription.last_seen_ms is not None, COLLECTOR_S)
             if link.connection_error():
@@ -94,9 +95,9 @@ def collect(cluster, seconds=LISTEN_S):
         counts = {
             "lost_datagrams": link.client.subscription.lost,
             "wrong_secret_frames": link.client.wrong_secret_frames,
-            "is_rotating_secret": bool(cluster.next_secret),
+            "is_rotating_secret": bool(cluster.next_secret) or cluster.is_compromised,
             "bytes_max": cluster.bytes_max,
-            "may_sleep": [board.id for board in cluster.boards if not board.vote],
+            "may_sleep": cluster.sleepers,
         }
         state = link.client.subscription.state
         if state:  # simulated nodes
@@ -113,9 +114,7 @@ def collect(cluster, seconds=LISTEN_S):
         differences = settings_problems(cluster, read_reports(link, reachable, PART_S))
         asked = leader or min(reachable, default=None)
         counts["time"] = asked and ask_time(link, asked, cluster.timezone)
-        counts["diverged"] = [
-            node_id for node_id in reachable if link.read(node_id, PART_S, STALE, CORRUPTION).values
-        ]
+        counts["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
         if leader:
             link.read(leader, READ_S, STALE)  # the store has the locks and ephemeral keys
             missing = set(members) - {*reachable, *counts.get("switched_off", ())}
@@ -180,7 +179,7 @@ def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int])
         if chips.get(node_id, chip) not in (chip, 0):
             what = "cannot join, because another board has its id"
             do = "if that one is gone, run 'raftnow cluster remove %d'" % node_id
-            do += "; otherwise give the new one its own id with 'raftnow flash'"
+            do += "; otherwise flash the new one again, with the newest cluster file"
         elif node_id not in chips and len(chips) >= NODES_MAX:
             what = "cannot join, because the cluster has %d nodes already" % NODES_MAX
             do = "switch off one that you can spare, and remove it with 'raftnow cluster remove'"
@@ -199,12 +198,10 @@ def _dropped_frames(link: Link, model: Model) -> int:
 
 def _members(link, leader):
     """Return {id: role} from the leader or, without a leader, from any node that responds."""
-    asked = [leader] if leader else sorted(link.client.nodes)
-    for node in asked:
-        reading = link.read(node, READ_S, LINEARIZABLE if leader else STALE, MEMBERS)
-        if reading.values is not None:
-            return {member: role for member, _, role, _ in reading.values}
-    return {}
+    if not leader:
+        return link.known_members()
+    members = link.read(leader, READ_S, LINEARIZABLE, MEMBERS).values or ()
+    return {member: role for member, _, role, _ in members}
 
 
 def _reaching(link: Link, leader: int, node_ids: list[int]) -> list[int]:
@@ -392,7 +389,7 @@ def _other_settings(node, agreed):
 
 def _diverged(nodes, node_id):
     """Return (problem, advice) for a node that has failed the corruption check."""
-    what = "the store of %s differs from that of most voters, so it runs no app"
+    what = "the store of %s differs from that of most nodes, so it runs no app"
     advice = "'raftnow get --stale --node %d' shows its data, and 'raftnow cluster repair %d' "
     is_only_voter = [node["id"] for node in nodes if node["member"] == "voter"] == [node_id]
     advice += "makes them the cluster's" if is_only_voter else "replaces them with the leader's"

@@ -379,10 +379,9 @@ class LiveWorld(AppWorld):
         settings = replace(cluster, boards=[]).node_config(cluster.nodes[0])
         del settings["id"], settings["voters"]
         self._special = special or {}
-        learners = [board.id for board in cluster.boards if not board.vote]
         own = {
             node_id: cluster.own_settings(node_id) | digests(cluster.node_config(node_id))
-            for node_id in cluster.nodes + learners
+            for node_id in cluster.nodes + cluster.sleepers
         }
         for node_id, (_, differences) in self._special.items():
             own[node_id] = own.get(node_id, {}) | differences

@@ -33,6 +33,9 @@ class BrowserFlasher(flash.Flasher):
         with zipfile.ZipFile(io.BytesIO(_download("firmware.zip"))) as archive:
             return {name: archive.read(name) for name in archive.namelist()}
 
+    def members(self, cluster):
+        return set()  # a page cannot reach the collector
+
     def official(self, kind):
         name = firmware.file_name("official", kind)
         return images.Image(kind, _download(name), name)
