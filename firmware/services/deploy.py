@@ -43,6 +43,8 @@ _ANSWER_MS = const(100)
 _RARELY_MS = const(5000)  # request interval when no peer answers
 _TRIES = const(3)  # requests to one peer before trying the next
 _TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
+_BACKOFF_MIN_MS = const(1000)
+_BACKOFF_MAX_MS = const(60_000)
 _PUSH_MS = const(3000)  # a client that is silent for this long has abandoned its push
 _PREFETCH_MS = const(120_000)  # then a prefetch is abandoned: maybe no node has that app any more
 
@@ -83,6 +85,7 @@ class Deployment:
         # When a client last sent a chunk, and when a peer last asked for one.
         self._pushed_ms = self._asked_ms = -2 * _RARELY_MS
         self._due_ms = 0  # when to request the next chunk
+        self._backoff_ms = 0  # the pause after a damaged download, which has worn the flash
         self._tries = 0  # requests since the last answer
         self._peer_position = 0  # selects the peer to ask
         self._prefetch_end_ms = 0  # 0 if there is no prefetch
@@ -187,7 +190,10 @@ class Deployment:
         for count, is_valid in enumerate(download.check(), 1):
             if is_valid:
                 self._complete.append(self._wanted)
+                self._backoff_ms = 0
             elif is_valid is not None:
+                self._backoff_ms = min(2 * self._backoff_ms + _BACKOFF_MIN_MS, _BACKOFF_MAX_MS)
+                self._due_ms = self._raft.now_ms + self._backoff_ms
                 self._peer_position += 1  # that peer's copy may be damaged, so ask another
             elif count % _CHECK_CHUNKS == 0:
                 yield

@@ -405,6 +405,18 @@ def test_node_stops_asking_for_a_previous_app_that_no_node_has(make_testbed, mon
     assert all(node.apps._deployment is None for node in testbed.on())
 
 
+def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(make_testbed, monkeypatch):
+    testbed = make_testbed(n=3)
+    testbed[1].off()
+    push = testbed.pushes(bundle_of(b"a", 100))
+    assert testbed.run(20_000, lambda: next(push))
+    checks = []
+    monkeypatch.setattr(app_files, "_check", lambda *_: checks.append(1) or [False])
+    testbed.boot(1)
+    testbed.run(10_000)
+    assert 1 < len(checks) < 5
+
+
 def test_node_with_full_flash_writes_nothing_and_backs_off(make_testbed):
     testbed = make_testbed(n=3)
     testbed[1].off()

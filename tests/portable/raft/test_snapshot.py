@@ -229,6 +229,17 @@ def test_snapshot_of_one_chunk_is_packed_again_if_the_leaders_spool_has_damaged_
     assert_equal(network)
 
 
+def test_snapshot_that_always_fails_is_sent_with_a_backoff():
+    network = lagging()
+    spool = network[3].spool
+    write = spool.write
+    spool.write = lambda offset, data: write(offset, bytes(len(data)))
+    assert 3 < count_chunks(network, 300) < 10
+    spool.write = write
+    network.run_heartbeats(1, 300)
+    assert_equal(network)
+
+
 def test_snapshot_transfer_survives_lost_and_duplicated_chunks():
     network = lagging(size=300)
     dropped = set()
