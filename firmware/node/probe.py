@@ -48,7 +48,8 @@ class Probe:
             return NOTHING
         if message.type == codes.HELLO and message.state != codes.JOINED:
             return NOTHING  # it may be probing, just as we are
-        if self._peers.drop_reason(message, now_ms) is None and message.type == codes.APPEND:
+        is_led = message.type in (codes.APPEND, codes.ACK)  # a far node hears only the acks
+        if self._peers.drop_reason(message, now_ms) is None and is_led:
             return HAS_LEADER
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._ask(now_ms)

@@ -126,6 +126,15 @@ def test_one_node_continues_and_the_other_joins_it():
     assert testbed.rejoined == [5]
 
 
+def test_node_out_of_range_of_the_recovered_one_joins_it():
+    testbed, _, _ = majority_gone()
+    testbed.boot(3)
+    testbed.cut = {(3, 5), (5, 3)}
+    testbed.recover(5, 2)
+    testbed.run(8000)
+    assert sorted(testbed.rejoined) == [3, 4]
+
+
 def test_lost_nodes_that_return_become_learners():
     """They are a majority of the old generation, but elect no second leader."""
     testbed = recovered()
