@@ -321,15 +321,18 @@ def adjust_voters(raft: "Raft") -> None:
 
     - Demote a voter that may no longer vote (`RaftState.may_vote`).
     - If a learner is ready, remove a voter that has been silent for `remove_ms`.
-    - If the number of voters is even, promote a ready learner, even beyond `planned_voters`.
+    - If the number of voters is even, or the others cannot spare a voter that may no longer vote,
+      promote a ready learner, even beyond `planned_voters`.
     - If it is odd and below `planned_voters`, promote one only if two are ready: an even number
       tolerates no more failures than the odd number below it.
 
     Both timers survive leader changes (`raft.member_timers`).
     """
     configuration = raft.configuration
+    needs_successor = False
     for peer in configuration.voters:
         if _may_vote(raft, peer) is False and may_change(raft):
+            needs_successor = True  # matters only if the demotion is rejected
             _try_change_role(raft, peer, LEARNER)
     if not configuration.learners or not may_change(raft):
         return
@@ -345,7 +348,8 @@ def adjust_voters(raft: "Raft") -> None:
             _try_change_role(raft, peer, REMOVED)
             return
     voters = len(configuration.voters)
-    if voters % 2 == 0 or voters < raft.settings.planned_voters and len(ready) > 1:
+    may_grow = voters < raft.settings.planned_voters and len(ready) > 1
+    if voters % 2 == 0 or needs_successor or may_grow:
         _try_change_role(raft, ready[0], VOTER)
 
 

@@ -146,6 +146,25 @@ def test_voter_or_leader_whose_setting_changes_to_vote_false_is_replaced():
         assert testbed.leader().number in voters
 
 
+def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
+    """Once as the only voter, and once beside a dead one."""
+    for is_alone in (True, False):
+        testbed = started({5: {"vote": False}}, promote_ms=500)
+        leader = testbed.leader().number
+        if is_alone:
+            testbed[4].off()
+            for node_id in {1, 2, 3} - {leader}:
+                testbed[node_id].raft.renounce_vote()
+            testbed.run(1500)
+            testbed[4].boot()
+        else:
+            testbed[testbed.other_than(4, 5)].off()
+        testbed.run(1000)
+        testbed[leader].raft.renounce_vote()
+        testbed.run(2000)
+        assert testbed.members()[leader][1] == LEARNER and testbed.members()[4][1] == VOTER
+
+
 def online_at(node):
     return [member.id for member in cluster_of(node).nodes if member.online]
 
