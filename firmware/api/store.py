@@ -41,7 +41,7 @@ class StoreApi:
             key: The key to read.
             default: What to return if the key does not exist.
             stale: Read the local copy instead. That needs no quorum, but may be out of date. On a
-                node, it is at most 4 s behind the leader while `has_quorum` is True. After a power
+                node, it is at most 4 s old while `has_quorum` is True. After a power
                 cut, it may return to a value that was replaced up to 5 s before the cut.
 
         Raises:

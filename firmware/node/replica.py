@@ -69,6 +69,9 @@ class Replica:
     ephemeral_s = 5
     is_diverged = False
     in_sync_until_ms = logs_polled_ms = 0
+    # This node has committed all that its leader had appended by `_committed_ms`, and waits for the
+    # commit of `_awaited_index`, which was the leader's last index at `_awaited_ms`.
+    _committed_ms = _awaited_index = _awaited_ms = 0
     admits_read: "Callable[[int], bool] | None" = None
     on_first_lease: "Callable[[Replica], object] | None" = None
     on_first_timer: "Callable[[Replica], object] | None" = None
@@ -256,7 +259,7 @@ class Replica:
         """Return True if this node is in contact with a majority, and its store is up to date.
 
         Whatever relies on the local store without a linearizable read must ask this. While it is
-        True, the store lacks no write that a leader committed over 4 s ago (freshness rule).
+        True, the store lacks no write that was committed over 4 s ago (freshness rule).
         """
         raft, now_ms = self._core, self.now_ms()
         settings = raft.settings
@@ -265,6 +268,9 @@ class Replica:
         # Until it has applied an entry of this term, a node does not know what is committed (§8).
         if raft.log.term_at(raft.applied_index) != raft.term:
             return False
+        # Contact is not enough: a weak link may pass heartbeats and acks, but no entries.
+        if now_ms - self._committed_ms > 2 * settings.quorum_ms:
+            return False
         if raft.role == LEADER:
             return acks.majority_has(raft, "last_contact_ms", now_ms - settings.quorum_ms)
         return (
@@ -272,6 +278,17 @@ class Replica:
             and now_ms < self.in_sync_until_ms
             and not member_timers.is_reported_silent(raft)
         )
+
+    def note_leaders_index(self, last_index: int, now_ms: int) -> None:
+        """Record the leader's last log index. The transport calls this for each AppendEntries."""
+        commit_index = self._core.commit_index
+        if commit_index >= last_index:
+            self._committed_ms = now_ms
+        elif commit_index >= self._awaited_index:
+            self._committed_ms = self._awaited_ms
+        else:
+            return
+        self._awaited_index, self._awaited_ms = last_index, now_ms
 
     def is_online(self, node_id: int) -> bool:
         """Return True if this is our own id, or that of a member that answers the leader."""

@@ -314,6 +314,7 @@ class Transport:
             clock = self._replica.cluster_clock
             if not clock.on_heartbeat(message.time_ms, message.term, raft.now_ms):
                 raft.note_unknown_peer(raft.leader)  # then `Joining` asks for its HELLO
+            self._replica.note_leaders_index(message.durable_index, raft.now_ms)
             self._is_behind = raft.commit_index < message.commit_index
             if not self._is_behind:
                 self._replica.in_sync_until_ms = raft.now_ms + raft.settings.absent_ms
@@ -340,6 +341,7 @@ class Transport:
                 self.pacing.note_gap_report(now_ms)
         elif kind == codes.APPEND:
             message.time_ms = self._replica.cluster_clock.at(now_ms)
+            self._replica.note_leaders_index(message.durable_index, now_ms)
         elif kind in _PACED:
             self.pacing.note_request(now_ms)
         elif kind == codes.SNAPSHOT and self._replica.is_diverged:

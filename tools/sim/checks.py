@@ -61,7 +61,6 @@ from raftnow.raft.message import (
     FIRST_CLIENT_ID,
     GRANTED,
     HELLO,
-    LEADER,
     METADATA,
     PRE_VOTE,
     REJECTED,
@@ -171,7 +170,7 @@ class Checks(SafetyChecks):
             snapshot_digest(self._sessions.snapshot_parts())
         ]  # of the sessions, by applied index
         self._configurations = [config.initial_configuration]
-        self._committed_us = []  # when a leader first committed each entry
+        self._committed_us = []  # when each entry was committed
         self._apps = {0}  # apps that the cluster has committed
         self._executions = {}  # index -> {applied command: its result code}
         self._proposal_counts = {}  # command -> how often clients proposed it
@@ -512,12 +511,11 @@ class Checks(SafetyChecks):
 
     def commits(self, node_id, raft, seen, index):
         super().commits(node_id, raft, seen, index)
-        if raft.role == LEADER:
-            self._committed_us += [self.world.now_us] * (index - len(self._committed_us))
         if index < len(self._digests):
             return
         entry = self.committed[index - 1]
         self.counts["committed"] += 1
+        self._committed_us.append(self.world.now_us)
         self._index = index
         self._sessions.apply(index, entry[1], entry[2])
         self._digests.append(self._state_machine.digest())

@@ -6,7 +6,7 @@ import raftnow
 from raftnow.firmware.api.cluster import wake_tasks
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft import membership
-from raftnow.raft.message import LEADER, LEARNER, REMOVED
+from raftnow.raft.message import APPEND, LEADER, LEARNER, REMOVED
 from raftnow.raft.proposals import CAPACITY
 from rigs.rng import Rng
 from tests.portable.network import raises
@@ -353,6 +353,35 @@ def test_follower_that_is_not_heard_has_no_quorum():
         nodes.isolate()
         nodes.run(QUORUM_BOUND_MS)
         assert nodes[mute].has_quorum and nodes.do(nodes[mute].get("lamp", stale=True))
+
+
+def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
+    nodes = Nodes()
+    nodes.testbed.drop = lambda message, to: message.type == APPEND and len(message.entries) > 0
+    nodes.testbed.leader().driver.replica.append(set_command("lamp", True))
+    nodes.run(QUORUM_BOUND_MS)
+    assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)]), "a router scan is shorter"
+    nodes.run(1000)
+    for _ in range(20):
+        nodes.run(200)
+        assert not any([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
+    nodes.testbed.drop = None
+    nodes.run(500)
+    assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
+
+
+def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
+    nodes = Nodes()
+    leader, ahead = nodes.leader(), nodes.follower()
+    behind = nodes.testbed.other_than(ahead)
+    nodes.testbed.drop = lambda message, to: (
+        (message.src, to) == (ahead, leader)
+        or (to == behind and message.type == APPEND and len(message.entries) > 0)
+    )
+    nodes.testbed[leader].driver.replica.append(set_command("lamp", True))
+    nodes.run(2 * QUORUM_BOUND_MS)
+    assert [node.number for node in nodes.testbed.on() if "lamp" in node.values] == [ahead]
+    assert not nodes[behind].has_quorum and not nodes[leader].has_quorum
 
 
 def test_restarted_node_has_no_quorum_until_it_has_caught_up():
