@@ -357,7 +357,7 @@ def _is_ready(raft: "Raft", peer: int) -> bool:
     follower = raft.followers[peer]
     if not follower.may_vote or follower.caught_up_ms is None:
         return False
-    # Votes are not relayed, so distant voters might be unable to elect a leader.
+    # Distant voters would need seconds for an election (firmware.node.relay).
     is_near = raft.now_ms - follower.last_direct_ms <= raft.settings.quorum_ms
     is_proven = raft.now_ms - follower.caught_up_ms >= raft.settings.promote_ms
     return is_near and is_proven and _has_acked_recently(raft, peer)

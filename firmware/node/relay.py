@@ -9,17 +9,20 @@
 
 A copy is the original frame with the bit COPY set in its type. To Raft, it is a delayed duplicate:
 the tag and the age limit are checked end to end. A node relays only the frame that it has just
-accepted, and accepts a frame at most once (replay protection rule), so no frame can loop. Votes are
-not relayed, so a leader is always elected by a majority within its own range.
+accepted, and accepts a frame at most once (replay protection rule), so no frame can loop.
 
-The bit COPY is not authenticated. It only decides when a node stops asking for a relay, and what it
-reports about its links.
+Votes are not relayed on request, so the voter with a majority in its own range wins an election.
+If there is no such voter, the nodes that overhear the campaigns take turns to relay unasked.
+
+The bit COPY is not authenticated. It only decides when a node stops asking for a relay, how long it
+waits in an election, and what it reports about its links.
 """
 
 from raftnow.firmware.node.peers import find_echo
 from raftnow.raft import member_timers
 from raftnow.raft import message as codes
 from raftnow.raft.acks import bit_count
+from raftnow.raft.membership import is_settled
 from raftnow.raft.message import const
 from raftnow.raft.wire import COPY, DST_AT, HEADER_SIZE, TYPE_AT, sender_of
 
@@ -46,6 +49,8 @@ _COPY_SCORE = const(3)
 _SCORE_MAX = const(15)
 _HELLOS_MAX = const(28)  # in `_hellos`: about 40 per second, more than a few far nodes cause
 _PATIENCE_BEATS = const(200)  # a node that hears the leader waits this long for a crowd to pass
+_SMALL = const(5)  # this many nodes can all relay at once
+_VOTES = (codes.VOTE_REQUEST, codes.VOTE)
 
 
 class Relay:
@@ -94,6 +99,9 @@ class Relay:
         self._tries = 0  # relay nodes chosen in a row that did not help
         self._retry_ms = 0  # earliest time of the next choice
         self._ask_ms = self._need_until_ms = 0
+        self._stuck_ms = 0  # when the election counts as stuck; 0 while there is a leader
+        self._turn_ms = 0  # when to decide again whether to relay for that election
+        self._await_ms = 0  # a leader that needed relayed votes waits for a commit until then
         self._score = 0
         self._hellos = 0  # originals in about the last eight reviews
         self._near_ms = self._calm_ms = 0  # see `_is_crowded`
@@ -132,9 +140,10 @@ class Relay:
             self._note_original(frame[TYPE_AT], now_ms)
             if now_ms < self._nearby_until_ms:
                 self.is_needed = self._census_bit(sender_of(frame)) > 0
-        if raft.id in self.relays:
-            self.is_needed = True
-        elif frame[TYPE_AT] == codes.ACK and frame[DST_AT] != raft.id and self._is_enabled:
+        self.is_needed |= raft.id in self.relays
+        if raft.id in self.relays and not self._stuck_ms:
+            return True
+        if frame[TYPE_AT] == codes.ACK and frame[DST_AT] != raft.id and self._is_enabled:
             if self._choose_ms is None:
                 # Time the silence from the first ack, so that a slow election starts no relay.
                 self._choose_ms = now_ms + raft.settings.election_max_ms
@@ -145,6 +154,10 @@ class Relay:
             self._is_leader_near = True
             if self._choose_ms is not None and self._unheard < _REPORTS:
                 self._choose_ms += raft.settings.quorum_ms
+        elif frame[TYPE_AT] == codes.VOTE_REQUEST and self._is_enabled:
+            if not self._stuck_ms:
+                self._stuck_ms = now_ms + _HOLD_BEATS * raft.settings.heartbeat_ms
+            self.is_needed |= now_ms >= self._stuck_ms
         return True
 
     def on_frame(self, message: "Message", length: int, now_ms: int) -> None:
@@ -155,9 +168,17 @@ class Relay:
             self._in_range |= self._census_bit(message.sender)
         if kind == codes.RELAY_REQUEST:
             self._on_request(message.via, now_ms)
-        if raft.id in self.relays and kind != codes.VOTE_REQUEST and kind != codes.VOTE:
+        is_stuck = 0 < self._stuck_ms <= now_ms
+        if is_stuck and kind == codes.VOTE_REQUEST and now_ms >= self._turn_ms:
+            self._take_turn(now_ms)
+        if raft.id in self.relays and (is_stuck or kind not in _VOTES):
             self.send_copy(length)
         if kind == codes.APPEND:
+            # Far nodes choose well only if just those nearer to the leader ack. But nobody asks a
+            # node that has yet to join, and the leader needs the far voters to admit it.
+            if is_stuck and raft.identity != raft.id:
+                self.relays.pop(raft.id, None)
+            self._stuck_ms = 0
             if self._unheard < _REPORTS and not self._is_ignored(message, now_ms):
                 self._choose_ms = None
             self._score = max(0, self._score - 1 + (_COPY_SCORE + 1) * self.is_copy)
@@ -171,6 +192,8 @@ class Relay:
                 self._consider(message, now_ms)
         elif kind == codes.HELLO and message.src == raft.leader:
             self._on_leaders_hello(message)
+        elif kind == codes.VOTE and self.is_copy:
+            self._await_ms = now_ms + _NEED_BEATS * raft.settings.heartbeat_ms
 
     def _review(self, now_ms: int) -> None:
         """Run the timers, and decide whether the following frames need attention."""
@@ -197,6 +220,10 @@ class Relay:
         if not is_nearby or now_ms >= self._census_ms:
             self._end_census(is_nearby, now_ms)
         has_leader = is_leader or now_ms - raft.leader_contact_ms < _REVIEW_BEATS * beat_ms
+        if has_leader:
+            self._stuck_ms = 0
+        if is_leader and now_ms < self._await_ms and not is_settled(raft):
+            raft.postpone_step_down(now_ms + raft.settings.quorum_ms)  # its voters seek relay nodes
         if has_leader and self._unheard < _REPORTS:
             self._choose_ms = None
             self.alert_ms = 0 if is_nearby else self._review_ms
@@ -213,6 +240,19 @@ class Relay:
         can_help = self._is_enabled and raft.role == codes.FOLLOWER and raft.leader != codes.NOBODY
         if via != raft.id or can_help:
             self.relays[via] = until_ms
+
+    def _take_turn(self, now_ms: int) -> None:
+        """Decide whether to relay unasked, for as long as a request would hold.
+
+        No node can tell whether it is the missing link. So all of a small cluster relay, but in a
+        larger one, chance chooses one or two: more would overload it.
+        """
+        raft = self._raft
+        self._turn_ms = now_ms + _HOLD_BEATS * raft.settings.heartbeat_ms
+        # Before it has joined, a node can only guess the size by its id.
+        nodes = len(raft.configuration.voters + raft.configuration.learners) or raft.id
+        if nodes <= _SMALL or not raft.random_below(1 + nodes - _SMALL):
+            self.relays[raft.id] = self._turn_ms
 
     def send_copy(self, length: int) -> None:
         """Repeat the frame in the radio's buffer. This is a part of `on_frame`."""

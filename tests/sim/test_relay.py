@@ -1,10 +1,20 @@
 """Nodes that are out of the leader's range (firmware.node.relay)."""
 
+from random import Random
+
 import pytest
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import original_of
-from raftnow.raft.message import COMMITTED, HELLO, RELAY_REQUEST, VOTE, VOTE_REQUEST
+from raftnow.raft.message import (
+    COMMITTED,
+    HELLO,
+    LEARNER,
+    RELAY_REQUEST,
+    REMOVED,
+    VOTE,
+    VOTE_REQUEST,
+)
 from raftnow.raft.wire import COPY
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
@@ -212,7 +222,55 @@ def test_far_learner_is_not_promoted():
     assert [peer & 0xFF for peer in world.nodes[1].raft.configuration.voters] == [1, 2, 4]
 
 
-def test_votes_are_not_relayed():
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda world: world.change(LEARNER, 2),
+        lambda world: world.change(REMOVED, 2),
+        lambda world: world.wipe(2) or world.restart(2),
+        lambda world: world.configure(2, ["vote=false"]) or world.restart(2),
+        lambda world: world.crash(2) or world.join(4) or world.partition([[1, 4], [4, 3]]),
+    ],
+    ids=["demoted", "removed", "erased", "vote=false", "replaced"],
+)
+def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
+    world = in_a_row(2, 3)
+    assert change(world) is not False
+    world.run(2000)
+    for node in world.alive():
+        world.reset(node.id)
+    assert world.run_until_true(lambda: world.leader() and all_follow(world), 10_000)
+    world.run(4000)
+    assert writes(world, 1) and writes(world, 3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_row_elects_a_leader_whichever_nodes_vote(seed):
+    random = Random(seed)
+    world = in_a_row(3, 5)
+    for node_id in random.sample(range(1, 6), random.randint(2, 3)):
+        while not world.change(LEARNER, node_id):
+            assert world.now_ms < 60_000
+            world.run(500)
+    world.run(1000)
+    for node in world.alive():
+        world.reset(node.id)
+    assert world.run_until_true(lambda: world.leader() and all_follow(world), 30_000)
+
+
+def test_few_nodes_of_a_minority_relay_at_a_time():
+    world = led_by(1, 10, voters=5)
+    for node_id in (1, 2, 3):
+        world.crash(node_id)
+    samples = []
+    for _ in range(24):
+        world.run(500)
+        samples.append(len(relaying(world)))
+    assert 0 < sum(samples) < 2 * len(samples)
+
+
+def test_votes_are_not_relayed_on_request():
     world = in_a_row(3, 5)
     world.sent.clear()
     world.touch(1, lambda raft: raft.set_election_timer(0))

@@ -83,6 +83,7 @@ _ROUNDING_US = (
 _CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the same limit for client frames
 _KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
 _RELAYS_BEATS = 70  # a request holds for 60 heartbeats, and its expiry is noticed a little later
+_STUCK_BEATS = 55  # a node waits 60 heartbeats for an election, from the first RequestVote
 _FORGETS_MS = 5000  # a restart may undo what a node applied within this time
 _FRESH_TIMEOUTS = 4000 / 300  # the 4 s of the freshness rule, in longest election timeouts
 _FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
@@ -117,6 +118,12 @@ class Violation(Exception):
         self.seed = seed
         self.at_ms = round(at_ms, 3)
         self.replay = replay
+
+
+def _has_long_had_no_leader(node) -> bool:
+    """Return True if `node` may relay unasked, and may relay votes."""
+    silence_ms = node.clock_ms() - node.raft.leader_contact_ms
+    return silence_ms > _STUCK_BEATS * node.config.settings.heartbeat_ms
 
 
 class _SeenNode(Seen):
@@ -321,7 +328,8 @@ class Checks(SafetyChecks):
             self.broken("presence", template, node.id, TYPE_NAMES[message.type], message.src)
         receivers.add((node.id, node.boots))
         self._accepted[node.id] = frame
-        if message.type == RELAY_REQUEST and message.via == node.id:
+        is_stuck = message.type == VOTE_REQUEST and _has_long_had_no_leader(node)
+        if is_stuck or message.type == RELAY_REQUEST and message.via == node.id:
             self._asked_ms[node.id, node.boots] = node.clock_ms()
 
     def relays(self, node, frame: bytes) -> None:
@@ -330,7 +338,7 @@ class Checks(SafetyChecks):
         if self._accepted.pop(node.id, None) != frame:
             template = "node %d relays a frame of node %d that it has not just accepted"
             self.broken("relaying", template, node.id, frame[4])
-        if frame[1] in (VOTE_REQUEST, VOTE):
+        if frame[1] in (VOTE_REQUEST, VOTE) and not _has_long_had_no_leader(node):
             self.broken("relaying", "node %d relays a %s", node.id, TYPE_NAMES[frame[1]])
         asked_ms = self._asked_ms.get((node.id, node.boots))
         limit_ms = _RELAYS_BEATS * node.config.settings.heartbeat_ms
