@@ -239,7 +239,8 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
         The log index of the new configuration.
 
     Raises:
-        ChangePending: `may_change` is False, or a new voter has yet to ack. Retry later.
+        ChangePending: `may_change` is False, a new voter has yet to ack, or the new majority lacks
+            entries. Retry later.
         ValueError: The change exceeds a limit, affects more than one voter, or would leave no
             reachable majority, so that nothing could be committed. The message is suitable for end
             users.
@@ -273,6 +274,9 @@ def change(raft: "Raft", member: int, incarnation: int, role: int, chip: int) ->
             "the change would leave %d voters, of which only %d are reachable"
             % (len(new.voters), len(reachable))
         )
+    behind = [v for v in reachable if v != raft.identity and raft.followers[v].is_behind()]
+    if len(reachable) - len(behind) < new.majority:
+        raise ChangePending()  # one of them may never catch up
     raft.send_within(0)
     return raft.append_as_leader(CONFIGURATION, new.encode())
 
@@ -355,7 +359,7 @@ def adjust_voters(raft: "Raft") -> None:
 
 def _is_ready(raft: "Raft", peer: int) -> bool:
     follower = raft.followers[peer]
-    if not follower.may_vote or follower.caught_up_ms is None:
+    if not follower.may_vote or follower.caught_up_ms is None or follower.is_behind():
         return False
     # Distant voters would need seconds for an election (firmware.node.relay).
     is_near = raft.now_ms - follower.last_direct_ms <= raft.settings.quorum_ms
@@ -366,5 +370,5 @@ def _is_ready(raft: "Raft", peer: int) -> bool:
 def _try_change_role(raft: "Raft", peer: int, role: int) -> None:
     try:
         change_role(raft, id_of(peer), role)
-    except ValueError:
+    except (ChangePending, ValueError):
         pass  # too few voters are reachable; a later heartbeat retries
