@@ -70,6 +70,9 @@ class _OutputReader(_Reader):
 
     def note_boot(self, boot: tuple, now_ms: int) -> Iterator[Line]:
         """Poll a node that has certainly restarted at once: it may be awake for a moment only."""
+        incarnation, _ = boot
+        if self.boot is None and incarnation:  # without one, `boot` changes when the node joins
+            self.boot = boot
         if self.boot not in (None, boot) and self._node_s < _EPOCH_S:
             yield from self._start_over(boot, now_ms)
 

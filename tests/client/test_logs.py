@@ -138,6 +138,27 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     stop(world)
 
 
+def test_restart_before_the_first_answer_is_marked():
+    world = AppWorld(lambda *line: None, 1, 3)
+    world.run(2000)
+    follower = Follower(world)
+    assert world.run_until_true(lambda: 1 in follower.client.nodes, 3000)
+    world.kill(1, 0.1)
+    world.run(3000)
+    assert texts_of(follower, 1) == [logs.RESTARTED]
+
+
+def test_admission_of_a_node_is_not_marked_as_a_restart():
+    world = AppWorld(lambda *line: None, 1, 3)
+    world.run(2000)
+    world.wipe(3)
+    world.start(3)
+    world.kill(1, 2)  # without a leader, the host sees node 3 before it has an incarnation
+    follower = Follower(world)
+    world.run(6000)
+    assert follower.client.nodes[3].boot[0] > 1 and texts_of(follower, 3) == []
+
+
 def test_new_epoch_without_a_restart_repeats_no_line():
     world, follower, printed = followed(1)
     node = next(node for node in world.alive() if node.id != world.leader())
