@@ -42,6 +42,18 @@ def test_seed_determines_the_order_of_leaders(seed):
     assert world.run_until_true(world.leader, LEADER_MS) == second
 
 
+def test_collector_does_not_follow_a_node_that_visits_another_channel():
+    world, _ = lives()
+    world.run(LEADER_MS)
+    visitor = world.nodes[world.leader() % 3 + 1]
+    visitor.tune(7)
+    world.kill(visitor.id)
+    leader = world.nodes[world.leader()]
+    world.send_from_outside(bytes(40))
+    world.run(10)
+    assert sum(leader.running.transport.codec.drops.values()) == 1, "it has received the frame"
+
+
 def test_clock_follows_the_caller_without_catching_up_after_a_gap():
     world, _ = lives()
     for now_s in (100, 100.01, 100.02):

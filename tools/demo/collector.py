@@ -32,7 +32,7 @@ class CollectorRadio:
 
     @property
     def channel(self):
-        return next(iter(self._world.nodes.values())).channel
+        return self._world.channel()
 
     def _receive(self, node, frame):
         self._waiting.append((int(self._world.now_ms) & _TICKS_MAX, node.mac, frame))

@@ -397,6 +397,7 @@ class LiveWorld(AppWorld):
         options["voters"] = min(len(cluster.nodes), VOTERS_MAX)
         super().__init__(on_output, any_seed, len(own), spread_ms, **options)
         self.sent = deque(maxlen=1)  # only the simulator's replay attacks need old frames
+        self._channel = cluster.channel
         self.air.station(OUTSIDER, cluster.channel)
         for node, random_range in zip(
             self.nodes.values(), random_ranges(len(self.nodes), seed), strict=False
@@ -532,9 +533,15 @@ class LiveWorld(AppWorld):
         stations = [[self.nodes[node_id].mac for node_id in group] for group in groups]
         self.air.partition([[OUTSIDER, *group] for group in stations])
 
-    def tuned(self, node):
-        super().tuned(node)
-        self.air.station(OUTSIDER, node.channel)  # the collector follows the channel change
+    def channel(self) -> int:
+        """Return the cluster's channel, and so the collector's. A node may be visiting another."""
+        if newest := max(self.alive(), key=lambda one: one.running.raft.commit_index, default=None):
+            self._channel = newest.channels.home
+        return self._channel
+
+    def send_from_outside(self, frame):
+        self.air.station(OUTSIDER, self.channel())
+        super().send_from_outside(frame)
 
     def _on_air(self, node, frame):
         self.on_transmit(node, frame)
