@@ -12,6 +12,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo, printable
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.recording import RecordingError
 from raftnow.host_ui.model.timeline import History, Live
 
 POLL_S = 0.05
@@ -55,7 +56,11 @@ class Watch:
         self.link = Link.to(cluster)
         self.started_ms = self.link.now_ms()
         self.live = Live(cluster.network_name, self.started_ms)
-        self._recording = self.live.record(record) if record else None
+        try:
+            self._recording = self.live.record(record) if record else None
+        except RecordingError:
+            self.link.close()
+            raise
         self._shown = 0  # number of events returned so far
         self._with_output = with_output
 

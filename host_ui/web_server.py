@@ -82,8 +82,7 @@ class Server:
         def on_listening(_banner):  # aiohttp prints its banner once it is listening
             ready()
 
-        with self._watch:
-            web.run_app(self.app(), host=host, port=port, print=on_listening, access_log=None)
+        web.run_app(self.app(), host=host, port=port, print=on_listening, access_log=None)
 
     def app(self) -> web.Application:
         app = web.Application(middlewares=[self._guard])
@@ -100,9 +99,10 @@ class Server:
                 self._watch.link.client.finished()  # discard: each page tracks its own commands
                 await asyncio.sleep(POLL_S / 2)
 
-        task = asyncio.create_task(listen())
-        yield
-        task.cancel()
+        with self._watch:
+            task = asyncio.create_task(listen())
+            yield
+            task.cancel()
 
     # Access control.
 

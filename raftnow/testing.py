@@ -271,8 +271,7 @@ class Simulation:
             if kind is None:
                 self._do(check_linearizability, self._world)
         finally:
-            for node in self._world.nodes.values():
-                node.platform.power_off()
+            self._world.close()
 
     # State
 

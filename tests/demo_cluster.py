@@ -127,8 +127,7 @@ class DemoCluster(Demo):
 
     def __exit__(self, *_) -> None:
         self._stack.close()
-        self._udp.close()
-        self._mark.close()
+        self.close()
         self._folder.cleanup()
 
     def waits_for(self) -> tuple[float, tuple]:

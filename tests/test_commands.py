@@ -469,8 +469,7 @@ def test_command_never_uses_real_boards_because_the_demo_is_slow(garden, tmp_pat
     assert code == 1 and "--cluster %s" % slow.cluster.path in output, "nobody would read a hint"
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     assert commands.find_cluster("") == str(slow.cluster.path)
-    with slow:
-        pass
+    slow.close()
     assert commands.find_cluster("") == str(tmp_path / "cluster.toml")
 
 

@@ -207,10 +207,11 @@ class AppFile:
     def __init__(self, files: "Files", name: str):
         self._file = files.open(name, "rb")
         end = self._file.seek(0, 2) - 2
-        if end < 0:
-            raise ValueError("the app is not complete")
-        self._file.seek(end)
+        self._file.seek(max(0, end))
         self.total = int.from_bytes(self._file.read(2), "little")
+        if end < count_chunks(self.total):
+            self.close()
+            raise ValueError("the app is not complete")
         self._file.seek(end - count_chunks(self.total))
         self._slots = self._file.read(count_chunks(self.total))
 

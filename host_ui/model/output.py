@@ -14,8 +14,9 @@ MERGE_MS = ROUND_MS + 200  # how long a line waits for the same line from other 
 
 def with_time(text: str, at_ms: int, now_ms: int) -> str:
     """Put the local time of `at_ms` before `text`, with the date unless that is today's."""
-    then = time.localtime(time.time() + (at_ms - now_ms) / 1000)
-    form = "%H:%M:%S" if then[:3] == time.localtime()[:3] else "%Y-%m-%d %H:%M:%S"
+    now_s = time.time()
+    then = time.localtime(now_s + (at_ms - now_ms) / 1000)
+    form = "%H:%M:%S" if then[:3] == time.localtime(now_s)[:3] else "%Y-%m-%d %H:%M:%S"
     return "%s  %s" % (time.strftime(form, then), text)
 
 

@@ -173,7 +173,7 @@ class RecordingWriter:
 
 
 class Recording:
-    """A recording file, open for reading.
+    """A recording file. It is open only while its lines are read.
 
     Attributes:
         cluster: The hash of the cluster's name.
@@ -186,9 +186,8 @@ class Recording:
     def __init__(self, path: str):
         self.path = path
         try:
-            self._file = open(path, "rb")
-            values = self._header(self._file.readline(HEADER_MAX))
-            self._start = self._file.tell()
+            with open(path, "rb") as file:
+                values = self._header(file.readline(HEADER_MAX))
             self.cluster = int(values["cluster"])
             self.wall_ms = int(values["wall_ms"])
             if not 0 <= self.wall_ms < MS_MAX:
@@ -210,27 +209,19 @@ class Recording:
             raise RecordingError(text % (self.path, version, VERSION))
         return values
 
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.close()
-
-    def close(self) -> None:
-        self._file.close()
-
     def lines(self) -> Iterator[tuple[bytes, Item]]:
         """Yield (line, item), skipping lines that are corrupt or go back in time."""
-        self._file.seek(self._start)
         unpacker, since_ms = Unpacker(self.cluster), 0
-        for line in self._file:
-            try:
-                item = unpacker.unpack(line)
-            except ValueError:
-                continue
-            if item.at_ms >= since_ms:
-                since_ms = item.at_ms
-                yield line, item
+        with open(self.path, "rb") as file:
+            file.readline(HEADER_MAX)
+            for line in file:
+                try:
+                    item = unpacker.unpack(line)
+                except ValueError:
+                    continue
+                if item.at_ms >= since_ms:
+                    since_ms = item.at_ms
+                    yield line, item
 
     def items(self) -> Iterator[Item]:
         """Yield all valid items."""

@@ -53,8 +53,7 @@ def replay(path: str, **options) -> int:
     Raises:
         RecordingError: The file is not a readable recording.
     """
-    with Recording(path) as recording:
-        return _show(None, os.path.basename(path), replay=Replay(recording), **options)
+    return _show(None, os.path.basename(path), replay=Replay(Recording(path)), **options)
 
 
 def teach(name: str, run_scenario: Callable) -> int:

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from html import escape
 
-from PyQt6.QtCore import QEvent, QPoint, QSize, Qt, QTimer, pyqtSignal
+from PyQt6.QtCore import QEvent, QPoint, QSize, Qt, QTimer
 from PyQt6.QtGui import (
     QAction,
     QCloseEvent,
@@ -112,7 +112,6 @@ class Window(QMainWindow):
     """
 
     others = []  # lesson and recording windows, referenced so that they are not destroyed
-    closed = pyqtSignal()
 
     def __init__(
         self,
@@ -487,9 +486,7 @@ class Window(QMainWindow):
         """Let the user choose a recording, and show it in another window."""
         try:
             if path := ask_to_open(self):
-                recording = Recording(path)
-                window = self._show_other(os.path.basename(path), replay=Replay(recording))
-                window.closed.connect(recording.close)
+                self._show_other(os.path.basename(path), replay=Replay(Recording(path)))
         except RecordingError as error:
             self.show_error(str(error))
 
@@ -610,7 +607,6 @@ class Window(QMainWindow):
 
     def closeEvent(self, event: QCloseEvent) -> None:
         self._timer.stop()
-        self.closed.emit()
         for other in self.others if self.link is not None else ():
             other.close()
         self.docks.save()  # last, so that the layout of this window is kept

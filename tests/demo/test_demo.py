@@ -1,7 +1,6 @@
 """The demo, as other commands use it."""
 
 import time
-from functools import partialmethod
 
 import pytest
 from typer.testing import CliRunner
@@ -60,10 +59,9 @@ def test_cli_commands_reach_the_demo(demo):
         ("--app=%s" % (ROOT / "examples" / "pump.py"), "status"),
     ],
 )
-def test_demo_suggests_a_command_that_suits_its_app(option, command, tmp_path, monkeypatch):
-    monkeypatch.setattr(Demo, "__init__", partialmethod(Demo.__init__, file=tmp_path / "c.toml"))
+def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
-    assert " %s --cluster" % command in run_cli("demo", "--plain", "--port=0", "--nodes=1", option)
+    assert " %s\n" % command in run_cli("demo", "--plain", "--port=0", "--nodes=1", option)
 
 
 def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):

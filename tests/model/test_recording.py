@@ -84,9 +84,9 @@ def test_state_does_not_depend_on_tick_frequency(items):
 
 def test_recording_round_trips(file, items):
     assert file.stat().st_mode & 0o777 == 0o600, "only its owner may read it"
-    with Recording(file) as recording:
-        back = list(recording.items())
-        assert (recording.cluster, recording.wall_ms) == (HASH, 77)
+    recording = Recording(file)
+    back = list(recording.items())
+    assert (recording.cluster, recording.wall_ms) == (HASH, 77)
     assert len(back) == len(items)
     for one, other in zip(items, back, strict=True):
         assert type(one) is type(other) and one.at_ms == other.at_ms
@@ -179,6 +179,8 @@ def test_full_disk_raises_a_recording_error(tmp_path):
     os.close(full)
     with pytest.raises(RecordingError, match="full.raftlog: No space left"):
         writer.write(HEADER)
+    with pytest.raises(RecordingError, match="full.raftlog: No space left"):
+        writer.close()
 
 
 def test_lines_that_go_back_in_time_are_skipped(tmp_path):

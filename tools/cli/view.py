@@ -13,6 +13,7 @@ from typing import Annotated
 import typer
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig, check_names, check_size
+from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
@@ -135,10 +136,15 @@ def demo(
         port=port,
         app=modules,
         seed=seed or None,
+        file=CLUSTER_FILE,
         gateway=gateway,
     )
     if hardware:
-        attach(hardware, running.world.nodes.values())
+        try:
+            attach(hardware, running.world.nodes.values())
+        except UserError:
+            running.close()
+            raise
     if not app:
         running.world.run_example(example)
     if row:
@@ -214,7 +220,6 @@ def load(path, is_source):
 
     See tools.cluster.apps.load for `is_source`.
     """
-    from raftnow.host_ui.client.errors import UserError
     from raftnow.tools.cluster import apps
 
     try:

@@ -99,6 +99,11 @@ class Demo:
     def __exit__(self, *_) -> None:
         self._ended.set()
         self._thread.join()
+        self.close()
+
+    def close(self) -> None:
+        """Free the port and the cluster file. The end of the `with` block does that."""
+        self.world.close()
         self._udp.close()
         self._mark.close()
 

@@ -264,6 +264,11 @@ class AppWorld(World):
         if FIRST_S <= time.time() < END_S:
             self.set_time(round(time.time()))
 
+    def close(self) -> None:
+        """Drop all apps, which frees their event loops and threads."""
+        for node in self.nodes.values():
+            node.platform.power_off()
+
     # Power
 
     def kill(self, node_id: int, lasts_s: float = 0) -> None:
