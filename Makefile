@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 RAFTNOW := $(BIN)/raftnow
 RIGS := $(BIN)/python -m rigs
 PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps
-PYTEST := $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist loadgroup
+PYTEST = PYTHONHASHSEED=$(or $(SEED),1) $(BIN)/python -m pytest -n auto --maxprocesses 8 --dist loadgroup
 
 # Container images often set this. Each process that a test starts would compile everything again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -35,7 +35,7 @@ SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed images
 
 .DEFAULT_GOAL := help
-.PHONY: help demo weather alarm flash viewer web setup test test-all test-long \
+.PHONY: help demo weather alarm flash viewer web setup test test-all flaky \
 	lint sim fuzz shrink explore spec powercuts mutants \
 	soak sleeping mqtt home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
@@ -66,15 +66,15 @@ setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=
 
 # Tests. Each campaign ends with one line of JSON.
 
-test: $(VENV)/test.installed images libraries ## run the fast tests
+test: $(VENV)/test.installed images libraries ## run the fast tests; SEED=n chooses their random numbers
 	@$(PYTEST) -m "not slow" $(ARGS)
 
 # The tests with a browser or a broker often wait, so a third worker keeps two cores busy.
 test-all: test lint $(VENV)/docs.installed ## also run the linters and the slow tests
-	@$(PYTEST) -n 3 -m "slow and not long" $(ARGS)
+	@$(PYTEST) -n 3 -m slow $(ARGS)
 
-test-long: $(VENV)/test.installed images ## run the few tests that take too long for CI
-	@$(PYTEST) -m long $(ARGS)
+flaky: $(VENV)/test.installed images libraries ## run the fast tests with RUNS=n other seeds, in shuffled order
+	@$(RIGS) flaky $(RUNS:%=--runs %) $(SEED:%=--seed %) $(ARGS)
 
 lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/stubs.installed ## check format, style, layers and types
 	@$(BIN)/ruff format --check --quiet .

@@ -7,6 +7,7 @@ fuzz/                simulator runs with random faults, and the shrinking of a f
 mutants/             puts known bugs into the firmware; the tests must detect each
 explore/             visits every state that three cores can reach
 spec/                model-checks spec/*.tla, and validates simulator runs against it
+flaky.py             runs the fast tests with other seeds, and in other orders
 powercuts.py         cuts the power at every flash operation
 scenarios.py         finds all scenario files
 bench/, ram/         measure time and airtime in the simulator, and memory on the official image

@@ -80,6 +80,25 @@ def fuzz(
 
 
 @group.command()
+def flaky(
+    paths: Annotated[list[str] | None, typer.Argument(help="Only these files or folders.")] = None,
+    runs: Annotated[int, typer.Option(min=1, help="The number of seeds.")] = 3,
+    seed: Annotated[int, typer.Option(min=0, help="The first seed; 0: a new one.")] = 0,
+):
+    """Run the fast tests with other seeds and in shuffled order.
+
+    The last line is a JSON object, with the command that repeats each failure.
+    """
+    from rigs.flaky import hunt
+
+    seed = seed or int(time.time())
+    try:
+        report(hunt(range(seed, seed + runs), paths or (), progress))
+    except ValueError as error:
+        fail(str(error))
+
+
+@group.command()
 def shrink(
     seed: Annotated[int, typer.Argument(help="The seed of a run that failed in 'fuzz'.")],
     nodes: Annotated[int, typer.Option(min=0, max=20, help="As in that run.")] = 0,

@@ -3,9 +3,10 @@
     with simulated_time():
         time.sleep(60)  # returns as soon as a minute has been simulated
 
-Inside the block, `time.monotonic`, `time.sleep`, `select.select` and asyncio follow a Clock. Its
-participants run one at a time, and time advances only when all of them wait, to the earliest of
-their deadlines. So a process that the host does not run for a while misses no deadline.
+Inside the block, the clocks of `time`, `time.sleep`, `select.select` and asyncio follow a Clock.
+Its participants run one at a time, in the order in which they began to wait. Time advances only
+when all of them wait, to the earliest of their deadlines. So a process that the host does not run
+for a while misses no deadline.
 
 The participants are the thread that entered the block, each `Thread`, each process of `run_python`,
 and each `Task`. Other threads and processes keep real time. Simulated time stands still while a
@@ -13,8 +14,10 @@ participant waits for them in any other way: for a lock, a child process or a TC
 """
 
 import contextlib
+import functools
 import math
 import os
+import random
 import runpy
 import select
 import selectors
@@ -29,17 +32,19 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from types import SimpleNamespace
 from typing import Any, Protocol
-from unittest import mock
 
 NEVER = math.inf
 _POLL_US = 10  # a poll that finds nothing takes this long, so that a loop of polls cannot stop time
 _JOIN_S = 0.005
 _IDLE_US = 10_000  # in real time, tasks are asked at least this often what they wait for
 _LAG_US = 50_000  # in real time, the clock catches up with a delay of at most this
+_STARTS_US = range(1 << 40, 1 << 42)  # 13 to 51 days, in which a 30-bit count of ms wraps
+_UNIX_NS = 1_767_225_600 * 10**9  # what `time.time_ns` returns at time 0: the year 2026 begins
 _TIME = struct.Struct("d")  # between the clocks of two processes, in us
 
 _real_time = SimpleNamespace(**vars(time))
 _real_select = select.select
+_real_select_events = selectors.DefaultSelector.select
 
 
 class Task(Protocol):
@@ -71,12 +76,12 @@ class Clock:
     """A discrete-event scheduler. Get one from `simulated_time` or `real_time`.
 
     Attributes:
-        now_us: The current time. It starts at the host's monotonic time.
+        now_us: The current time. It starts at a random one.
         lock: Hold it to change a Task from a thread that is not a participant.
     """
 
     def __init__(self):
-        self.now_us = _real_time.monotonic_ns() // 1000
+        self.now_us = random.SystemRandom().choice(_STARTS_US)
         self.lock = threading.RLock()
         self._thread_id = threading.get_ident()  # of the thread whose turn it is
         self._waiting: list[Task | _Waiter] = []
@@ -156,6 +161,7 @@ class _RealTimeClock(Clock):
         super().__init__()
         self.is_running = True
         self._behind_us = 0
+        self.now_us = self._real_us()
 
     def run(self) -> None:
         with self.lock:
@@ -204,24 +210,20 @@ class _ChildClock(Clock):
 
 _shared: Clock | None = None  # the clock that the standard library follows
 _users = 0
-_patches = contextlib.ExitStack()
 
 
 @contextlib.contextmanager
 def simulated_time(clock: Clock | None = None) -> Iterator[Clock]:
     """Put the calling thread on simulated time. Blocks that overlap share one clock."""
     global _shared, _users
-    if _shared is None:
-        _shared = clock or Clock()
-        for owner, name, replacement in _replacements(_shared):
-            _patches.enter_context(mock.patch.object(owner, name, replacement))
+    install()
+    _shared = _shared or clock or Clock()
     _users += 1
     try:
         yield _shared
     finally:
         _users -= 1
         if not _users:
-            _patches.close()
             _shared = None
 
 
@@ -238,60 +240,77 @@ def real_time() -> Iterator[Clock]:
         thread.join()
 
 
-def _replacements(clock: Clock) -> list[tuple[object, str, object]]:
-    """Return (owner, attribute, replacement) for each way to tell the time or to wait."""
+@functools.cache
+def install() -> None:
+    """Replace each way to tell the time or to wait. Outside simulated time, they work as before.
+
+    Call it early, so that it also reaches the modules that use `from time import monotonic`.
+    """
     from serial.serialutil import Timeout
 
-    def monotonic_ns() -> int:
-        return 1000 * clock.now_us if clock.is_my_turn() else _real_time.monotonic_ns()
-
-    def monotonic() -> float:
-        return monotonic_ns() / 1e9
-
-    def clock_gettime_ns(which: int) -> int:
-        is_monotonic = which in (time.CLOCK_MONOTONIC, getattr(time, "CLOCK_BOOTTIME", None))
-        if is_monotonic and clock.is_my_turn():
-            return monotonic_ns()
-        return _real_time.clock_gettime_ns(which)
-
-    def after(seconds: float | None) -> float:
-        if seconds is None:
-            return NEVER
-        return clock.now_us + max(_POLL_US, math.ceil(1e6 * seconds))
-
-    def sleep(seconds: float) -> None:
-        if clock.is_my_turn():
-            clock.wait(after(seconds))
-        else:
-            _real_time.sleep(seconds)
-
-    def select_files(readers: Sequence, writers: Sequence, errors: Sequence, timeout=None):
-        if not clock.is_my_turn() or any(map(_is_tcp, [*readers, *writers])):
-            return _real_select(readers, writers, errors, timeout)
-        ready = _real_select(readers, writers, errors, 0)
-        if any(ready):
-            return ready
-        clock.wait(after(timeout), readers, writers)
-        return _real_select(readers, writers, errors, 0)
-
-    real_select_events = selectors.DefaultSelector.select
-
-    def select_events(selector: Any, timeout: float | None = None) -> list:
-        if not clock.is_my_turn():
-            return real_select_events(selector, timeout)
-        select_files([selector], (), (), timeout)
-        return real_select_events(selector, 0)
-
-    return [
-        (time, "monotonic", monotonic),
-        (time, "monotonic_ns", monotonic_ns),
-        (time, "clock_gettime_ns", clock_gettime_ns),
-        (time, "sleep", sleep),
-        (select, "select", select_files),
-        (selectors.DefaultSelector, "select", select_events),  # asyncio
-        (Timeout, "TIME", staticmethod(monotonic)),  # pyserial
+    for name, zero_ns in ("monotonic", 0), ("perf_counter", 0), ("time", _UNIX_NS):
+        setattr(time, name, functools.partial(_read_s, name + "_ns", zero_ns))
+        setattr(time, name + "_ns", functools.partial(_read_ns, name + "_ns", zero_ns))
+    for owner, name, replacement in (
+        (time, "clock_gettime_ns", _clock_gettime_ns),
+        (time, "sleep", _sleep),
+        (select, "select", _select),
+        (selectors.DefaultSelector, "select", _select_events),  # asyncio
+        (Timeout, "TIME", staticmethod(time.monotonic)),  # pyserial
         (subprocess, "time", _real_time),  # it sleeps while a child process exits
-    ]
+    ):
+        setattr(owner, name, replacement)
+
+
+def _my_clock() -> Clock | None:
+    """Return the clock in which the calling thread takes part, if any."""
+    clock = _shared
+    return clock if clock and clock.is_my_turn() else None
+
+
+def _read_ns(name: str, zero_ns: int) -> int:
+    clock = _my_clock()
+    return zero_ns + 1000 * clock.now_us if clock else getattr(_real_time, name)()
+
+
+def _read_s(name: str, zero_ns: int) -> float:
+    return _read_ns(name, zero_ns) / 1e9
+
+
+def _clock_gettime_ns(which: int) -> int:
+    is_monotonic = which in (time.CLOCK_MONOTONIC, getattr(time, "CLOCK_BOOTTIME", None))
+    if is_monotonic and (clock := _my_clock()):
+        return 1000 * clock.now_us
+    return _real_time.clock_gettime_ns(which)
+
+
+def _after(clock: Clock, seconds: float | None) -> float:
+    return NEVER if seconds is None else clock.now_us + max(_POLL_US, math.ceil(1e6 * seconds))
+
+
+def _sleep(seconds: float) -> None:
+    if clock := _my_clock():
+        clock.wait(_after(clock, seconds))
+    else:
+        _real_time.sleep(seconds)
+
+
+def _select(readers: Sequence, writers: Sequence, errors: Sequence, timeout=None) -> tuple:
+    clock = _my_clock()
+    if not clock or any(map(_is_tcp, [*readers, *writers])):
+        return _real_select(readers, writers, errors, timeout)
+    ready = _real_select(readers, writers, errors, 0)
+    if any(ready):
+        return ready
+    clock.wait(_after(clock, timeout), readers, writers)
+    return _real_select(readers, writers, errors, 0)
+
+
+def _select_events(selector: Any, timeout: float | None = None) -> list:
+    if not _my_clock():
+        return _real_select_events(selector, timeout)
+    _select([selector], (), (), timeout)
+    return _real_select_events(selector, 0)
 
 
 def _is_tcp(file: object) -> bool:

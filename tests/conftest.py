@@ -4,7 +4,6 @@ import os
 import signal
 
 import pytest
-from hypothesis import HealthCheck, settings
 
 from tests import needs
 
@@ -16,14 +15,10 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # With `make test ARGS=...`, the commands of make that the tests try would get those options too.
 os.environ.pop("MAKEFLAGS", None)
 
-# By default, Hypothesis fails a test by the wall clock.
-settings.register_profile(
-    "no time limits", settings.default, deadline=None, suppress_health_check=[HealthCheck.too_slow]
-)
-settings.load_profile("no time limits")
-
+pytest_plugins = ["pytester", "tests.isolation"]
 # Without Qt, pytest-qt would abort the whole run, so pyproject.toml disables its autoloading.
-pytest_plugins = ["pytester"] if needs.missing("qt") else ["pytester", "pytestqt.plugin"]
+if not needs.missing("qt"):
+    pytest_plugins.append("pytestqt.plugin")
 
 
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
@@ -64,6 +59,15 @@ def isolated_user_config(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
         yield
+
+
+@pytest.fixture(autouse=True)
+def own_demo(request, tmp_path_factory, monkeypatch):
+    """Keep commands from finding the demo of another worker, or the user's."""
+    if not request.node.get_closest_marker("slow"):  # their child processes use the real file
+        file = tmp_path_factory.getbasetemp() / "demo" / "cluster.toml"
+        for module in ("demo.running_demo", "cli.common", "connect"):
+            monkeypatch.setattr("raftnow.tools.%s.CLUSTER_FILE" % module, file)
 
 
 @pytest.fixture

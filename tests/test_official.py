@@ -23,7 +23,6 @@ ARGUMENTS_AT = 0x20000000
 SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
 SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
 SLOW |= {"peers", "snapshot", "nodes", "restarts", "service", "settings", "corruption"}
-LONG = {"kvstore", "lock", "key_leases", "expiry"}  # half a minute each
 # These need files or sockets, which are missing there.
 FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
 # These need floats, for which the emulator lacks the chip's ROM functions.
@@ -63,12 +62,7 @@ def run(*arguments):
 
 
 @pytest.mark.parametrize(
-    "module",
-    [
-        pytest.param(name, marks=[pytest.mark.long] * (name.split(".test_")[1] in LONG))
-        for name in MODULES
-        if name.split(".test_")[1] not in SLOW | FILES | FLOATS
-    ],
+    "module", [name for name in MODULES if name.split(".test_")[1] not in SLOW | FILES | FLOATS]
 )
 def test_portable(module):
     """The ticks start just before they wrap."""

@@ -1,16 +1,53 @@
 """Waiting for a condition."""
 
+import ast
+import inspect
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
 # Only a failing test waits this long.
-WAIT_S = 30  # in simulated time
+WAIT_S = 30  # in simulated time, for an operation that has a timeout of its own
+CONDITION_S = 5  # in simulated time. Pass a longer time where the product needs it
 REAL_WAIT_S = 120  # for a program with a clock of its own
 
 
-def wait_until(condition: Callable[[], object], timeout_s: float = WAIT_S) -> None:
-    """Poll `condition` until it is true. Raises AssertionError after `timeout_s`."""
+def wait_until(
+    condition: Callable[[], object],
+    timeout_s: float = CONDITION_S,
+    step: Callable[[], object] = lambda: time.sleep(0.01),
+) -> None:
+    """Call `step` until `condition` is true. After `timeout_s`, fail with what it has seen."""
+    __tracebackhide__ = True
     end_s = time.monotonic() + timeout_s
     while not condition():
-        assert time.monotonic() < end_s, "the condition did not become true"
-        time.sleep(0.01)
+        assert time.monotonic() < end_s, "after %g s: %s" % (timeout_s, explained(condition))
+        step()
+
+
+def explained(condition: Callable[[], object]) -> str:
+    """Return the source of a lambda that is false, and the value of each operand in it."""
+    code = getattr(condition, "__code__", None)
+    if code is None or code.co_name != "<lambda>":
+        return "%r returns %r" % (condition, condition())
+    body = next(
+        node.body
+        for node in ast.walk(ast.parse(Path(code.co_filename).read_bytes()))
+        if isinstance(node, ast.Lambda) and node.lineno == code.co_firstlineno
+    )
+    names = condition.__globals__ | inspect.getclosurevars(condition).nonlocals
+    lines = ["still false: " + ast.unparse(body)]
+    for source in map(ast.unparse, _operands(body)):
+        try:
+            lines.append("%s = %.2000r" % (source, eval(source, names)))
+        except Exception as error:  # `and` may have skipped this operand
+            lines.append("%s raises %r" % (source, error))
+    return "\n  ".join(lines)
+
+
+def _operands(node: ast.AST) -> Iterator[ast.expr]:
+    if isinstance(node, ast.BoolOp | ast.Compare | ast.UnaryOp):
+        for child in ast.iter_child_nodes(node):
+            yield from _operands(child)
+    elif isinstance(node, ast.expr) and not isinstance(node, ast.Constant):
+        yield node

@@ -1,4 +1,9 @@
-"""Pushes of settings into a simulated cluster, and what must hold once they have ended."""
+"""Pushes of settings into a simulated cluster, and what must hold once they have ended.
+
+One invariant holds for apps too:
+
+    trial rule   No node rolls back a push that is proven.
+"""
 
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_FAILS
 from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN

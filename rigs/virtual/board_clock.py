@@ -5,10 +5,11 @@ its asyncio stay unmodified. To wait, the board sends a WAIT to its supervisor (
 answers with a WAKE when it is the board's turn again.
 
 Computing takes no simulated time, with two exceptions, so that a busy loop meets the stopper and
-the watchdog: a board is charged for each SLICE_US of CPU time that it uses without waiting, and for
+the watchdog: a board is charged for each slice of CPU time that it uses without waiting, and for
 reading the clock many times in a row.
 """
 
+import _random
 import _thread
 import ctypes
 import errno
@@ -24,7 +25,6 @@ from ctypes import POINTER, c_int, c_long, c_short, c_size_t, c_ssize_t, c_uint,
 WAIT = struct.Struct("d?")
 # The time in us; the address of a function to schedule, or 0; its argument; whether to interrupt.
 WAKE = struct.Struct("qQq?")
-SLICE_US = 20_000  # far more than a step of the firmware takes on a host
 _READS_PER_MS = 200
 _DT_PLTRELSZ, _DT_PLTGOT = 2, 3  # ELF: tags in the dynamic section
 _RELOCATION_BYTES = 24
@@ -45,12 +45,16 @@ class BoardClock:
         library: The loaded interpreter.
         channel: A socket to the supervisor.
         epoll: An epoll object that the supervisor shares. It wakes the board when that is ready.
+        seed: Replaces the hardware's randomness, for `os.urandom` and `random`.
+        slice_us: The CPU time for which a board is charged at once, or 0 for no such charges.
     """
 
-    def __init__(self, library: ctypes.CDLL, channel: int, epoll: int):
+    def __init__(self, library: ctypes.CDLL, channel: int, epoll: int, seed: int, slice_us: int):
         self._library = library
         self._channel = channel
         self._epoll = select.epoll.fromfd(epoll)
+        self._slice_us = slice_us
+        self._random = _random.Random(seed)
         self._now_us = 0
         self._reads = 0  # of the clock, since the last WAKE
         self._is_signalled = False  # MicroPython may have a callback or Ctrl-C to handle
@@ -62,10 +66,11 @@ class BoardClock:
         self._replace(_libc.select, self._select, c_int, c_int, *[c_void_p] * 3, POINTER(c_long))
         self._replace(_libc.poll, self._poll, c_int, POINTER(_PollFd), c_size_t, c_int)
         self._replace(_libc.read, self._read, c_ssize_t, c_int, c_void_p, c_size_t)
+        self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
         self._wake()
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
         _thread.start_new_thread(self._charge, ())
-        _begin_slice()
+        self._begin_slice()
 
     def _replace(self, function, replacement: Callable, result: type, *arguments: type) -> None:
         """Redirect the interpreter's calls of the C `function`, in its global offset table."""
@@ -110,6 +115,10 @@ class BoardClock:
             return _interrupted()
         return _libc.read(file, buffer, size)
 
+    def _getrandom(self, buffer: int, size: int, flags: int) -> int:
+        ctypes.memmove(buffer, self._random.getrandbits(8 * size).to_bytes(size), size)
+        return size
+
     # --- waiting ---
 
     def _sleep(self, due_us: float, events: dict[int, int] | None = None) -> None:
@@ -121,11 +130,14 @@ class BoardClock:
                 self._wait(due_us, is_computing=False)
                 for file in events or ():
                     self._epoll.unregister(file)
-                _begin_slice()
+                self._begin_slice()
             self._is_signalled = False
 
+    def _begin_slice(self) -> None:
+        signal.setitimer(signal.ITIMER_PROF, self._slice_us / 1e6)
+
     def _charge(self) -> None:
-        """Let SLICE_US pass whenever the board has computed for that long. Runs in a thread.
+        """Let a slice pass whenever the board has computed for that long. Runs in a thread.
 
         MicroPython goes on meanwhile, until it next waits. That only makes it a faster chip.
         """
@@ -133,8 +145,8 @@ class BoardClock:
             signal.sigwait([signal.SIGPROF])
             with self._waiting:
                 if not signal.getitimer(signal.ITIMER_PROF)[0]:  # else it has slept since
-                    self._wait(self._now_us + SLICE_US, is_computing=True)
-                    _begin_slice()
+                    self._wait(self._now_us + self._slice_us, is_computing=True)
+                    self._begin_slice()
 
     def _wait(self, due_us: float, is_computing: bool) -> None:
         try:
@@ -160,10 +172,6 @@ class BoardClock:
             self._library.mp_sched_keyboard_interrupt()
         if function or ctrl_c:
             self._is_signalled = True
-
-
-def _begin_slice() -> None:
-    signal.setitimer(signal.ITIMER_PROF, SLICE_US / 1e6)
 
 
 def _interrupted() -> int:

@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import secrets
 import select
 import socket
 import subprocess
@@ -20,6 +21,7 @@ from rigs.virtual.port import SerialPort
 # machine.reset_cause() for each kind of reset.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
 
+SLICE_US = 20_000  # see board_clock.py: far more than a step of the firmware takes on a host
 _REBOOT_US = 200_000  # the minimum time between two boots; a real board takes longer
 _RETRY_US = 1000  # for input and output that could not be delivered yet
 _HEAP = "heapsize=1M"  # for the heap of a chip, and for the fake modules
@@ -125,7 +127,8 @@ class VirtualBoard:
         self._channel, channel = (end.detach() for end in socket.socketpair())
         self._polled = select.epoll()  # the process registers the files that it waits for
         shared = channel, self._polled.fileno()
-        launcher = image.HERE / "run_board.py", library(), *shared, self.modules
+        clock = *shared, secrets.randbits(64), SLICE_US
+        launcher = image.HERE / "run_board.py", library(), *clock, self.modules
         arguments = "-X", _HEAP, "-i", "-c", _START, path
         self.process = subprocess.Popen(
             [sys.executable, "-I", "-S", *map(str, launcher + arguments)],

@@ -1,8 +1,8 @@
 """Run a virtual board's MicroPython in this process, on simulated time.
 
-    python -I -S run_board.py LIBRARY CHANNEL EPOLL MODULES ARGUMENTS...
+    python -I -S run_board.py LIBRARY CHANNEL EPOLL SEED SLICE_US MODULES ARGUMENTS...
 
-LIBRARY is the interpreter. CHANNEL and EPOLL are file descriptors: see board_clock.py. MODULES is a
+LIBRARY is the interpreter. The four numbers are arguments of BoardClock. MODULES is a
 file, or "". It is loaded into memory outside the heap, like frozen modules in a chip's flash, and
 the script receives its address and size as its last two arguments.
 """
@@ -15,13 +15,13 @@ from array import array
 sys.path.append(os.path.join(os.path.dirname(__file__), "..", ".."))
 from rigs.virtual.board_clock import BoardClock  # noqa: E402
 
-_path, _channel, _epoll, _modules, *_arguments = sys.argv[1:]
+_path, _numbers, _modules, _arguments = sys.argv[1], sys.argv[2:6], sys.argv[6], sys.argv[7:]
 if _modules:
     with open(_modules, "rb") as _file:
         _memory = array("B", _file.read())
     _arguments += map(str, _memory.buffer_info())
 _library = ctypes.CDLL(_path)
-_clock = BoardClock(_library, int(_channel), int(_epoll))
+_clock = BoardClock(_library, *map(int, _numbers))
 _words = [b"micropython", *map(os.fsencode, _arguments)]
 _argv = (ctypes.c_char_p * (len(_words) + 1))(*_words)
 # ctypes releases the GIL for this call, which lets the clock's thread run.

@@ -9,10 +9,10 @@ from raftnow.tools import build
 
 @pytest.fixture
 def root(tmp_path):
-    """A copy of the source tree, which the test may modify."""
-    for folder in build.FOLDERS:
-        shutil.copytree(build.ROOT / folder, tmp_path / folder)
-    shutil.copy(build.ROOT / "boot.py", tmp_path)
+    """A small source tree, which the test may modify."""
+    for name in ("boot.py", "firmware/main.py", "raft/message.py"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        shutil.copy(build.ROOT / name, tmp_path / name)
     return tmp_path
 
 

@@ -52,7 +52,7 @@ def test_code_that_fits_only_beside_few_tasks_is_no_warning(tmp_path):
 
 @pytest.mark.parametrize("command", ["demo --plain --seconds 0.1 --port 0", "flash --dry-run"])
 def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
-    tmp_path, monkeypatch, command
+    tmp_path, monkeypatch, simulated_time, command
 ):
     monkeypatch.setattr("raftnow.tools.boards.firmware.KINDS", {})
     write(tmp_path, {"lamp.py": "import many\n" + MAIN, "many.py": FUNCTIONS})

@@ -16,7 +16,7 @@ from raftnow.tools.sim import checks
 from raftnow.tools.sim.checks import Checks, Violation
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, campaign, expiry_runs, output_runs
+from rigs.fuzz import api_runs, campaign, expiry_runs, output_runs, settings_pushes
 from rigs.fuzz.campaign import fuzz
 from rigs.mutants.campaign import catalogue
 from rigs.mutants.killers import Killer
@@ -26,7 +26,8 @@ from tests.sim.test_sim import led, printed, write
 
 def test_each_property_is_the_killer_of_a_mutant():
     """`make mutants` then shows that each check can fail."""
-    tables = "".join(module.__doc__ for module in (checks, api_runs, expiry_runs, output_runs))
+    modules = checks, api_runs, expiry_runs, output_runs, settings_pushes
+    tables = "".join(module.__doc__ for module in modules)
     documented = set(re.findall(r"^    (\S+(?: \S+)*)  ", tables, re.MULTILINE))
     killers = [Killer.parse(killer) for mutant in catalogue() for killer in mutant.killers]
     assert {killer.violates for killer in killers if killer.violates} == documented
@@ -73,6 +74,7 @@ def test_caught_by_the_linearizability_check_alone(monkeypatch):
     assert "lease read" in violation.value.facts
 
 
+@pytest.mark.real_time
 def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     inject("no node campaigns", monkeypatch)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # threads see the injected bug

@@ -50,6 +50,7 @@ def test_packed_state_captures_the_entire_core():
     assert {LEADER, FOLLOWER} <= roles
 
 
+@pytest.mark.real_time
 def test_a_small_exploration_is_complete():
     result = run({"timeout": 1})
     assert result["ok"] and result["complete"] and result["states"] > 50
@@ -78,6 +79,7 @@ def caught(what, budget, **options):
     assert not result["ok"] and what in result["violation"], result
 
 
+@pytest.mark.real_time
 def test_caught_voting_twice(monkeypatch):
     inject("a node votes twice in one term", monkeypatch)
     caught("election safety", {"timeout": 2})
@@ -91,6 +93,7 @@ def test_caught_deleting_without_a_conflict(monkeypatch):
     assert not result["ok"], result
 
 
+@pytest.mark.real_time
 def test_caught_a_follower_that_is_never_brought_up_to_date(monkeypatch):
     inject("a leader ignores a valid rejection", monkeypatch)
     caught("progress: leader 1 does not bring node", {"timeout": 1})
@@ -130,6 +133,7 @@ def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
             explored.check_progress((tuple(nodes),))
 
 
+@pytest.mark.real_time
 def test_explore_command_prints_a_json_report():
     done = CliRunner().invoke(rigs.group, ["explore", "--states", "2000"])
     printed = json.loads(done.stdout.splitlines()[-1])

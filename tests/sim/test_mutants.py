@@ -53,12 +53,14 @@ def test_unknown_killer_is_an_error_and_no_kill(killer):
         Killer.parse(killer).run()
 
 
+@pytest.mark.real_time
 def test_a_mutant_of_the_catalogue_is_killed_by_its_scenario():
     result, lines = run_mutants("an old term is committed by counting")
     assert result["ok"] and result["mutants"] == result["killed"] == 1
     assert lines[0].startswith("killed  an old term") and "leader completeness" in lines[0]
 
 
+@pytest.mark.real_time
 def test_mutant_survives_unless_every_killer_detects_it(given):
     killers = "figure_8_not_committed, first_start"
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
@@ -90,6 +92,7 @@ def test_mutant_that_hangs_is_killed(given, monkeypatch):
     assert result["ok"] and "hangs" in lines[0]
 
 
+@pytest.mark.real_time
 def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monkeypatch):
     given(HEAD % ("counted", "stale_tail") + COUNTED)
 

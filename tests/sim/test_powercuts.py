@@ -6,6 +6,7 @@ from raftnow.firmware.storage.ring_storage import RingStorage
 from rigs import powercuts
 
 
+@pytest.mark.real_time
 def test_short_run_passes():
     result = powercuts.run(6)
     ring = result["ring"]

@@ -89,6 +89,7 @@ def test_sim_command_prints_a_json_report():
     assert report["hash"] == run(3, 0, 5)["hash"] and report["nodes"] == 3
 
 
+@pytest.mark.real_time
 def test_fuzz_command_prints_totals_over_all_runs():
     fuzzed = printed(0, "fuzz", "--runs", "3", "--seconds", "2", "--seed", "1")
     runs = [run(seed, 0, 2) for seed in (1, 2, 3)]
@@ -99,12 +100,14 @@ def test_fuzz_command_prints_totals_over_all_runs():
     assert fuzzed["present"]["elections"] == 1.0
 
 
+@pytest.mark.real_time
 def test_an_event_that_is_too_rare_is_reported(monkeypatch):
     monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
     result = fuzz(2, 3, 0.5)
     assert not result["ok"] and "installed" in result["rare"] and "violation" not in result
 
 
+@pytest.mark.real_time
 def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
     *reached, missed = [name for profile in PROFILES.values() for name in profile.timers]
     result = {"ok": True, "expired": reached, "profile": "basic", "nodes": 3}
@@ -121,6 +124,7 @@ def test_each_block_of_seeds_has_the_shares_of_the_profiles():
     assert Counter(map(profile_of, range(7 * size, 8 * size))) == shares
 
 
+@pytest.mark.real_time
 def test_profile_can_be_chosen():
     words = "--seed", "3", "--seconds", "1", "--profile"
     assert printed(0, "sim", *words, "timed")["hash"] != run(3, 0, 1)["hash"]

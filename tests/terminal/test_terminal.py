@@ -14,7 +14,6 @@ import time
 from unittest import mock
 
 import pytest
-from textual import _time as textual_time
 from textual.app import App
 from textual.events import AppBlur
 
@@ -26,7 +25,7 @@ from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.world import example_app
 from tests.demo_cluster import DemoCluster
-from tests.waiting import REAL_WAIT_S, WAIT_S
+from tests.waiting import CONDITION_S, REAL_WAIT_S
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
@@ -43,7 +42,7 @@ def seen(nodes, script, hints=(), **settings):
     async def main():
         with (
             DemoCluster(nodes=nodes, **settings) as cluster,
-            mock.patch.object(textual_time, "time", time.monotonic),  # it keeps the original
+            mock.patch("textual._wait.process_time", float),  # or a key press waits for the CPU
             Watch(cluster.cluster) as watching,
         ):
             app = Terminal(watching, hints=hints)
@@ -55,7 +54,7 @@ def seen(nodes, script, hints=(), **settings):
 
 
 async def until(pilot, condition):
-    end_s = time.monotonic() + WAIT_S
+    end_s = time.monotonic() + CONDITION_S
     while not condition():
         assert time.monotonic() < end_s, "timed out:\n" + "\n".join(lines(pilot.app))
         await pilot.pause(0.05)
@@ -160,7 +159,6 @@ def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_tim
     file = tmp_path / "cluster.toml"
     with (
         Demo(1, app=example_app("sleeper"), file=file, learners=["battery"]) as demo,
-        mock.patch.object(textual_time, "time", time.monotonic),
         Watch(demo.cluster) as watching,
     ):
         asyncio.run(main(watching))

@@ -1,13 +1,13 @@
 """Fixtures for the viewer's tests, which need Qt but no display, and run in simulated time."""
 
+import functools
 import os
 import time
-from collections.abc import Callable
 
 import pytest
 
 from tests import needs
-from tests.waiting import WAIT_S
+from tests.waiting import wait_until
 
 os.environ["QT_QPA_PLATFORM"] = "offscreen"  # a window system would keep real time
 
@@ -44,19 +44,6 @@ def qtbot(qtbot, simulated_time, monkeypatch):
         for _ in range(max(1, round(ms / 1000 / FRAME_S))):
             step()
 
-    def wait_until(condition: Callable[[], bool | None]) -> None:
-        """As in pytest-qt, `condition` either returns a bool or uses `assert`."""
-        end_s = time.monotonic() + WAIT_S
-        while True:
-            try:
-                result = condition()
-                assert result is None or result, "the condition did not become true"
-                return
-            except AssertionError:
-                if time.monotonic() >= end_s:
-                    raise
-            step()
-
     monkeypatch.setattr("raftnow.host_ui.viewer.window.QTimer", SteppedTimer)
-    qtbot.wait, qtbot.waitUntil = wait, wait_until
+    qtbot.wait, qtbot.waitUntil = wait, functools.partial(wait_until, step=step)
     return qtbot

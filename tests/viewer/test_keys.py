@@ -91,8 +91,8 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, qtbot, tmp_pat
         pressed = QKeySequence(key)[0]
         qtbot.keyClick(window, pressed.key(), pressed.keyboardModifiers())
 
-        def has_changed(name=name, key=key, before=before):
-            assert CHANGES[name](window) != before, f"{key} ({name}); {boxes(window)}"
+        def has_changed(name=name, before=before):
+            return CHANGES[name](window) != before
 
         qtbot.waitUntil(has_changed)
 

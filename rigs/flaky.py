@@ -1,0 +1,47 @@
+"""Finds the fast tests that pass only by luck, or only in one order: `make flaky`."""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Sequence
+
+from raftnow.tools.build import ROOT
+
+_PYTEST = sys.executable, "-m", "pytest", "-m", "not slow"
+_ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"
+_FAILED = re.compile(r"^(?:FAILED|ERROR) (.+?)(?:@\w+)?(?: - .*)?$", re.MULTILINE)
+
+
+def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str], object]) -> dict:
+    """Run the tests in `paths`, or all, once with each seed, in an order that the seed chooses.
+
+    Returns:
+        The JSON report. `failed` has the command that repeats each failure.
+    """
+    seeds, commands = list(seeds), []
+    for seed in seeds:
+        failed = _failures(seed, *_ON_ALL_CORES, "--shuffle", *paths)
+        on_progress("seed %d: %d failed" % (seed, len(failed)))
+        for test in failed:
+            commands.append(_command(seed, test, paths))
+            on_progress(commands[-1])
+    return {"ok": not commands, "seeds": seeds, "failed": commands}
+
+
+def _command(seed: int, test: str, paths: Sequence[str]) -> str:
+    """Return the shortest run in which `test` fails again: alone, with its file, or with all."""
+    shorter = [test], ["--shuffle", test.partition("::")[0]]
+    words = next((run for run in shorter if test in _failures(seed, *run)), ["--shuffle", *paths])
+    return "make test SEED=%d ARGS=%s" % (seed, shlex.quote(shlex.join(words).replace("$", "$$")))
+
+
+def _failures(seed: int, *arguments: str) -> list[str]:
+    environment = os.environ | {"PYTHONHASHSEED": str(seed)}
+    command = *_PYTEST, *arguments
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
+    failed = list(dict.fromkeys(_FAILED.findall(done.stdout)))
+    if done.returncode and not failed:
+        raise ValueError("pytest could not run the tests:\n" + done.stdout + done.stderr)
+    return failed
