@@ -39,7 +39,7 @@ _WIFI_NEEDS = const(12_000)
 _SCHEDULER_DEPTH = const(8)
 _COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
 _FILLS_MS = const(5)  # filling the heap at once takes longer, as it causes a collection
-_GROWTH_PER_MS = const(100)  # in bytes; an app that grows more slowly is stopped in time
+_GROWTH_PER_MS = const(300)  # in bytes; an app that grows more slowly is stopped in time
 _RESCUE_BYTES = const(512)  # enough to stop an app that has left no byte free
 
 _probes = []  # has an element while the probe of `is_in_handler` waits in the scheduler's queue
@@ -152,9 +152,9 @@ class Stopper:
         self._asked = now
         if time.ticks_diff(now, asked) < _FILLS_MS and time.ticks_diff(now, self._look) < 0:
             return False
-        unused_bytes = unused_heap()
-        self._look = time.ticks_add(now, unused_bytes // _GROWTH_PER_MS)
-        return unused_bytes < RESERVE_BYTES // 2 or is_wifi_short()
+        spare_bytes = unused_heap() - RESERVE_BYTES // 2
+        self._look = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
+        return spare_bytes < 0 or is_wifi_short()
 
     def _check(self, timer: object):
         """Check the app. This timer callback may run between any two bytecode instructions."""
