@@ -11,5 +11,6 @@ metadata(description="A replicated key-value store for ESP32 boards: Raft over E
 # A higher optimisation level would remove the assertions, which are the core's safety checks.
 module("raftnow/__init__.py", opt=0)
 for folder in ("raft", "firmware", "collector"):
-    sources = set(pathlib.Path(folder).rglob("*.py")) - {pathlib.Path(folder, "interfaces.py")}
+    unused = {pathlib.Path(folder, "interfaces.py"), pathlib.Path("raft", "raw_node.py")}
+    sources = set(pathlib.Path(folder).rglob("*.py")) - unused
     package("raftnow", files=sorted(source.as_posix() for source in sources), opt=0)

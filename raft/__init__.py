@@ -1,38 +1,68 @@
-"""The Raft core of raftnow: the consensus protocol and the wire format, without any I/O.
+"""The Raft core of raftnow: the consensus protocol and its wire format, without any I/O.
 
-The clock, radio, flash and random numbers are injected, so the same files run on an ESP32, on
-virtual boards, in the simulator and in the tests. `raft.core` describes what a driver must do, and
-`raft.interfaces` what it must provide. Here, three nodes elect a leader and replicate one write:
+Begin with `RawNode` in raw_node.py, or with docs/how-to/raft-core.md. Here, three nodes replicate a
+counter for a minute, under one leader:
 
->>> from random import Random
->>> from raftnow.firmware.store import kvstore
->>> from raftnow.raft import auth, core, membership, message, settings, wire
->>> from raftnow.tools.sim.memory_storage import MemorySpool
->>> voters = membership.Configuration([(node_id, 1, message.VOTER, 0) for node_id in (1, 2, 3)])
->>> nodes = {}
->>> for node_id in (1, 2, 3):
-...     store, spool, rng = kvstore.KeyValueStore(), MemorySpool(), Random(node_id)
-...     node = core.Raft(node_id, 1, voters, store, spool, settings.Settings(), rng.randrange)
-...     node.start(now_ms=0)
-...     nodes[node] = wire.Codec(1, auth.SecretRing(b"the cluster's secret"), node_id, 1)
->>> def broadcast(sender, outgoing):
-...     frame, incoming = bytearray(wire.FRAME_MAX), message.Message()
-...     length = nodes[sender].encode(outgoing, frame)
-...     if outgoing.type == message.APPEND:
-...         sender.note_append_sent(outgoing.seq)
-...     for receiver, codec in nodes.items():
-...         if receiver is not sender and codec.decode(frame, length, incoming) is None:
-...             receiver.step(incoming, now_ms)
->>> for now_ms in range(1000):
+>>> from raftnow.raft import RawNode
+>>> class Counter:
+...     value = 0
+...     def apply(self, command):
+...         self.value += int(command)
+...     def snapshot(self):
+...         return b"%d" % self.value
+...     def restore(self, data):
+...         self.value = int(data)
+>>> counters = {1: Counter(), 2: Counter(), 3: Counter()}
+>>> nodes = [RawNode(node_id, [1, 2, 3], counters[node_id]) for node_id in counters]
+>>> for now_ms in range(0, 60_000, 10):
+...     if now_ms % 1000 == 0:
+...         nodes[0].propose(b"1")
 ...     for node in nodes:
 ...         node.tick(now_ms)
-...         if now_ms == 500 and node.role == message.LEADER:
-...             index = node.propose(kvstore.set_command("lamp", 1))
-...         if node.ready() is not None:
-...             node.saved()  # a real driver first writes to its Storage
-...         node.send(lambda outgoing: broadcast(node, outgoing))
-...         node.apply(lambda index, entry, result: None)
-...         node.send_chunks(lambda outgoing: broadcast(node, outgoing))
->>> [node.state_machine.get("lamp") for node in nodes]
-[1, 1, 1]
+...         record = node.ready()  # a real node stores this before it goes on
+...         for frame in node.advance():
+...             for receiver in nodes:
+...                 receiver.step(frame, now_ms)
+>>> [counter.value for counter in counters.values()], [node.status().term for node in nodes]
+([60, 60, 60], [1, 1, 1])
 """
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.core import NotLeader
+    from raftnow.raft.membership import ChangePending
+    from raftnow.raft.message import (
+        BUSY,
+        CANDIDATE,
+        COMMITTED,
+        FOLLOWER,
+        INDETERMINATE,
+        LEADER,
+        LEARNER,
+        NO_LEADER,
+        PRE_CANDIDATE,
+        REMOVED,
+        VOTER,
+    )
+    from raftnow.raft.raw_node import RawNode, Ready, Status
+    from raftnow.raft.settings import Settings
+    from raftnow.raft.wire import COMMAND_MAX
+
+__all__ = ["RawNode", "Ready", "Status", "Settings", "NotLeader", "ChangePending", "COMMAND_MAX"]
+__all__ += ["COMMITTED", "INDETERMINATE", "NO_LEADER", "BUSY"]  # result codes
+__all__ += ["FOLLOWER", "PRE_CANDIDATE", "CANDIDATE", "LEADER"]  # roles in Raft
+__all__ += ["VOTER", "LEARNER", "REMOVED"]  # roles in a configuration
+
+
+def __getattr__(name: str) -> object:
+    """Import a public name on first use, because the firmware needs only the other modules."""
+    if name in __all__:
+        for module in ("message", "settings", "wire", "membership", "core", "raw_node"):
+            found = __import__("raftnow.raft." + module, None, None, [name])
+            if hasattr(found, name):
+                return getattr(found, name)
+    try:
+        # After an AttributeError, MicroPython would not look for a submodule of this name.
+        return __import__("raftnow.raft." + name, None, None, [name])
+    except ImportError:
+        raise AttributeError("module 'raftnow.raft' has no attribute '%s'" % name)

@@ -4,8 +4,7 @@ This module exists for readers and type checkers, and is not part of the firmwar
 structural: implementations do not inherit from them.
 
 The core calls the `StateMachine` and the `Spool` directly, but never `Storage` or `Radio`. The
-driver calls those, in the order that `raft.core` prescribes. Raft's guarantees depend on the
-contracts below.
+firmware's driver calls those. Raft's guarantees depend on the contracts below.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -37,12 +36,33 @@ Key = int | str
 Value = int | float | bool | str | bytes
 
 
-class StateMachine(Protocol):
-    """The replicated state machine (§2), such as the key-value store in `firmware.store`.
+class SimpleStateMachine(Protocol):
+    """The replicated state machine (§2) of a `RawNode`.
 
-    It must be deterministic: the same commands in the same order give the same results, snapshots
-    and digests, on every node and with every firmware version. So it must not depend on clocks,
-    random numbers, files or dict order.
+    It must be deterministic: the same commands in the same order give the same outputs and the same
+    state on every node. So it must not depend on clocks, random numbers, files or dict order.
+    """
+
+    def apply(self, command: bytes, /) -> int | None:
+        """Apply a committed command, and return its output: a signed 32-bit integer, or None for 0.
+
+        It must not raise for any input: every node would crash at this entry, after every restart.
+        """
+        ...
+
+    def snapshot(self) -> bytes:
+        """Serialize the whole state into at most 60,000 bytes, without changing it (§7)."""
+        ...
+
+    def restore(self, data: bytes, /) -> None:
+        """Replace the whole state with a result of `snapshot`, perhaps from another node."""
+        ...
+
+
+class StateMachine(Protocol):
+    """The core's form of a `SimpleStateMachine`, such as the key-value store in `firmware.store`.
+
+    The same rules apply. It can also reject commands, and never needs a copy of its state.
     """
 
     output: int
@@ -53,8 +73,6 @@ class StateMachine(Protocol):
 
     def apply(self, command: bytes, /) -> int:
         """Apply a committed command. After a restart, those since the last snapshot are replayed.
-
-        It must not raise for any input: every node would crash at this entry, after every restart.
 
         Args:
             command: At most `raft.wire.ENTRY_MAX` bytes.
@@ -87,16 +105,6 @@ class StateMachine(Protocol):
         """
         ...
 
-    def digest(self) -> int:
-        """Hash the state, so that observers can detect nodes that have diverged.
-
-        The driver calls this after entries were applied, so it should be fast.
-
-        Returns:
-            An integer of 30 bits, the same for the same state.
-        """
-        ...
-
 
 class Readable(Protocol):
     """Snapshot data of `size` bytes: a `Snapshot`, or a `Spool`."""
@@ -121,6 +129,25 @@ class Spool(Readable, Protocol):
 
     def write(self, offset: int, data: Buffer, /) -> None:
         """Store `data` at `offset`, as far as space is reserved. Each byte is written only once."""
+        ...
+
+
+class Sealer(Protocol):
+    """What protects the frames of a `raft.wire.Codec`, such as a `SecretRing`."""
+
+    secret_number: int
+    """The number of the secret that seals outgoing frames."""
+
+    def has(self, secret_number: int, /) -> bool:
+        """Return True if frames with this secret number can be opened."""
+        ...
+
+    def seal(self, buf: bytearray | memoryview, end: int, /) -> None:
+        """Encrypt the whole blocks `buf[:end]` in place, and write their 8-byte tag after them."""
+        ...
+
+    def open(self, frame: Buffer, end: int, secret_number: int, /) -> memoryview | None:
+        """Return the plaintext of `frame[:end]`, or None if the tag after it is wrong."""
         ...
 
 

@@ -1,6 +1,5 @@
 """Consistency of the docs with the code: generated tables, rules, links and commands."""
 
-import doctest
 import html
 import pkgutil
 import re
@@ -11,7 +10,6 @@ import urllib.parse
 import pytest
 
 import raftnow
-from raftnow import raft
 from raftnow.collector import protocol
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
@@ -37,11 +35,6 @@ def test_the_generated_parts_are_up_to_date(path):
 def test_document_without_a_generated_section_is_rejected():
     with pytest.raises(ValueError, match="benchmarks.md has no part 'costs'"):
         tables.rewritten(tables.BENCHMARKS, "")
-
-
-def test_the_example_in_the_docstring_of_the_core_runs():
-    failed, attempted = doctest.testmod(raft)
-    assert attempted and not failed
 
 
 def test_rules_table_is_parsed():

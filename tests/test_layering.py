@@ -39,11 +39,12 @@ def test_board_modules_have_no_import_cycle():
     graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, with the cycle
 
 
-def test_boards_neither_have_nor_import_the_interfaces():
+@pytest.mark.parametrize("module", ["interfaces", "raw_node"])
+def test_boards_neither_have_nor_import_the_interfaces_or_the_library(module):
     assert "/raftnow/raft/core.py" in firmware_files()
-    assert "/raftnow/raft/interfaces.py" not in firmware_files()
+    assert "/raftnow/raft/%s.py" % module not in firmware_files()
     for path in BOARD_FILES:
-        assert "raftnow.raft.interfaces" not in runtime_imports(path.read_text()), path
+        assert "raftnow.raft." + module not in runtime_imports(path.read_text()), path
 
 
 def test_imports_for_type_checkers_are_not_runtime_imports():

@@ -44,7 +44,7 @@ def run_portable(folder, *names):
 
 @pytest.mark.parametrize("module", slow_except(set(MODULES) - SLOW, MODULES))
 def test_on_micropython(module, built):
-    done = run_portable(built, module)
+    done = run_portable(ROOT if module == "raft.test_raw_node" else built, module)  # not on boards
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"{MODULES[module]} passed, 0 failed" in done.stdout
 

@@ -19,7 +19,9 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
-HOST_ONLY = tuple(folder + "/interfaces.py" for folder in FOLDERS)  # only for type checkers
+# The interfaces are for type checkers, and RawNode is for users of the core as a library.
+HOST_ONLY = ("raft/raw_node.py", *(folder + "/interfaces.py" for folder in FOLDERS))
+_LIBRARY = "/raftnow/raft/__init__.py"  # it only exports RawNode, so a node gets an empty file
 
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an
 # invariant broken must restart, not carry on.
@@ -101,8 +103,8 @@ def inlined_sources(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
     Raises:
         ValueError: An inlined name is also a variable, an argument or the like.
     """
-    sources = tuple((path, file.read_bytes()) for path, file in firmware_files(root).items())
-    return dict(_inlined(sources))
+    sources = {path: file.read_bytes() for path, file in firmware_files(root).items()}
+    return dict(_inlined(tuple((sources | {_LIBRARY: b""}).items())))
 
 
 @functools.cache

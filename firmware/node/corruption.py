@@ -71,7 +71,7 @@ class CorruptionCheck:
     def checkpoint(self) -> None:
         """Take a checkpoint at the applied index."""
         raft = self._raft
-        self.index, self.digest = raft.applied_index, raft.state_machine.digest()
+        self.index, self.digest = raft.applied_index, self._replica.state_machine.digest()
         self._digests.clear()
         self._told.clear()
         self._digests[raft.identity] = self.digest

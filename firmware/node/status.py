@@ -33,7 +33,7 @@ class Status:
         raft = self._raft
         if self._digest_index != raft.applied_index:
             self._digest_index = raft.applied_index
-            self._digest = raft.state_machine.digest()
+            self._digest = self._replica.state_machine.digest()
         return self._digest
 
     def uptime_s(self, now_ms: int) -> int:

@@ -132,7 +132,7 @@ class _Trusted(SecretRing):
         return True
 
     def open(self, frame, end, secret_number):
-        return bytearray(frame[:end])
+        return memoryview(bytearray(frame[:end]))
 
 
 class RecordingWriter:

@@ -231,6 +231,12 @@ def hardware_parts():
     }
 
 
+def raft_core_parts():
+    """Return {name: Markdown} for the generated part of docs/how-to/raft-core.md."""
+    example = (ROOT / "examples" / "host" / "five_integers.py").read_text()
+    return {"example": "```py\n%s```\n" % example}  # tests/test_raw_node.py runs it
+
+
 def _spans(numbers):
     """Return ascending `numbers` as a string like "0–3, 7"."""
     firsts = [number for number in numbers if number - 1 not in numbers]
@@ -255,6 +261,7 @@ DOCUMENTS = {
     TEACHING: teaching_tables,
     APP_ENVIRONMENT: lambda: app_environment_parts() | differences_parts(),
     _DOCS / "how-to" / "simulate-hardware.md": hardware_parts,
+    _DOCS / "how-to" / "raft-core.md": raft_core_parts,
     _DOCS / "README.md": contents_parts,
     _DECISIONS: decisions_parts,
 }

@@ -1,0 +1,408 @@
+"""`RawNode`: one Raft node for your own state machine, storage and network.
+
+It has the shape of `RawNode` in etcd-io/raft. It does no I/O, and reads no clock. The rules of Raft
+are in the other modules; this one only connects them. See docs/how-to/raft-core.md.
+"""
+
+from binascii import crc32
+from collections import namedtuple
+from hashlib import sha256
+from struct import pack
+
+from raftnow.raft import membership, wire
+from raftnow.raft import message as codes
+from raftnow.raft.core import NotLeader, Raft
+from raftnow.raft.message import Message
+from raftnow.raft.proposals import Proposals
+from raftnow.raft.reads import ReadQueue
+from raftnow.raft.settings import Settings
+from raftnow.raft.snapshot import Snapshot
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from raftnow.raft.interfaces import Buffer, Entry, SimpleStateMachine
+
+_INCARNATION = 1  # of every member, so a node that has lost its storage needs a new id
+_RETRY_MS = 10  # pending proposals and reads are ticked at least this often
+_STATE_MAX = 60_000  # with the members and the sessions, a snapshot stays below 2**16 bytes
+
+
+class Ready(namedtuple("Ready", "hard_state snapshot entries")):
+    """A record that must be durable before `RawNode.advance` is called (Figure 2).
+
+    Store the records in order, and pass them to the next `RawNode` as `restored`. They consist of
+    tuples, integers and bytes, and never change.
+
+    Attributes:
+        hard_state: (term, vote, epoch). The epoch counts the node's starts.
+        snapshot: (index, term, data), or None. A record with a snapshot replaces all earlier ones.
+        entries: (index, term, kind, data) for each new log entry. The first replaces the stored
+            entries from its index on.
+    """
+
+
+class Status(namedtuple("Status", "role term leader commit_index applied_index voters learners")):
+    """What a node knows about itself and its cluster. It may be out of date.
+
+    Attributes:
+        role: FOLLOWER, PRE_CANDIDATE, CANDIDATE or LEADER.
+        term: The current term.
+        leader: The id of that term's leader, or None if it is unknown.
+        commit_index: The highest log index that is known to be committed.
+        applied_index: The highest log index that has been applied.
+        voters: The ids of the voters in the newest configuration, committed or not (thesis 4.1).
+        learners: The ids of its learners.
+    """
+
+
+class RawNode:
+    """One member of a Raft cluster.
+
+    After one or more inputs, persist what `ready` returns, then send what `advance` returns. Any
+    input between those two calls raises RuntimeError. The class is not thread-safe.
+
+    Args:
+        node_id: This node's id, from 1 to 223.
+        voters: The ids of the cluster's first voters, at most seven. They must be the same on every
+            node and at every start, also on a node that joins later.
+        state_machine: An object in its initial state, with the methods `apply`, `snapshot` and
+            `restore` (`raft.interfaces.SimpleStateMachine`).
+        settings: Timing and limits. By default, `Settings()`.
+        random_below: Given n, returns a random integer from 0 to n - 1, for election timeouts. By
+            default, a pseudorandom sequence that differs between nodes, and between starts.
+        restored: The stored `Ready` records of this node, oldest first.
+
+    Raises:
+        ValueError: An id or the number of voters is out of range, or a record is missing.
+    """
+
+    def __init__(
+        self,
+        node_id: int,
+        voters: "Iterable[int]",
+        state_machine: "SimpleStateMachine",
+        settings: "Settings | None" = None,
+        random_below: "Callable[[int], int] | None" = None,
+        restored: "Iterable[Ready] | None" = None,
+    ) -> None:
+        (term, vote, epoch), snapshot, entries = _replay(restored or ())
+        epoch += 1  # so that no reply to an earlier start is taken for one to this start
+        initial = _first_configuration(node_id, set(voters))
+        self._raft = raft = Raft(
+            node_id,
+            _INCARNATION,
+            initial,
+            _StateMachineAdapter(state_machine),
+            _MemorySpool(),
+            settings or Settings(),
+            random_below or _Pseudorandom(node_id, epoch).below,
+            epoch,
+        )
+        raft.restore(term, vote, entries, snapshot)
+        raft.start(0)
+        self._proposals = Proposals(raft)
+        self._reads = ReadQueue(raft)
+        self._codec = wire.Codec(0, _Checksum(), node_id, _INCARNATION, epoch)
+        self._origin_ms: int | None = None  # the caller's time at which the core's clock is 0
+        self._is_epoch_saved = False
+        self._is_persisting = False  # True from a `Ready` until `advance`
+        self._needs_tick = True
+        # Callbacks wait here for the end of `advance`, so that they may call this node.
+        self._callbacks: list[Callable[[], object]] = []
+
+    # Input.
+
+    def step(self, frame: bytes, now_ms: int) -> None:
+        """Handle a frame from another node's `advance`. One that is damaged is dropped.
+
+        Args:
+            frame: The frame. Frames may be lost, duplicated, delayed and reordered.
+            now_ms: As for `tick`.
+        """
+        self._set_time(now_ms)
+        raft, message = self._raft, Message()
+        if self._codec.decode(frame, len(frame), message) is not None or message.src == raft.id:
+            return
+        raft.step(message, raft.now_ms)
+        if message.dst != raft.id:
+            return
+        if message.type == codes.FORWARD:
+            self._proposals.on_forward(message)
+        elif message.type == codes.READ:
+            self._reads.on_read(message)
+        elif message.type == codes.READ_INDEX:
+            self._reads.on_read_index(message)
+
+    def tick(self, now_ms: int) -> None:
+        """Run the timers. Call this at `deadline_ms`, or simply every few milliseconds.
+
+        Args:
+            now_ms: The time in milliseconds, on a monotonic clock with any origin.
+
+        Raises:
+            ValueError: The time has gone backwards.
+        """
+        self._set_time(now_ms)
+        self._needs_tick = False
+        self._proposals.tick()
+        self._raft.tick(self._raft.now_ms)
+
+    def propose(self, command: bytes, done: "Callable[[int, int], object] | None" = None) -> None:
+        """Replicate a command (§5.3). Any member may do so: a follower forwards it to the leader.
+
+        It is retried for `settings.proposal_ms`, also across elections, and is applied at most once
+        (thesis 6.3). Commands that are pending at the same time may be applied in any order.
+
+        Args:
+            command: The argument for every node's `state_machine.apply`, at most COMMAND_MAX bytes.
+            done: Called once, as `done(code, output)`. COMMITTED: this node has applied the
+                command, and `output` is what `apply` returned. INDETERMINATE: it has timed out, but
+                may be applied. NO_LEADER or BUSY: it will never be applied.
+
+        Raises:
+            TypeError: `command` is not bytes.
+            ValueError: It is too long.
+        """
+        if not isinstance(command, bytes):
+            raise TypeError("a command must be bytes: encode it first")
+        if len(command) > wire.COMMAND_MAX:
+            raise ValueError("a command has at most %d bytes: split it" % wire.COMMAND_MAX)
+        self._begin_input()
+        self._proposals.propose(command, lambda code, _, __, out: self._defer(done, code, out))
+
+    def read(self, done: "Callable[[int], object]") -> None:
+        """Begin a linearizable read (§8). Any member may do so.
+
+        Args:
+            done: Called once, as `done(code)`. COMMITTED: read the state machine now. It has every
+                command that was committed before this call. NO_LEADER or BUSY: try again.
+        """
+        self._begin_input()
+        self._reads.begin(lambda code: self._defer(done, code))
+
+    def change_member(self, node_id: int, role: int) -> None:
+        """As leader, begin to add, promote, demote or remove one member (thesis 4).
+
+        `status` shows the change at once, but it is lost if the next leader lacks it.
+
+        Args:
+            node_id: The member's id.
+            role: LEARNER, VOTER or REMOVED. A new member must begin as a learner (thesis 4.2.1).
+
+        Raises:
+            NotLeader: This node is not the leader.
+            ChangePending: An earlier change or a transfer is in progress. Retry later.
+            ValueError: The change is not allowed. The message says why.
+        """
+        self._begin_input()
+        raft = self._raft
+        if raft.role != codes.LEADER:
+            raise NotLeader()
+        if role not in (codes.LEARNER, codes.VOTER, codes.REMOVED):
+            raise ValueError("the role must be LEARNER, VOTER or REMOVED")
+        if role != codes.LEARNER or raft.configuration.role_of(node_id) != codes.REMOVED:
+            membership.change_role(raft, node_id, role)
+        elif raft.configuration.may_have_dropped(node_id):
+            raise ValueError("a cluster can use only %d ids in its life" % membership.MEMBERS_MAX)
+        else:
+            membership.change(raft, node_id, _INCARNATION, role, chip=0)
+
+    def transfer(self, node_id: int) -> None:
+        """As leader, begin to transfer the leadership (thesis 3.10). `status` shows if it works.
+
+        Raises:
+            NotLeader: This node is not the leader.
+            ValueError: `node_id` is not the id of another voter.
+        """
+        self._begin_input()
+        self._raft.transfer(node_id)
+
+    # Output.
+
+    def ready(self) -> Ready | None:
+        """Return the record that must be persisted before `advance`, or None if there is none."""
+        raft = self._raft
+        changes = raft.ready()
+        if changes is None and self._is_epoch_saved:
+            return None
+        snapshot, first_index = None, raft.log.durable_index + 1
+        if changes is not None and changes.snapshot is not None:
+            packed = changes.snapshot
+            snapshot = packed.index, packed.term, bytes(packed.read(0, packed.size))
+            first_index = packed.index + 1
+        indexes = range(first_index, raft.log.last_index + 1)
+        entries = tuple((index,) + raft.log.entry(index) for index in indexes)
+        self._is_persisting = True
+        return Ready((raft.term, raft.vote, raft.epoch), snapshot, entries)
+
+    def advance(self) -> list[bytes]:
+        """Confirm that the last `Ready` is durable, apply committed commands, and call each `done`.
+
+        Returns:
+            Frames of at most 250 bytes. Send each of them to all other nodes.
+
+        Raises:
+            RuntimeError: There is something to persist, but `ready` was not called.
+        """
+        raft = self._raft
+        if self._is_persisting:
+            raft.saved()
+            self._is_persisting, self._is_epoch_saved = False, True
+        elif raft.ready() is not None or not self._is_epoch_saved:
+            raise RuntimeError("persist what ready() returns before you call advance()")
+        if raft.applied_index < raft.commit_index:
+            self._needs_tick = True  # a session may open, or a snapshot be taken
+        raft.apply(self._proposals.on_applied)
+        self._proposals.collect_results()
+        self._reads.tick()
+        frames = []
+        raft.send(lambda message: frames.append(self._encode(message)))
+        raft.send_chunks(lambda message: frames.append(self._encode(message)))
+        callbacks, self._callbacks = self._callbacks, []
+        for callback in callbacks:
+            callback()
+        return frames
+
+    def deadline_ms(self) -> int:
+        """Return the time at which to call `tick`, unless there is another input before."""
+        raft = self._raft
+        due_ms = raft.now_ms if self._needs_tick else raft.deadline_ms()
+        if self._proposals.has_pending() or self._reads.has_pending():
+            due_ms = min(due_ms, raft.now_ms + _RETRY_MS)
+        return (self._origin_ms or 0) + max(due_ms, raft.now_ms)
+
+    def status(self) -> Status:
+        """Return this node's view of the cluster."""
+        raft = self._raft
+        voters = tuple(map(codes.id_of, raft.configuration.voters))
+        learners = tuple(map(codes.id_of, raft.configuration.learners))
+        leader = None if raft.leader == codes.NOBODY else raft.leader
+        return Status(
+            raft.role, raft.term, leader, raft.commit_index, raft.applied_index, voters, learners
+        )
+
+    def _begin_input(self) -> None:
+        if self._is_persisting:
+            # `advance` would take the changes of this input for durable, too.
+            raise RuntimeError("call advance() after ready(), before the next input")
+        self._needs_tick = True
+
+    def _set_time(self, now_ms: int) -> None:
+        self._begin_input()
+        if not isinstance(now_ms, int):
+            raise TypeError("now_ms must be an integer number of milliseconds")
+        if self._origin_ms is None:
+            self._origin_ms = now_ms
+        if now_ms - self._origin_ms < self._raft.now_ms:
+            raise ValueError("now_ms has gone backwards: use a monotonic clock that does not wrap")
+        self._raft.set_time(now_ms - self._origin_ms)
+
+    def _defer(self, done: "Callable[..., object] | None", *arguments: int) -> None:
+        if done is not None:
+            self._callbacks.append(lambda: done(*arguments))
+
+    def _encode(self, message: Message) -> bytes:
+        frame = bytearray(wire.FRAME_MAX)
+        length = self._codec.encode(message, frame)
+        if message.type == codes.APPEND:
+            self._raft.note_append_sent(message.seq)
+        return bytes(frame[:length])
+
+
+def _first_configuration(node_id: int, voters: set[int]) -> membership.Configuration:
+    if not 1 <= len(voters) <= membership.VOTERS_MAX:
+        raise ValueError("a cluster begins with 1 to %d voters" % membership.VOTERS_MAX)
+    if not all(codes.NOBODY < each < codes.FIRST_CLIENT_ID for each in voters | {node_id}):
+        raise ValueError("nodes have the ids 1 to %d" % (codes.FIRST_CLIENT_ID - 1))
+    return membership.Configuration([(voter, _INCARNATION, codes.VOTER, 0) for voter in voters])
+
+
+def _replay(records: "Iterable[Ready]") -> "tuple[tuple[int, ...], Snapshot | None, list[Entry]]":
+    """Return the hard state, the snapshot and the entries after it that `records` add up to."""
+    hard_state, snapshot, first_index, log = (0, codes.NOBODY, 0), None, 1, []
+    for record in records:
+        hard_state, new_snapshot, entries = record
+        if new_snapshot is not None:
+            index, term, data = new_snapshot
+            snapshot, first_index, log = Snapshot(index, term, [data]), index + 1, []
+        for index, term, kind, data in entries:
+            if not first_index <= index <= first_index + len(log):
+                raise ValueError("a record before log index %d is missing or out of order" % index)
+            log[index - first_index :] = [(term, kind, data)]
+    return hard_state, snapshot, log
+
+
+# What the core needs from its surroundings (`raft.interfaces`), in the simplest form.
+
+
+class _StateMachineAdapter:
+    """Presents a `SimpleStateMachine` as a `StateMachine`, and checks what it returns."""
+
+    def __init__(self, state_machine: "SimpleStateMachine") -> None:
+        for name in ("apply", "snapshot", "restore"):
+            if not hasattr(state_machine, name):
+                raise TypeError("the state machine needs a method %s()" % name)
+        self._state_machine = state_machine
+        self.output = 0
+
+    def apply(self, command: bytes) -> int:
+        output = self._state_machine.apply(command)
+        if output is not None and not (isinstance(output, int) and -(1 << 31) <= output < 1 << 31):
+            raise ValueError("apply() must return None or a signed 32-bit integer")
+        self.output = output or 0
+        return codes.COMMITTED
+
+    def snapshot_view(self) -> bytes:
+        data = self._state_machine.snapshot()
+        if not isinstance(data, bytes) or len(data) > _STATE_MAX:
+            raise ValueError("snapshot() must return bytes, at most %d" % _STATE_MAX)
+        return data
+
+    def restore(self, parts: "Iterable[Buffer]") -> None:
+        self._state_machine.restore(b"".join([bytes(part) for part in parts]))
+
+
+class _MemorySpool:
+    """A `Spool` in memory."""
+
+    def __init__(self) -> None:
+        self.reset(0)
+
+    def reset(self, size: int) -> None:
+        self.size = size
+        self._data = bytearray(size)
+
+    def write(self, offset: int, data: "Buffer") -> None:
+        self._data[offset : offset + len(data)] = data
+
+    def read(self, offset: int, size: int) -> bytearray:
+        return self._data[offset : offset + size]
+
+
+class _Checksum:
+    """A `Sealer` without a secret. Frames stay in clear, and their tag is a CRC-32."""
+
+    secret_number = 0
+
+    def has(self, secret_number: int) -> bool:
+        return secret_number == self.secret_number
+
+    def seal(self, buf: bytearray | memoryview, end: int) -> None:
+        buf[end : end + wire.TAG_SIZE] = pack("<Q", crc32(buf[:end]))
+
+    def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
+        is_intact = frame[end:] == pack("<Q", crc32(frame[:end]))
+        return memoryview(frame)[:end] if is_intact else None
+
+
+class _Pseudorandom:
+    """A sequence that depends only on the node and its epoch, so that a run can be repeated."""
+
+    def __init__(self, node_id: int, epoch: int) -> None:
+        self._state = pack("<BI", node_id, epoch)
+
+    def below(self, limit: int) -> int:
+        self._state = sha256(self._state).digest()
+        return int.from_bytes(self._state[:3], "little") % limit

@@ -1,0 +1,333 @@
+"""RawNode, through the names that `raftnow.raft` exports and nothing else."""
+
+from raftnow.raft import (
+    BUSY,
+    COMMAND_MAX,
+    COMMITTED,
+    INDETERMINATE,
+    LEADER,
+    LEARNER,
+    NO_LEADER,
+    REMOVED,
+    VOTER,
+    ChangePending,
+    NotLeader,
+    RawNode,
+    Settings,
+)
+from rigs.rng import Rng
+from tests.portable.network import raises
+
+
+class History:
+    """A state machine that lists its commands. The output of each is its position."""
+
+    def __init__(self):
+        self.commands = []
+
+    def apply(self, command):
+        self.commands.append(command.rstrip())
+        return len(self.commands)
+
+    def snapshot(self):
+        return b" ".join(self.commands)
+
+    def restore(self, data):
+        self.commands = data.split()
+
+
+class Cluster:
+    """Nodes that are ticked only at their deadlines, with their storage and their network."""
+
+    def __init__(self, ids=(1, 2, 3), voters=(1, 2, 3), seed=1, settings=None):
+        self.ids, self.voters, self.settings = ids, voters, settings
+        self.rng = Rng(seed)
+        self.now_ms = 1_000_000
+        self.nodes, self.histories = {}, {}  # of the nodes that are running
+        self.records = {node_id: [] for node_id in ids}
+        self.in_flight = []  # (time of arrival, receiver's id, frame)
+        for node_id in ids:
+            self.start(node_id)
+
+    def start(self, node_id):
+        history = self.histories[node_id] = History()
+        records = self.records[node_id]
+        self.nodes[node_id] = RawNode(node_id, self.voters, history, self.settings, None, records)
+
+    def leader(self):
+        return [node for node in self.nodes.values() if node.status().role == LEADER][0]
+
+    def run(self, duration_ms):
+        for _ in range(duration_ms // 5):
+            self.now_ms += 5
+            arrived = [each for each in self.in_flight if each[0] <= self.now_ms]
+            self.in_flight = [each for each in self.in_flight if each[0] > self.now_ms]
+            for node_id in sorted(self.nodes):
+                node = self.nodes[node_id]
+                for _, receiver, frame in arrived:
+                    if receiver == node_id:
+                        node.step(frame, self.now_ms)
+                if node.deadline_ms() <= self.now_ms:
+                    node.tick(self.now_ms)
+                    self.finish_step(node_id)
+
+    def finish_step(self, node_id):
+        self.persist(node_id)
+        for frame in self.nodes[node_id].advance():
+            for receiver in self.ids:
+                self.send(node_id, receiver, frame)
+
+    def persist(self, node_id):
+        record = self.nodes[node_id].ready()
+        if record is not None:
+            earlier = [] if record.snapshot else self.records[node_id]
+            self.records[node_id] = earlier + [record]
+
+    def send(self, sender, receiver, frame):
+        self.in_flight.append((self.now_ms, receiver, frame))
+
+
+class RandomRun(Cluster):
+    """Random requests under random faults. It checks all that a user of RawNode can observe."""
+
+    def __init__(self, seed):
+        settings = Settings(snapshot_entries=12, keep_entries=2, log_bytes=2048, promote_ms=4000)
+        super().__init__((1, 2, 3, 4, 5), (1, 2, 3), seed, settings)
+        self.is_faulty = True
+        self.isolated = []
+        self.leaders = {}  # {term: id}
+        self.longest = []  # the longest history of any node
+        self.results = {}  # {command: its code, or None while it is pending}
+        self.pending = {}  # {token of a request: the node that owes its result}
+        self.events = set()
+
+    def play(self, seconds):
+        for _ in range(50 * seconds):
+            self.act(self.rng.pick(self.ids))
+            self.run(20)
+        self.recover()
+        return self
+
+    def act(self, node_id):
+        rng = self.rng
+        if rng.one_in(60):
+            self.isolated = [each for each in self.ids if rng.one_in(4)]
+        if node_id not in self.nodes:
+            if rng.one_in(3):
+                self.start(node_id)
+        elif rng.one_in(4):
+            self.administer(self.nodes[node_id], rng.pick(self.ids))
+        elif rng.one_in(3):
+            self.read(node_id)
+        else:
+            self.propose(node_id)
+
+    def propose(self, node_id):
+        command, history = b"%d" % len(self.results), self.histories[node_id]
+        earlier = len(self.longest)
+
+        def done(code, output):
+            del self.pending[command]
+            self.results[command] = code
+            if code == COMMITTED:
+                assert output > earlier and history.commands[output - 1] == command
+
+        self.results[command], self.pending[command] = None, self.nodes[node_id]
+        padding = b" " * self.rng.number(0, COMMAND_MAX - len(command))
+        self.nodes[node_id].propose(command + padding, done)
+
+    def read(self, node_id):
+        token, history, earlier = object(), self.histories[node_id], len(self.longest)
+
+        def done(code):
+            del self.pending[token]
+            if code == COMMITTED:
+                assert len(history.commands) >= earlier, "a read is stale"
+                self.events.add("read")
+
+        self.pending[token] = self.nodes[node_id]
+        self.nodes[node_id].read(done)
+
+    def administer(self, node, other):
+        role = self.rng.pick((LEARNER, LEARNER, VOTER, VOTER, VOTER, VOTER, REMOVED, None))
+        try:
+            if role is None:
+                node.transfer(other)
+            else:
+                node.change_member(other, role)
+        except (NotLeader, ChangePending, ValueError):
+            return
+        self.events.add(
+            {LEARNER: "learner", VOTER: "voter", REMOVED: "removal"}.get(role, "transfer")
+        )
+
+    def finish_step(self, node_id):
+        if self.is_faulty and self.rng.one_in(300):
+            if self.rng.one_in(2):  # the crash comes after the write, but before the frames
+                self.persist(node_id)
+            del self.nodes[node_id]
+            self.events.add("crash")
+            return
+        super().finish_step(node_id)
+        self.check(node_id)
+
+    def send(self, sender, receiver, frame):
+        rng = self.rng
+        if not self.is_faulty:
+            super().send(sender, receiver, frame)
+        elif (sender in self.isolated) == (receiver in self.isolated):
+            for _ in range(rng.pick((0, 1, 1, 1, 1, 1, 1, 2))):
+                delay_ms = rng.below(1000 if rng.one_in(30) else 15)
+                copy = rng.damaged(frame) if rng.one_in(50) else frame
+                self.in_flight.append((self.now_ms + delay_ms, receiver, copy))
+
+    def check(self, node_id):
+        status, commands = self.nodes[node_id].status(), self.histories[node_id].commands
+        if status.leader is not None:
+            assert self.leaders.setdefault(status.term, status.leader) == status.leader
+        self.longest += commands[len(self.longest) :]
+        assert commands == self.longest[: len(commands)], "the state machines differ"
+
+    def recover(self):
+        """End the faults. Then every request must get its result, and every member catch up."""
+        self.is_faulty = False
+        for node_id in self.ids:
+            if node_id not in self.nodes:
+                self.start(node_id)
+        self.run(4000)
+        assert not any(node in self.nodes.values() for node in self.pending.values())
+        status = self.leader().status()
+        members = status.voters + status.learners
+        for node_id in members:
+            self.propose(node_id)
+        self.run(500)
+        assert all(self.histories[node_id].commands == self.longest for node_id in members)
+        for number in range(len(self.results) - len(members), len(self.results)):
+            assert self.results[b"%d" % number] == COMMITTED
+        copies = {COMMITTED: (1,), NO_LEADER: (0,), BUSY: (0,), INDETERMINATE: (0, 1), None: (0, 1)}
+        for command, code in self.results.items():
+            assert self.longest.count(command) in copies[code], (command, code)
+
+
+def test_guarantees_hold_under_random_faults():
+    assert len(RandomRun(seed=1).play(seconds=5).longest) > 20
+
+
+def test_sole_voter_keeps_its_state_in_the_records_since_its_last_snapshot():
+    cluster = Cluster(ids=[7], voters=[7])
+    for number in range(100):
+        cluster.nodes[7].propose(b"%d" % number)
+        cluster.run(20)
+    assert cluster.records[7][0].snapshot is not None
+    cluster.start(7)
+    cluster.run(500)
+    assert cluster.histories[7].commands == [b"%d" % number for number in range(100)]
+
+
+def test_restart_keeps_term_and_vote_and_begins_a_new_epoch():
+    cluster = Cluster()
+    cluster.run(500)
+    terms_and_votes = [cluster.records[node_id][-1].hard_state[:2] for node_id in cluster.ids]
+    assert all(term == 1 for term, _ in terms_and_votes)
+    assert sum(vote != 0 for _, vote in terms_and_votes) >= 2
+    for node_id, before in zip(cluster.ids, terms_and_votes):  # noqa: B905
+        cluster.start(node_id)
+        assert cluster.nodes[node_id].ready().hard_state == before + (2,)
+
+
+def test_frame_with_any_damaged_byte_is_dropped():
+    cluster = Cluster()
+    cluster.run(500)
+    cluster.leader().tick(cluster.now_ms + 100)
+    frame = cluster.leader().advance()[0]
+    node = RawNode(4, cluster.voters, History())
+    for at in range(len(frame)):
+        node.step(frame[:at] + bytes([frame[at] ^ 1]) + frame[at + 1 :], 0)
+        node.step(frame[:at], 0)
+    assert node.status().term == 0
+    node.step(frame, 0)
+    assert node.status().term == 1
+
+
+def test_new_node_joins_as_a_learner_and_can_then_vote_and_lead():
+    cluster = Cluster(ids=(1, 2, 3, 4))
+    cluster.run(500)
+    raises(NotLeader, cluster.nodes[4].change_member, 4, LEARNER)
+    raises(ValueError, cluster.leader().change_member, 4, VOTER)
+    raises(ValueError, cluster.leader().change_member, 4, "voter")
+    cluster.leader().change_member(4, LEARNER)
+    raises(ChangePending, cluster.leader().change_member, 4, VOTER)
+    cluster.run(500)
+    cluster.leader().change_member(4, VOTER)
+    cluster.run(500)
+    cluster.leader().transfer(4)
+    cluster.run(100)
+    assert cluster.nodes[1].status().leader == 4
+    assert cluster.nodes[1].status().voters == (1, 2, 3, 4)
+
+
+def test_id_beyond_the_capacity_of_a_configuration_is_rejected():
+    cluster = Cluster(ids=[1], voters=[1])
+    cluster.run(500)
+    for node_id in range(2, 23):
+        for role in (LEARNER, REMOVED):
+            cluster.leader().change_member(node_id, role)
+            cluster.run(10)
+    raises(ValueError, cluster.leader().change_member, 23, LEARNER)
+
+
+def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
+    cluster, codes = Cluster(), []
+    node = cluster.nodes[2]
+
+    def done(code, output=0):
+        codes.append(code)
+        if len(codes) < 6:
+            node.read(done) if len(codes) % 3 else node.propose(b"next", done)
+
+    node.propose(b"first", done)
+    cluster.run(1000)
+    assert codes == [COMMITTED] * 6
+    for _ in range(33):
+        node.propose(b"many", done)
+    assert codes[6:] == []
+    cluster.run(1000)
+    assert codes[6:] == [BUSY] + [COMMITTED] * 32
+
+
+def test_calls_in_the_wrong_order_raise():
+    node = RawNode(1, [1], History())
+    raises(RuntimeError, node.advance)
+    assert node.ready().hard_state == node.ready().hard_state == (0, 0, 1)
+    raises(RuntimeError, node.tick, 0)
+    raises(RuntimeError, node.step, b"", 0)
+    raises(RuntimeError, node.propose, b"")
+    raises(RuntimeError, node.read, print)
+    raises(RuntimeError, node.change_member, 2, LEARNER)
+    raises(RuntimeError, node.transfer, 2)
+    node.advance()
+    node.tick(0)
+    node.tick(1000)  # it votes for itself
+    raises(RuntimeError, node.advance)
+
+
+def test_invalid_arguments_raise():
+    for node_id, voters in ((0, [1]), (1, [1, 224]), (1, []), (1, range(1, 9))):
+        raises(ValueError, RawNode, node_id, voters, History())
+    raises(TypeError, RawNode, 1, [1], object())
+    without_first_entry = [((1, 0, 1), None, [(2, 1, 0, b"")])]
+    raises(ValueError, RawNode, 1, [1], History(), None, None, without_first_entry)
+    node = RawNode(1, [1], History())
+    raises(ValueError, node.propose, bytes(COMMAND_MAX + 1))
+    raises(TypeError, node.propose, "text")
+    raises(TypeError, node.tick, 0.5)
+    node.tick(10)
+    raises(ValueError, node.tick, 9)
+
+
+def test_invalid_results_of_the_state_machine_raise():
+    for method, result in (("apply", "text"), ("apply", 1 << 31), ("snapshot", bytes(60_001))):
+        cluster = Cluster(ids=[1], voters=[1], settings=Settings(snapshot_entries=3))
+        setattr(cluster.histories[1], method, lambda *_, result=result: result)
+        cluster.nodes[1].propose(b"command")
+        assert method in str(raises(ValueError, cluster.run, 1000))
