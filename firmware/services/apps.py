@@ -8,7 +8,7 @@ has all chunks (firmware.services.deploy). The app runner reads `running_app`, a
                                       -> give_up: a vote for a rollback
 
 Trial rule: a push begins ON_TRIAL, and only then can failures roll it back. The leader ends the
-trial after a fixed time, so it also ends if nodes sleep, are off, or keep failing.
+trial after a limited time, so it also ends if nodes sleep, are off, or keep failing.
 """
 
 from struct import pack
@@ -39,7 +39,8 @@ HEAD = "<IIIIIHB"
 _JOBS_MS = const(100)
 _RARELY_MS = const(5000)
 _REPORT_EVERY_MS = const(1000)
-_APP_TRIAL_MS = const(60_000)
+_APP_TRIAL_MS = const(60_000)  # if the leader's app is stable by then
+_APP_TRIAL_MAX_MS = const(125_000)  # an app that never gets stable has failed twice by then
 _SETTINGS_TRIAL_MS = const(5000)  # without a turn: by then, each node that is awake has had one
 # How long a node does not offer to lead after its app has blocked it: once, and again in that time.
 _BLOCKED_ONCE_MS = const(60_000)
@@ -336,7 +337,9 @@ class AppManager:
         trial = raft.term, metadata[APP], metadata[SETTINGS], metadata[TURN]
         if trial != self._trial:
             self._trial, self._trial_ms, self._failed_nodes = trial, now_ms, []
-        for field, trial_ms in (APP, _APP_TRIAL_MS), (SETTINGS, _SETTINGS_TRIAL_MS):
+        is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
+        app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
+        for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):
             is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & 0xFF
             if is_due and metadata[field + 1] & ON_TRIAL:
                 try:

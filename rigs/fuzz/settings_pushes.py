@@ -15,7 +15,7 @@ from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
 
 INVALID = {"txpower": 99}  # a node fails its trial with this at once
-_TRIAL_END_MS = 60_000 + LIVENESS_MS
+_TRIAL_END_MS = 125_000 + LIVENESS_MS
 
 
 def marks_of(revision: int) -> dict:

@@ -77,11 +77,23 @@ def go_back(world, number):
     assert world.run_until_true(lambda: running(world) == {number}, 5000)
 
 
-@pytest.mark.parametrize(("nodes", "seconds"), [(1, 0), (3, 0), (1, 55), (1, 62)])
-def test_app_that_fails_on_most_nodes_is_rolled_back_only_in_its_first_minute(nodes, seconds):
+@pytest.mark.parametrize(("nodes", "seconds"), [(1, 0), (3, 0), (1, 121), (1, 127)])
+def test_app_that_fails_on_most_nodes_is_rolled_back_only_in_its_trial(nodes, seconds):
+    """One that always fails after 59 s does so for the second time after two minutes."""
     world, old, new = with_two_apps(nodes)
     world.run(1000 * seconds)
-    assert fail_everywhere(world) == {old if seconds < 60 else new}
+    assert fail_everywhere(world) == {old if seconds < 125 else new}
+
+
+def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
+    world, _, new = with_two_apps(1)
+    apps = world.nodes[1].apps
+    world.run(60_000)
+    apps.mark_stable()
+    world.run(2000)
+    world.touch(1, lambda raft: apps.note_failure(raft.identity, new))
+    world.run(1000)
+    assert running(world) == {new}
 
 
 def test_trial_outlasts_a_power_cut_of_all_nodes():
