@@ -66,6 +66,16 @@ def test_leader_without_a_majority_steps_down_once_a_scan_must_have_ended():
     assert world.run_until_true(lambda: not world.leader(), 7000)
 
 
+def test_follower_of_a_leader_that_is_cut_off_during_a_scan_notices_it_within_4_s():
+    world = with_a_gateway(5)
+    world.set_router(0)
+    assert world.run_until_true(lambda: any(node.is_deaf() for node in world.alive()), 15_000)
+    leader = world.leader()
+    follower = next(node for node in world.alive() if node.id != leader and not node.is_deaf())
+    world.partition([[leader, follower.id], sorted(set(world.nodes) - {leader, follower.id})])
+    assert world.run_until_true(lambda: not follower.running.replica.is_current(), 4000)
+
+
 def test_lock_fails_over_before_the_gateway_that_has_died_with_it():
     world = with_a_gateway()
     gateway = world.nodes[1].running.replica.metadata()[GATEWAY] & 0xFF
