@@ -248,7 +248,7 @@ class FuzzedWorld(AppWorld):
             self.at(self._draws.randrange(self.now_us, end_us), self._push_settings, node_id)
 
     def repair(self) -> None:
-        """Clear all faults. After the first phase, an app that blocks is one of them."""
+        """Clear all faults. After the first phase, an app that blocks or resets is one of them."""
         self._begin_outage("")
         super().repair()
         if not self._is_disturbed:
@@ -257,7 +257,7 @@ class FuzzedWorld(AppWorld):
         self.run(LIVENESS_MS)  # pending admin requests from the first phase finish
         # Nodes that block in turn can lack a quorum until their backoff has grown.
         for _ in range(_BLOCKED_PUSHES):
-            if any("blocks" in text for text in self._said.values()):
+            if any("blocks" in text or "reset" in text for text in self._said.values()):
                 self._push_app("good")
                 self.run(LIVENESS_MS)
 
