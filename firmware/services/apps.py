@@ -285,7 +285,8 @@ class AppManager:
     def activate(self, number: int, field: int = APP) -> None:
         """As leader, propose that all nodes switch to the app or the settings `number`.
 
-        Going back to the previous one begins no trial: nodes must not undo that decision.
+        Going back to the previous one begins no trial: nodes must not undo that decision. An app
+        that is failing here in its trial does not become the previous one.
 
         Raises:
             Busy: The change cannot be proposed now, or this node does not have the file. In that
@@ -294,9 +295,14 @@ class AppManager:
         if not self.deployment().holds(number):
             raise Busy()
         metadata = self._replica.metadata()
-        if number != metadata[field]:
-            trial = 0 if number == metadata[field + 1] % ON_TRIAL else ON_TRIAL
-            self._replica.set_metadata({field: number, field + 1: metadata[field] | trial})
+        current, previous = metadata[field : field + 2]
+        if number == current:
+            return
+        if number == previous % ON_TRIAL:
+            previous = current
+        elif not (field == APP and previous & ON_TRIAL and self._error):
+            previous = current | ON_TRIAL
+        self._replica.set_metadata({field: number, field + 1: previous})
 
     def note_failure(self, peer: int, number: int) -> None:
         """As leader, record that the app or the settings `number` fail on the node `peer`.

@@ -113,6 +113,14 @@ def test_learners_that_sleep_through_the_trial_do_not_prevent_a_rollback():
     assert fail_everywhere(world) == {old}
 
 
+def test_rollback_skips_an_app_that_was_replaced_while_it_failed_in_its_trial():
+    world, old, _ = with_two_apps(1)
+    world.touch(1, lambda _: world.nodes[1].apps.failed("app.py line 1: NameError: x"))
+    world.app(3)
+    world.run(1000)
+    assert running(world) != {old} == fail_everywhere(world)
+
+
 def test_nodes_do_not_undo_going_back():
     world, old, _ = with_two_apps()
     go_back(world, old)
