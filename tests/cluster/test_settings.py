@@ -4,6 +4,7 @@ import io
 
 import pytest
 
+from raftnow.firmware.storage import settings_files
 from raftnow.firmware.storage.settings_files import PUSHED, USB_ONLY, seal, unseal
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client import cluster_schema
@@ -125,6 +126,22 @@ def test_failure_of_one_node_is_reported(garden, monkeypatch):
     assert code == 1 and "failed on shed, so the nodes went back" in output
     assert garden.each("pushed") == [0, 0, 0]
     assert "a push has failed on shed" in garden.run_command("status")[1]
+
+
+@pytest.mark.slow
+def test_node_that_fails_after_the_trial_is_named_at_once(garden, monkeypatch):
+    world, merged = garden.world, settings_files._merged
+
+    def merged_badly(flashed, files, number):
+        is_bad = number and flashed["id"] == 3
+        return merged(flashed, files, number) | ({"txpower": 99} if is_bad else {})
+
+    monkeypatch.setattr(settings_files, "_merged", merged_badly)
+    monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.kill(3, 25))
+    garden.edit(lambda cluster: cluster.settings.update(led=4))
+    code, output = garden.push()
+    assert code == 1 and "failed on node 3, so only the others have them" in output
+    assert world.now_ms < 60_000
 
 
 def test_single_node_keeps_new_settings_only_if_the_host_reaches_it(monkeypatch):

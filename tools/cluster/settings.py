@@ -279,7 +279,8 @@ def _follow(
                 on_progress("%s restarts" % labels(cluster, [current.turn]))
                 progress_ms = link.now_ms()
             desired, turn = current.desired, current.turn
-            if not turn and voters <= answers.keys() and not _late(answers, answers, desired):
+            able = [node for node in answers if not 0 < desired == -answers[node].trial]
+            if not turn and voters <= answers.keys() and not _late(able, answers, desired):
                 break
         link.run(lambda: False, POLL_S / 4)
     failed = [node for node, report in reports.items() if report.trial == -number]
