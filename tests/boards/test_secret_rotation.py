@@ -57,7 +57,7 @@ def run_cli(demo, *words):
 
 def rotate_secret(demo, *ports, lost=()):
     words = [word for port in ports for word in ("--port", demo.boards.port(port))]
-    return run_cli(demo, "cluster", "rotate-secret", *words, *("--lost=%d" % n for n in lost))
+    return run_cli(demo, "cluster", "rotate-secret", *words, *("--lost=%s" % n for n in lost))
 
 
 def test_secret_is_rotated_without_downtime():
@@ -102,8 +102,13 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         own.save(file)
         assert run_cli(demo, "app", "push", tmp_path / "spy.py").exit_code == 0
         own.begin_secret_rotation()  # node 3 may have that secret too
+        own.boards[2].name, own.revision = (
+            "shed",
+            2**30 - 1,
+        )  # as after a push on top of the thief's
         own.save(file)
-        assert "new secret yet: 2," in str(rotate_secret(demo, "node1", lost=[3]).exception)
+        assert "new secret yet: 2," in str(rotate_secret(demo, "node1", lost=["shed"]).exception)
+        assert "leave out --lost" in rotate_secret(demo, "node2", lost=["shed"]).output
         time.sleep(5)  # the others would send their app
         done = rotate_secret(demo, "node2", "collector")
         assert done.exit_code == 0, done.exception

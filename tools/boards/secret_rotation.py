@@ -98,7 +98,8 @@ def _without(cluster: ClusterConfig, lost: Collection[int]) -> ClusterConfig:
     if cluster.next_secret:
         cluster = cluster.with_next_secret()
     cluster.begin_secret_rotation()
-    return replace(cluster.with_next_secret(), boards=kept, is_compromised=True)
+    # No board keeps pushed settings, so the revisions, which a thief can use up, begin again.
+    return replace(cluster.with_next_secret(), boards=kept, is_compromised=True, revision=0)
 
 
 def _lock_out(path, boards, on_progress):

@@ -196,7 +196,8 @@ def rotate_secret(
     try:
         lost_ids = [read_node(node, loaded.names) for node in lost or ()]
     except ValueError as error:
-        fail(error)
+        hint = ". To continue for a node that you have named before, leave out --lost"
+        fail(str(error) + (hint if loaded.is_compromised else ""))
     chosen = ports.choose(port, True, cluster)
     with ConsoleReporter() as reporter:
         run = module.Flasher(cluster, reporter)
