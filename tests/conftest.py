@@ -70,6 +70,13 @@ def own_demo(request, tmp_path_factory, monkeypatch):
             monkeypatch.setattr("raftnow.tools.%s.CLUSTER_FILE" % module, file)
 
 
+@pytest.fixture(autouse=True)
+def short_waits(request, monkeypatch):
+    """Let a fast test fail quickly."""
+    if not request.node.get_closest_marker("slow"):
+        monkeypatch.setattr("tests.waiting.CONDITION_S", 5)
+
+
 @pytest.fixture
 def simulated_time():
     """Run the test, and each Demo that it starts, in simulated time (rigs/clock.py)."""

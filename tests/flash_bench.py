@@ -104,6 +104,7 @@ class Bench:
     def __exit__(self, *_):
         for loader in self.loaders.values():
             loader.close()
+        self._door.shutdown(socket.SHUT_RDWR)  # unlike `close`, this ends `accept`
         self._door.close()
 
     def firmware(self, version=1):

@@ -7,18 +7,19 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 # Only a failing test waits this long.
-WAIT_S = 30  # in simulated time, for an operation that has a timeout of its own
-CONDITION_S = 5  # in simulated time. Pass a longer time where the product needs it
+WAIT_S = 30  # in simulated time
+CONDITION_S = WAIT_S  # the default of `wait_until`. In a fast test, tests/conftest.py shortens it
 REAL_WAIT_S = 120  # for a program with a clock of its own
 
 
 def wait_until(
     condition: Callable[[], object],
-    timeout_s: float = CONDITION_S,
+    timeout_s: float | None = None,
     step: Callable[[], object] = lambda: time.sleep(0.01),
 ) -> None:
     """Call `step` until `condition` is true. After `timeout_s`, fail with what it has seen."""
     __tracebackhide__ = True
+    timeout_s = timeout_s or CONDITION_S
     end_s = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < end_s, "after %g s: %s" % (timeout_s, explained(condition))

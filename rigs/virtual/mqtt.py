@@ -69,7 +69,11 @@ class Mosquitto:
 
     def start(self):
         self._process = subprocess.Popen(self._command, stderr=subprocess.DEVNULL)
-        until(lambda: not socket.socket().connect_ex(("127.0.0.1", self.port)))
+        until(self._is_listening)
+
+    def _is_listening(self) -> bool:
+        with socket.socket() as probe:
+            return not probe.connect_ex(("127.0.0.1", self.port))
 
     def kill(self):
         self._process.kill()

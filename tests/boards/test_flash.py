@@ -246,7 +246,8 @@ def mock():
 
     yield start
     for session in sessions:
-        session.__exit__(None, None, None)
+        with session.proc.stderr:
+            session.__exit__(None, None, None)
 
 
 class FakeReporter:
@@ -361,13 +362,17 @@ def test_failure_to_open_a_port_is_explained(monkeypatch, error_args, why):
 def test_unplugging_during_a_write_is_reported(small):
     from esp32_mock_bootloader.session import Session
 
-    with Session.foreground("esp32", exit_on_disconnect=False, timeout=None) as session:
+    with (
+        Session.foreground("esp32", exit_on_disconnect=False, timeout=None) as session,
+        session.proc.stderr,
+    ):
         loader = Chip(Port("/dev/ttyX", session.url))
+        connection = loader._esp._port._socket  # pyserial does not close it once it is broken
 
         def unplug(done, of):
             session.proc.kill()
 
-        with pytest.raises(BoardError, match="/dev/ttyX is gone: plug it in again"):
+        with connection, pytest.raises(BoardError, match="/dev/ttyX is gone: plug it in again"):
             loader.write(images.get(ESP32, small), False, unplug)
 
 

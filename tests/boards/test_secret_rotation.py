@@ -102,10 +102,8 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         own.save(file)
         assert run_cli(demo, "app", "push", tmp_path / "spy.py").exit_code == 0
         own.begin_secret_rotation()  # node 3 may have that secret too
-        own.boards[2].name, own.revision = (
-            "shed",
-            2**30 - 1,
-        )  # as after a push on top of the thief's
+        own.boards[2].name = "shed"
+        own.revision = 2**30 - 1  # as after a push on top of the thief's
         own.save(file)
         assert "new secret yet: 2," in str(rotate_secret(demo, "node1", lost=["shed"]).exception)
         assert "leave out --lost" in rotate_secret(demo, "node2", lost=["shed"]).output

@@ -3,7 +3,9 @@
 import json
 import select
 import socket
+from contextlib import closing
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,7 +24,7 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
     """Windows does not have it."""
     monkeypatch.delattr(select, "poll")
     with socket.create_server(("127.0.0.1", 0)) as server:
-        stream = SimulatedRouter(None).connect(*server.getsockname())
+        stream = SimulatedRouter(SimpleNamespace(stream=None)).connect(*server.getsockname())
         with server.accept()[0] as broker:
             wait_until(stream.is_open)
             assert stream.read() == b"" and stream.write(b"ping") == 4
@@ -40,8 +42,8 @@ def test_gateway_fails_over_when_the_active_one_loses_power(tmp_path):
         with (
             Demo(3, file=tmp_path / "cluster.toml", gateway=gateway) as demo,
             Link.to(demo.cluster) as link,
+            closing(MqttUser(broker, "demo")) as person,
         ):
-            person = MqttUser(broker, "demo")
             person.until(lambda: person.last("store/lamp") == "OFF")
             active = link.read(
                 link.wait_leader(REAL_WAIT_S), REAL_WAIT_S, STALE, GATEWAY_STATUS
@@ -62,8 +64,8 @@ def test_float_and_switch_flow_both_ways_without_configuration(tmp_path):
         with (
             Demo(3, file=tmp_path / "cluster.toml", gateway=broker.settings()) as demo,
             Link.to(demo.cluster) as link,
+            closing(MqttUser(broker, "demo")) as person,
         ):
-            person = MqttUser(broker, "demo")
 
             def is_set(key: str, value: float) -> bool:
                 person.process()  # keeps the connection alive

@@ -24,8 +24,9 @@ from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.world import example_app
+from tests import waiting
 from tests.demo_cluster import DemoCluster
-from tests.waiting import CONDITION_S, REAL_WAIT_S
+from tests.waiting import REAL_WAIT_S
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 
@@ -54,7 +55,7 @@ def seen(nodes, script, hints=(), **settings):
 
 
 async def until(pilot, condition):
-    end_s = time.monotonic() + CONDITION_S
+    end_s = time.monotonic() + waiting.CONDITION_S
     while not condition():
         assert time.monotonic() < end_s, "timed out:\n" + "\n".join(lines(pilot.app))
         await pilot.pause(0.05)
@@ -238,7 +239,8 @@ def test_closed_pipe_is_not_an_error(cluster_file):
     with Link.to(demo.cluster) as link:  # trigger another line, which has no reader
         leader = link.wait_leader(REAL_WAIT_S)
         SimulationControl(link).kill(leader)
-    assert (watching.wait(REAL_WAIT_S), watching.stderr.read()) == (0, b"")
+    with watching.stderr:
+        assert (watching.wait(REAL_WAIT_S), watching.stderr.read()) == (0, b"")
 
 
 def test_only_the_viewer_needs_qt():

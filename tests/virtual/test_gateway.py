@@ -1,5 +1,7 @@
 """The MQTT gateway on virtual boards, with a real broker."""
 
+from contextlib import closing
+
 import pytest
 
 from raftnow.firmware.node.admin import GATEWAY_STATUS
@@ -25,8 +27,8 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
     with (
         VirtualCluster("served", 3, gateway=gateway) as running,
         Link.to(running.cluster) as link,
+        closing(MqttUser(broker, "served")) as user,
     ):
-        user = MqttUser(broker, "served")
         user.until(lambda: user.last("store/lamp") == "OFF")
         assert user.last("online") == "online"
         user.want("lamp", "ON")
@@ -48,5 +50,5 @@ def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):
         broker.kill()
         until(lambda: "does not answer" in str(status.collect(running.cluster)["problems"]))
         broker.start()
-        user = MqttUser(broker, "served")
-        user.until(lambda: user.last("store/2") == "34")
+        with closing(MqttUser(broker, "served")) as user:
+            user.until(lambda: user.last("store/2") == "34")

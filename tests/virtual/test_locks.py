@@ -49,7 +49,14 @@ class Pumps(VirtualCluster):
     def __init__(self):
         super().__init__("test-locks", nodes=3, app=APP.format(version="first", output=OUTPUT))
         self.most_on = 0  # the most outputs that were ever on at once
-        Thread(target=self._count).start()
+        self._counting = Thread(target=self._count)
+        self._counting.start()
+
+    def __exit__(self, *_):
+        for name in self.boards.names:
+            self.boards.kill(name)
+        self._counting.join()
+        super().__exit__()
 
     def _count(self) -> None:
         while any(map(self.boards.pid, self.boards.names)):

@@ -128,7 +128,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     (site.folder / "main.py").write_text(FIRST)
     port = site.boards.directory / "node1" / "port"
     code, output = site.run("flash", "--port", port, "--app", site.folder / "main.py")
-    assert code == 0 and "it still runs that one: 'raftnow app push" in output, output
+    assert code == 0 and "that takes precedence: 'raftnow app push" in output, output
 
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):

@@ -1,6 +1,7 @@
 """`raftnow config push` on virtual boards with a collector. No test uses a serial port."""
 
 import json
+from contextlib import closing
 
 import pytest
 
@@ -50,7 +51,8 @@ def test_new_wifi_password_and_unit_take_effect(tmp_path, request):
                 ]
                 return [json.loads(each).get("unit_of_measurement") for each in sensors if each]
 
-            user.until(lambda: unit in units())
+            with closing(user):
+                user.until(lambda: unit in units())
 
         until(lambda: "rejects the password" in str(status.collect(running.cluster)["problems"]))
         code, output = push(running, gateway["wifi_password"], router["key"])

@@ -97,4 +97,7 @@ class SimulatedRouter:
     def connect(self, host, port, is_udp=False):
         if is_udp:
             raise OSError("simulated nodes have no Internet")
-        return HostStream(host, port)
+        if self._node.stream is not None:  # a power cut has left it open, as on a board
+            self._node.stream.close()
+        self._node.stream = HostStream(host, port)
+        return self._node.stream

@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from io import BytesIO
 from random import Random
+from typing import Any
 
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.storage.settings_files import give_up
@@ -62,6 +63,7 @@ class LiveNode(SimulatedNode):
         rtc: The RTC memory, which survives a reset.
         rtc_time: The RTC's time (FakeChip), which does too.
         platform: Runs the app.
+        stream: The gateway's latest HostStream to its broker, if any.
     """
 
     random_range = (0.0, 1.0)
@@ -69,6 +71,7 @@ class LiveNode(SimulatedNode):
     is_asleep = False
     woke_us = 0
     boot_message = ""
+    stream: Any = None
     _awake_us = 0  # the total before `woke_us`
     _is_awake = False
     _is_polled = False
@@ -265,9 +268,11 @@ class AppWorld(World):
             self.set_time(round(time.time()))
 
     def close(self) -> None:
-        """Drop all apps, which frees their event loops and threads."""
+        """Free the event loops and threads of all apps, and the gateways' sockets."""
         for node in self.nodes.values():
             node.platform.power_off()
+            if node.stream is not None:
+                node.stream.close()
 
     # Power
 
