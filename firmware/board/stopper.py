@@ -146,13 +146,14 @@ class Stopper:
         """Look at the heap if the app may have filled it since the last call, and tell if it has.
 
         Call this before the node allocates: its objects would spill into a new area, which could
-        then never be returned to Wi-Fi. Garbage alone leaves half of the reserve (`garbage_max`).
+        then never be returned to Wi-Fi. Garbage alone leaves the reserve, or else as much as the
+        collector's threshold (`garbage_max`).
         """
         now, asked = time.ticks_ms(), self._asked
         self._asked = now
         if time.ticks_diff(now, asked) < _FILLS_MS and time.ticks_diff(now, self._look) < 0:
             return False
-        spare_bytes = unused_heap() - RESERVE_BYTES // 2
+        spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
         self._look = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
         return spare_bytes < 0 or is_wifi_short()
 
