@@ -11,7 +11,8 @@ from hashlib import sha256
 from struct import unpack_from
 
 from raftnow.collector import protocol
-from raftnow.raft.message import APP_CHUNK, EVERYONE, FIRST_CLIENT_ID, HELLO, STATUS, const
+from raftnow.firmware.frame_types import APP_CHUNK, HELLO, STATUS
+from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, const
 from raftnow.raft.wire import COPY, DST_AT, HEADER_SIZE, SRC_AT, TAG_SIZE, TYPE_AT
 
 TYPE_CHECKING = False
@@ -53,7 +54,7 @@ class Collector:
     Args:
         radio: The radio.
         udp: A bound, non-blocking UDP socket.
-        discovery_key: The key from which datagram signatures are derived (raft.auth).
+        discovery_key: The key from which datagram signatures are derived (firmware.auth).
         clusters: The cluster hashes for which this collector answers a FIND.
         random_bytes: `random_bytes(n)` returns n random bytes.
         finder: A collector.finder.ChannelFinder, or None for a fixed channel.

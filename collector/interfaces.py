@@ -4,7 +4,7 @@ from typing import Any, Protocol
 
 
 class CollectorRadio(Protocol):
-    """A raft.interfaces.Radio that describes its frames: firmware.board.espnow.EspNowRadio."""
+    """A firmware.interfaces.Radio that describes its frames, such as EspNowRadio."""
 
     frame: bytearray
 

@@ -29,7 +29,7 @@ which its serial line had no room. Frames for a client are never dropped.
 
 from struct import pack, pack_into, unpack_from
 
-from raftnow.raft.auth import Authenticator, derive
+from raftnow.firmware.auth import Authenticator, derive
 from raftnow.raft.message import const
 from raftnow.raft.wire import FRAME_MAX, HEADER_SIZE, TAG_SIZE
 

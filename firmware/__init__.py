@@ -3,6 +3,8 @@
 Each row may import only the rows above it, and the core (`raft`). `make lint` enforces that.
 
     interfaces.py      what a node needs from its hardware and from a service; not on boards
+    frame_types.py     the frames that it adds to those of the core
+    auth.py            the encryption and authentication of all frames
     store/, storage/   the state machine; the journal and the files of apps
     config/            the board's settings
     node/              what a node needs to elect and commit; the only code that changes the core

@@ -1,5 +1,7 @@
 """The one function that builds a node: on a board, in the simulator and in tests."""
 
+from raftnow.firmware.auth import SecretRing, cluster_hash, network_name
+from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.airtime import Airtime
 from raftnow.firmware.node.corruption import CorruptionCheck
@@ -23,9 +25,7 @@ from raftnow.firmware.services.restarts import Restarts
 from raftnow.firmware.services.settings import SettingsManager
 from raftnow.firmware.services.time_of_day import TimeOfDay
 from raftnow.firmware.storage.journal import Journal
-from raftnow.raft.auth import SecretRing, cluster_hash, network_name
 from raftnow.raft.message import incarnation_of
-from raftnow.raft.wire import Codec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -7,9 +7,138 @@ protocols are structural, and complete: a node uses nothing that they do not dec
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
-from raftnow.raft.interfaces import Buffer, Radio, Spool
+from raftnow.raft.interfaces import Buffer, Entry, Spool
+from raftnow.raft.log import Log
 from raftnow.raft.membership import Configuration
 from raftnow.raft.settings import Settings
+from raftnow.raft.snapshot import Snapshot
+
+Key = int | str
+Value = int | float | bool | str | bytes
+
+
+class PersistentState(Protocol):
+    """The persistent state of Figure 2, as passed to `Raft.restore`."""
+
+    term: int
+    vote: int
+    """The identity that received the vote in `term`, or `NOBODY`."""
+    snapshot: Snapshot | None
+    entries: list[Entry]
+    """The entries after `snapshot`, or from index 1 if there is none."""
+    applied_index: int
+    """An index that was applied. `Raft.commit` restores the state up to there without a quorum."""
+
+
+class Storage(Protocol):
+    """Stable storage for term, vote, snapshot and log, such as `firmware.storage.journal.Journal`.
+
+    Writes may be buffered until `sync`. After a power cut, storage holds everything that was
+    synced, followed by a prefix of the later writes, each either complete or absent. If a method
+    raises, the node must restart without sending anything.
+    """
+
+    def recover(self) -> PersistentState:
+        """Load the stored state. Called once, before any write.
+
+        It must raise if synced data may have been lost: a node that has forgotten a vote or an ack
+        must not participate under its old identity.
+
+        Returns:
+            The stored state; term 0 and no entries if the storage is new.
+        """
+        ...
+
+    def hard_state(self, term: int, vote: int, /) -> None:
+        """Write the term and the vote, atomically (Figure 2).
+
+        Args:
+            term: The current term.
+            vote: The identity that received the vote in this term, or `NOBODY`.
+        """
+        ...
+
+    def entry(self, index: int, entry: Entry, applied_index: int, /) -> None:
+        """Write one entry, and delete all that were stored at `index` and after it (§5.3).
+
+        Args:
+            index: After the snapshot's index, and at most one more than the last stored index.
+            entry: The entry.
+            applied_index: As for `applied`, and below `index`.
+        """
+        ...
+
+    def applied(self, index: int, /) -> None:
+        """Write that the stored entries up to `index` are applied. Safety does not need this."""
+        ...
+
+    def snapshot(self, snapshot: Snapshot, /) -> None:
+        """Write a snapshot, which replaces the entries up to its index.
+
+        Later entries stay only if the stored entry at that index has the snapshot's term (Figure
+        13, steps 6 and 7).
+
+        Args:
+            snapshot: Newer than the stored one.
+        """
+        ...
+
+    def sync(self) -> None:
+        """Block until all earlier writes are durable. Then `Raft.saved` may be called."""
+        ...
+
+    def needs_compaction(self) -> bool:
+        """Return True if space must be reclaimed, so the driver must call `rewrite`."""
+        ...
+
+    def rewrite(
+        self, term: int, vote: int, snapshot: Snapshot, log: Log, applied_index: int, /
+    ) -> None:
+        """Replace everything, atomically, and return only when that is durable.
+
+        Args:
+            term: The current term.
+            vote: As for `hard_state`.
+            snapshot: The newest snapshot; index 0 means that there is none.
+            log: Its entries after the snapshot are stored.
+            applied_index: As for `applied`.
+        """
+        ...
+
+
+class Radio(Protocol):
+    """A broadcast medium, such as `firmware.board.espnow.EspNowRadio`.
+
+    It may lose, duplicate, delay, reorder and corrupt frames, and deliver frames from unknown
+    senders. Each frame should reach all nodes in range, regardless of its destination, because
+    followers overhear acks.
+    """
+
+    frame: bytearray
+    """The buffer that holds the last received frame. Valid until the next `receive`."""
+
+    def receive(self) -> int:
+        """Move the next waiting frame into `frame`. It must neither block nor raise.
+
+        Returns:
+            The length of the frame in bytes, or 0 if none is waiting.
+        """
+        ...
+
+    def send(self, frame: memoryview | bytearray, /) -> object:
+        """Broadcast a frame, or drop it if sending would block. The core retransmits.
+
+        Args:
+            frame: At most `raft.wire.FRAME_MAX` bytes. The caller reuses the buffer afterwards.
+
+        Returns:
+            Anything. The driver does not depend on whether the frame was sent.
+        """
+        ...
+
+    def sleep_us(self, us: int, /) -> None:
+        """Wait for `us` microseconds, a few ms at most, so that a frame is sent in its slot."""
+        ...
 
 
 class Service(Protocol):

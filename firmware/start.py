@@ -18,6 +18,7 @@ _BOOT_MODULES = (
     "board.hardware",
     "config.values",
     "config",
+    "frame_types",
     "node.restore",
     "storage.reader",
 )

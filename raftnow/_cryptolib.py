@@ -1,4 +1,4 @@
-"""A CPython implementation of the subset of MicroPython's `cryptolib` that `raft.auth` uses.
+"""A CPython implementation of the subset of MicroPython's `cryptolib` that `firmware.auth` uses.
 
 AES comes from the `cryptography` package. Creating a cipher there is slower than encrypting a
 frame, so one ECB cipher is cached per key, and this module does the CBC chaining itself.

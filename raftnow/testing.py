@@ -24,12 +24,12 @@ from raftnow.firmware.api.runner import BLOCKED
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import check_unix_time
 from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.firmware.store.results import FULL, RESULT_TEXTS
 from raftnow.host_ui.client.cluster_config import check_names, check_size
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.client.time_of_day import encode_zone, zone_named
 from raftnow.raft.membership import VOTERS_MAX
-from raftnow.raft.message import COMMITTED, FULL
-from raftnow.raft.results import RESULT_TEXTS
+from raftnow.raft.message import COMMITTED
 from raftnow.tools.cluster.apps import sources
 from raftnow.tools.cluster.budget import WARNING, Footprint
 from raftnow.tools.demo.fake_chip import Blocked, Reset

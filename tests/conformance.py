@@ -7,10 +7,11 @@ a `return` whose value lacks a method of the protocol or has a different signatu
 from raftnow.firmware import interfaces
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.board.hardware import Board
+from raftnow.firmware.interfaces import Radio, Storage
 from raftnow.firmware.services.faults import FaultyRadio
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.raft.interfaces import Radio, StateMachine, Storage
+from raftnow.raft.interfaces import StateMachine
 
 
 def state_machine(implementation: KeyValueStore) -> StateMachine:

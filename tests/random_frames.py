@@ -1,8 +1,8 @@
 """Authentic frames with random content, built from the tables in raft.wire."""
 
+from raftnow.firmware.auth import SecretRing
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft import wire
-from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import COMMAND, NOOP, Message
 
 

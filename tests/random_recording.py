@@ -2,10 +2,11 @@
 
 from dataclasses import replace
 
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.frame_types import POLL, STATUS, Codec
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.recording import Note
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -14,13 +15,11 @@ from raftnow.raft.message import (
     FOLLOWER,
     GRANTED,
     NOOP,
-    POLL,
-    STATUS,
     SUCCESS,
     VOTE,
     VOTE_REQUEST,
 )
-from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.raft.wire import FRAME_MAX
 from rigs.rng import Rng
 from tests.portable.network import make_message
 from tests.random_frames import RandomFrames

@@ -16,12 +16,12 @@ import typer
 from typer.testing import CliRunner
 
 from raftnow.collector import protocol
+from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client import link
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
-from raftnow.raft.message import ADMIN_REQUEST
 from raftnow.tools.boards import images
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import apps, faults, store, view

@@ -16,18 +16,19 @@ from hypothesis import strategies as st
 
 from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
+from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import KeyValueStore, add_command, delete_command, set_command
+from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft import membership, wire
-from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, STATUS, VOTER, Message
-from raftnow.raft.results import RESULT_TEXTS
+from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, VOTER, Message
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.memory_storage import MemoryStorage
 from rigs.rng import Rng
@@ -69,7 +70,7 @@ def some_frame(draw, **given):
     kind = draw(st.sampled_from(sorted(TYPE_NAMES)))
     table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
     fields = {name: draw(given.get(name, number_of(code))) for name, code, _ in table}
-    longest = wire.COMMAND_MAX if kind in wire.WITH_ENTRIES + wire.WITH_BYTES else 4
+    longest = wire.COMMAND_MAX if kind in (*wire.WITH_ENTRIES, *wire.WITH_BYTES) else 4
     return FRAMES.made({"type": kind, **fields}, draw(st.binary(max_size=longest)))
 
 
@@ -89,7 +90,7 @@ def test_the_codec_survives_every_frame(frame):
         return
     writer = wire.Codec(reader.cluster, reader.secrets, message.src, message.incarnation)
     writer.epoch, writer.seq = message.epoch, message.seq - 1
-    writer.count = writer.discovery_count = message.count - 1
+    writer.count = writer.apart_count = message.count - 1
     buf = bytearray(wire.FRAME_MAX)
     length = writer.encode(message, buf)
     assert reader.decode(buf, length, again) is None

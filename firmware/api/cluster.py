@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     from typing import Any
 
     from raftnow.firmware.api.lock import Lock
+    from raftnow.firmware.interfaces import Key, Value
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.leases import Leases
     from raftnow.firmware.store.kvstore import KeyValueStore
-    from raftnow.raft.interfaces import Key, Value
 
 _JUMP_MS = const(1000)  # a larger step back means a new time base, not a synchronisation error
 

@@ -1,7 +1,7 @@
 """The exceptions of the public API, which users import from `raftnow`."""
 
+from raftnow.firmware.store.results import FULL, NOT_HELD, RESULT_TEXTS
 from raftnow.raft import message as codes
-from raftnow.raft.results import RESULT_TEXTS
 
 
 class Error(Exception):
@@ -44,8 +44,8 @@ def raise_unless_committed(code: int) -> None:
         kind, code = Indeterminate, codes.INDETERMINATE
     elif code == codes.NO_LEADER or code == codes.BUSY:
         kind = Unavailable
-    elif code == codes.NOT_HELD:
+    elif code == NOT_HELD:
         kind = LockLost
     else:
-        kind = StoreFull if code == codes.FULL else Rejected
+        kind = StoreFull if code == FULL else Rejected
     raise kind(RESULT_TEXTS[code].split(": ", 1)[1])  # the class says what the prefix does

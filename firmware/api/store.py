@@ -6,14 +6,15 @@ from raftnow.firmware.api.errors import raise_unless_committed
 from raftnow.firmware.api.watcher import Watcher
 from raftnow.firmware.store import kvstore
 from raftnow.firmware.store.encoding import encode_key, encode_prefix
-from raftnow.raft.message import MISMATCH, const
+from raftnow.firmware.store.results import MISMATCH
+from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import Any
 
-    from raftnow.raft.interfaces import Key, Value
+    from raftnow.firmware.interfaces import Key, Value
 
 _PAIRS_PER_TURN = const(16)  # decoding a full store at once would block the node
 

@@ -2,8 +2,8 @@
 
 from binascii import unhexlify
 
+from raftnow.firmware.auth import cluster_hash, network_name
 from raftnow.firmware.config.values import ConfigError, pop_choice, pop_int, pop_string
-from raftnow.raft.auth import cluster_hash, network_name
 from raftnow.raft.message import const
 
 _GENERATIONS = const(8)  # a cluster that was recovered more often needs a new collector config
@@ -20,7 +20,7 @@ class CollectorSettings:
         link: How the collector connects to the host: one of LINKS.
         ssid, password: The Wi-Fi network that it creates or joins.
         clusters: The hashes of the cluster's network names, oldest generation first.
-        discovery_key: 32 bytes, used to discover nodes and authenticate clients (raft.auth).
+        discovery_key: 32 bytes, used to discover nodes and authenticate clients (firmware.auth).
         secret_number: The number of the cluster secret (0..15).
         udp_host, udp_port: The address to listen on.
 

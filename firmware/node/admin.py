@@ -1,6 +1,6 @@
 """Codes used in admin requests (ADMIN_REQUEST), polls (POLL) and their results.
 
-The core's codec encodes these frames, but treats the codes as opaque. `firmware.node.requests`
+The codec encodes these frames, but treats the codes as opaque. `firmware.node.requests`
 handles them, and `host_ui.client.admin_names` describes them.
 """
 
@@ -41,7 +41,7 @@ ADMIN_RELIEVE = const(16)
 ADMIN_SET_TIME = const(17)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
-# codes in raft.message.
+# codes in raft.message and firmware.store.results.
 NOT_A_VOTER = const(26)
 BAD_ADMIN_REQUEST = const(27)
 BAD_CHANGE = const(29)

@@ -15,6 +15,7 @@ Replayed frames are dropped before they get here (firmware.node.peers), so a rep
 can neither count as a new node nor make the leader admit one.
 """
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node.peers import name_in
 from raftnow.firmware.node.replica import (
     FROM_CLIENTS,
@@ -86,7 +87,7 @@ class Joining:
         self._persistence = persistence
         self._on_peer = on_peer
         self.state = state
-        self.is_participating = state == codes.JOINED
+        self.is_participating = state == frame_types.JOINED
         self.chip = chip
         self._initial_states = {}  # {id: NEW or READY} of the other initial voters
         self._bootstrap_until_ms = 0
@@ -96,15 +97,15 @@ class Joining:
         self._retry_ms = 0  # replaces `_hello_at_ms` if a leader is in range
         self._ask_at_ms = 0
         self._admitted = {}  # leader only: {id: (assigned incarnation, node's epoch, our term)}
-        replica.route(codes.HELLO, FROM_NODES | FROM_CLIENTS, self.on_hello)
-        replica.route(codes.WELCOME, FROM_NODES, self._on_welcome)
+        replica.route(frame_types.HELLO, FROM_NODES | FROM_CLIENTS, self.on_hello)
+        replica.route(frame_types.WELCOME, FROM_NODES, self._on_welcome)
 
     def start(self, now_ms: int):
         """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""
         self._hello_at_ms = now_ms
-        if self.state == codes.LOST:
+        if self.state == frame_types.LOST:
             self._hello_at_ms += _LAST_MS  # only a leader can admit it
-        elif self.state == codes.JOINED:
+        elif self.state == frame_types.JOINED:
             self._peers.schedule_hello(now_ms)
             # Ask all voters, so that they are verified before an election.
             for peer in self.raft.configuration.voters:
@@ -121,12 +122,12 @@ class Joining:
         If all nodes of a large cluster verified each other, their HELLOs would overload it. So only
         the voters do, which then need no handshake for an election.
         """
-        if self.state == codes.LOST:
+        if self.state == frame_types.LOST:
             return message.type == codes.APPEND
         raft = self.raft
-        if message.type != codes.HELLO or raft.role == codes.LEADER:
+        if message.type != frame_types.HELLO or raft.role == codes.LEADER:
             return True
-        if message.state == codes.LOST:
+        if message.state == frame_types.LOST:
             return False
         voters, name = raft.configuration.voters, name_in(message)
         return (
@@ -142,7 +143,7 @@ class Joining:
 
     def on_unverified(self, message: "Message") -> None:
         """Count the HELLOs of other waiting nodes. A replay can only make us wait a second."""
-        if message.type == codes.HELLO and message.state == codes.LOST:
+        if message.type == frame_types.HELLO and message.state == frame_types.LOST:
             self._rivals = min(self._rivals + 1, _RIVALS_MAX)
 
     def on_leader(self):
@@ -160,24 +161,24 @@ class Joining:
         self._replica.schedule(self)
         is_from_leader = message.src == self.raft.leader
         self._clock.on_hello(message.time_ms, message.base_term, is_from_leader, now_ms)
-        if message.state != codes.LOST:  # otherwise the id may belong to another node
+        if message.state != frame_types.LOST:  # otherwise the id may belong to another node
             self._names[message.src] = name_in(message)
-        if self.state == codes.JOINED:
-            if message.state == codes.NEW or message.state == codes.READY:
+        if self.state == frame_types.JOINED:
+            if message.state == frame_types.NEW or message.state == frame_types.READY:
                 self._peers.answer(message, now_ms)
             if self.raft.role == codes.LEADER:
                 self._admit(message)
-        elif self.state != codes.LOST:
+        elif self.state != frame_types.LOST:
             self._on_bootstrap_hello(message, now_ms)
 
     def _on_welcome(self, message: "Message"):
         """Handle a WELCOME, in which the leader assigns this node a new identity."""
         if message.chip != self.chip:
             return
-        if self.state == codes.LOST or message.dst_incarnation > codes.incarnation_of(
+        if self.state == frame_types.LOST or message.dst_incarnation > codes.incarnation_of(
             self.raft.identity
         ):
-            self.state = codes.JOINED
+            self.state = frame_types.JOINED
             self._adopt(message.dst_incarnation)
 
     def _adopt(self, incarnation: int) -> None:
@@ -195,8 +196,8 @@ class Joining:
 
         Only a leader can decide which node keeps the id. Until there is one, neither may vote.
         """
-        if message.chip != self.chip and self.state == codes.NEW:
-            self.state = codes.LOST
+        if message.chip != self.chip and self.state == frame_types.NEW:
+            self.state = frame_types.LOST
 
     def tick(self, now_ms: int):
         """Run the timers, send a HELLO if one is due, and return the next deadline (ms)."""
@@ -208,9 +209,9 @@ class Joining:
             self._ask_at_ms = now_ms + _ASK_MS
             self._peers.ask(raft.unknown_peer, now_ms)
             raft.note_unknown_peer(codes.NOBODY)
-        if self.state == codes.READY:
+        if self.state == frame_types.READY:
             self._check_bootstrap(now_ms)
-        if self.state != codes.JOINED and now_ms >= self._hello_at_ms:
+        if self.state != frame_types.JOINED and now_ms >= self._hello_at_ms:
             self._repeat_hello(now_ms)
         if self._peers.due_ms is not None and now_ms >= self._peers.due_ms:
             self._send_hello(now_ms)
@@ -220,7 +221,7 @@ class Joining:
         """Announce that this node has yet to join, and decide when to do that again."""
         self._peers.schedule_hello(now_ms)
         random_below = self.raft.random_below
-        if self.state == codes.LOST:
+        if self.state == frame_types.LOST:
             # The leader admits one node at a time, so back off if others are waiting too.
             self._retry_ms = now_ms + _FIRST_MS + random_below(1 + _FIRST_MS * self._rivals)
             self._rivals //= 2
@@ -234,43 +235,45 @@ class Joining:
         due_ms = now_ms + IDLE_MS if self._peers.due_ms is None else self._peers.due_ms
         if self.raft.unknown_peer != codes.NOBODY:
             due_ms = min(due_ms, self._ask_at_ms)
-        if self.state == codes.READY:
+        if self.state == frame_types.READY:
             due_ms = min(due_ms, self._bootstrap_until_ms)
-        return due_ms if self.state == codes.JOINED else min(due_ms, self._hello_at_ms)
+        return due_ms if self.state == frame_types.JOINED else min(due_ms, self._hello_at_ms)
 
     # Bootstrapping.
 
     def _on_bootstrap_hello(self, message: "Message", now_ms: int):
         """Count the other new nodes while this node is bootstrapping."""
-        if message.state == codes.JOINED:
+        if message.state == frame_types.JOINED:
             # The cluster already exists, and may rely on votes that we have forgotten.
-            if self.state == codes.NEW:
-                self.state = codes.LOST
+            if self.state == frame_types.NEW:
+                self.state = frame_types.LOST
             return
         if message.sender not in self.raft.configuration.voters:
             return
         self.raft.chips[message.src] = message.chip
-        if message.state != codes.LOST:
+        if message.state != frame_types.LOST:
             self._initial_states[message.src] = message.state
         self._check_bootstrap(now_ms)
 
     def _check_bootstrap(self, now_ms: int):
         raft = self.raft
         initial = raft.configuration
-        if self.state == codes.NEW and len(self._initial_states) + 1 >= initial.majority:
-            self.state = codes.READY
+        if self.state == frame_types.NEW and len(self._initial_states) + 1 >= initial.majority:
+            self.state = frame_types.READY
             self._peers.schedule_hello(now_ms)
             self._bootstrap_until_ms = now_ms + raft.settings.bootstrap_ms
             self._adopt(codes.incarnation_of(raft.identity))
             # Vote, but wait for the other nodes before campaigning: a node that starts after the
             # first election becomes LOST.
             raft.postpone_election(self._bootstrap_until_ms)
-        if self.state != codes.READY:
+        if self.state != frame_types.READY:
             return
         if raft.term or raft.log.last_index or now_ms >= self._bootstrap_until_ms:
-            self.state = codes.JOINED
-        elif list(self._initial_states.values()).count(codes.READY) + 1 == len(initial.voters):
-            self.state = codes.JOINED
+            self.state = frame_types.JOINED
+        elif list(self._initial_states.values()).count(frame_types.READY) + 1 == len(
+            initial.voters
+        ):
+            self.state = frame_types.JOINED
             raft.postpone_election(now_ms)
             self._peers.schedule_hello(now_ms)
 
@@ -283,8 +286,8 @@ class Joining:
         incarnation, role, chip = raft.configuration.find(member)
         try:
             if (
-                message.state == codes.LOST
-                or message.state == codes.JOINED
+                message.state == frame_types.LOST
+                or message.state == frame_types.JOINED
                 and (
                     message.incarnation < incarnation or raft.configuration.may_have_dropped(member)
                 )
@@ -292,7 +295,7 @@ class Joining:
                 if member != raft.id:
                     self._give_identity(message, incarnation, chip)
             elif (
-                message.state == codes.JOINED
+                message.state == frame_types.JOINED
                 and message.incarnation == incarnation
                 and role == codes.REMOVED
             ):
@@ -325,16 +328,16 @@ class Joining:
         raft = self.raft
         if raft.commit_index < raft.configuration_index:
             return
-        answer = raft.outbox.add(codes.WELCOME, message.src, raft.term)
+        answer = raft.outbox.add(frame_types.WELCOME, message.src, raft.term)
         answer.dst_incarnation = incarnation
         answer.chip = message.chip
 
     def _send_hello(self, now_ms: int):
         raft = self.raft
-        message = raft.outbox.add(codes.HELLO, codes.EVERYONE, raft.term)
+        message = raft.outbox.add(frame_types.HELLO, codes.EVERYONE, raft.term)
         message.state = self.state
-        if self.state == codes.JOINED and raft.term == 0 and raft.log.last_index == 0:
-            message.state = codes.READY
+        if self.state == frame_types.JOINED and raft.term == 0 and raft.log.last_index == 0:
+            message.state = frame_types.READY
         message.chip = self.chip
         message.bytes_max, message.election_min_ms, message.drift_percent = self._settings
         message.time_ms, message.base_term = self._clock.at(now_ms), self._clock.base_term

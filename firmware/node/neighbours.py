@@ -6,7 +6,8 @@ u16. A frame that arrives only through a relay node counts as missed.
 
 from struct import pack_into
 
-from raftnow.raft.message import ANNOUNCE, DISCOVER, const
+from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
+from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

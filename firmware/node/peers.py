@@ -30,6 +30,7 @@ an entry echoes no frame and is only a challenge; epoch 0 then matches any epoch
 
 from struct import pack, unpack_from
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.config.values import check_node_name
 from raftnow.raft import message as codes
 from raftnow.raft.membership import NODES_MAX
@@ -40,9 +41,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.firmware.frame_types import Codec
     from raftnow.raft.interfaces import Buffer
     from raftnow.raft.message import Message
-    from raftnow.raft.wire import Codec
 
 _ECHO = "<BHBBI"
 _ECHO_SIZE = const(9)
@@ -174,7 +175,7 @@ class Peers:
         if peer is not None and message.seq <= peer[_NEWEST_SEQ]:
             return "replay"
         clock_ms = self.codec.clock(now_ms)
-        has_echoes = message.type == codes.HELLO or message.type == codes.ANNOUNCE
+        has_echoes = message.type == frame_types.HELLO or message.type == frame_types.ANNOUNCE
         own_echo = find_echo(message, self.codec) if has_echoes else None
         if has_echoes:
             self._verify_by_echo(message, own_echo, now_ms)
@@ -185,7 +186,7 @@ class Peers:
             # Otherwise our last HELLO is still in flight.
             if is_asked and not 0 < seq < self._sent_seq:
                 self._echo(message, now_ms, False, is_fresh)
-        if is_fresh and message.type == codes.HELLO:
+        if is_fresh and message.type == frame_types.HELLO:
             self._repeat_questions(message, now_ms)
         if asks and not (is_fresh and _is_recent(peer, clock_ms)):
             self._echo(message, now_ms, True, False)

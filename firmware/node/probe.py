@@ -1,5 +1,6 @@
 """The check of a later generation (firmware.node.recovery), which is loaded when one is heard."""
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node.peers import Peers
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -46,7 +47,7 @@ class Probe:
         reason = self._codec.decode(self._radio.frame, length, message)
         if reason is not None or message.src >= codes.FIRST_CLIENT_ID:
             return NOTHING
-        if message.type == codes.HELLO and message.state != codes.JOINED:
+        if message.type == frame_types.HELLO and message.state != frame_types.JOINED:
             return NOTHING  # it may be probing, just as we are
         is_led = message.type in (codes.APPEND, codes.ACK)  # a far node hears only the acks
         if self._peers.drop_reason(message, now_ms) is None and is_led:
@@ -67,10 +68,10 @@ class Probe:
         codec, hello = self._codec, self._message
         if codec.clock(now_ms) >= EPOCH_MS:
             codec.begin_epoch(now_ms)
-        hello.type = codes.HELLO
+        hello.type = frame_types.HELLO
         hello.dst = codes.EVERYONE
         hello.term = 0
-        hello.state = codes.NEW
+        hello.state = frame_types.NEW
         hello.chip = self._chip
         hello.bytes_max = 0  # we need an answer, whatever our settings are
         self._peers.fill(hello, now_ms)

@@ -1,7 +1,7 @@
 """Disaster recovery: one node continues a cluster that has permanently lost its majority.
 
 `raftnow cluster recover` starts a new generation of the cluster, with a new network name
-(raft.auth.network_name). The surviving node keeps its log and is initially the only member. All
+(firmware.auth.network_name). The surviving node keeps its log and is initially the only member. All
 other nodes are admitted as learners, with identities that have never been used.
 
 The lost nodes may come back after all, and would continue the old generation. So every node listens
@@ -9,9 +9,10 @@ for later generations of its cluster. As soon as it has proof that one has a lea
 own data and joins that generation (docs/design/decisions/cluster-generations.md).
 """
 
-from raftnow.raft.auth import cluster_hash, network_name
+from raftnow.firmware.auth import cluster_hash, network_name
+from raftnow.firmware.frame_types import Codec
 from raftnow.raft.message import const
-from raftnow.raft.wire import Codec, cluster_of
+from raftnow.raft.wire import cluster_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -18,6 +18,7 @@ The bit COPY is not authenticated. It only decides when a node stops asking for 
 waits in an election, and what it reports about its links.
 """
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node.peers import find_echo
 from raftnow.raft import member_timers
 from raftnow.raft import message as codes
@@ -166,7 +167,7 @@ class Relay:
         kind = message.type
         if not self.is_copy:
             self._in_range |= self._census_bit(message.sender)
-        if kind == codes.RELAY_REQUEST:
+        if kind == frame_types.RELAY_REQUEST:
             self._on_request(message.via, now_ms)
         is_stuck = 0 < self._stuck_ms <= now_ms
         if is_stuck and kind == codes.VOTE_REQUEST and now_ms >= self._turn_ms:
@@ -190,7 +191,7 @@ class Relay:
                 message.flags |= codes.RELAYED
             elif self._choose_ms is not None and message.dst != raft.id:
                 self._consider(message, now_ms)
-        elif kind == codes.HELLO and message.src == raft.leader:
+        elif kind == frame_types.HELLO and message.src == raft.leader:
             self._on_leaders_hello(message)
         elif kind == codes.VOTE and self.is_copy:
             self._await_ms = now_ms + _NEED_BEATS * raft.settings.heartbeat_ms
@@ -268,7 +269,7 @@ class Relay:
     # The far node's side.
 
     def _note_original(self, kind: int, now_ms: int) -> None:
-        if kind == codes.HELLO:
+        if kind == frame_types.HELLO:
             self._hellos += 1
         elif kind == codes.APPEND:
             self._near_ms = now_ms
@@ -350,7 +351,7 @@ class Relay:
     def _ask(self, now_ms: int) -> None:
         raft = self._raft
         self._ask_ms = now_ms + _ASK_BEATS * raft.settings.heartbeat_ms
-        self._replica.send(codes.RELAY_REQUEST, codes.EVERYONE).via = self.via
+        self._replica.send(frame_types.RELAY_REQUEST, codes.EVERYONE).via = self.via
         self._on_request(self.via, now_ms)
 
     def _census_bit(self, sender: int) -> int:

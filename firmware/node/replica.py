@@ -5,6 +5,7 @@ call a method of `Replica`. It wakes the driver, whose next step persists and se
 a caller need not know whether it runs within a step or between two.
 """
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import FIRST_FOR_ANY_NODE
 from raftnow.firmware.node.cluster_clock import ClusterClock
 from raftnow.firmware.store.kvstore import KeyValueStore
@@ -235,7 +236,7 @@ class Replica:
             except (Busy, ValueError):
                 pass
         elif dst != NOBODY:
-            message = self.send(codes.ADMIN_REQUEST, dst)
+            message = self.send(frame_types.ADMIN_REQUEST, dst)
             message.request, message.operation, message.argument = 0, operation, argument
 
     # Reading the local state.

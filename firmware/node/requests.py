@@ -1,5 +1,7 @@
 """The requests that the core does not handle itself: polls, admin requests, commands and reads."""
 
+from raftnow.firmware import frame_types
+from raftnow.firmware.frame_types import STATUS_DATA_MAX
 from raftnow.firmware.node import admin, counts
 from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES
 from raftnow.firmware.store import pages
@@ -7,7 +9,6 @@ from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft import membership
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
-from raftnow.raft.wire import STATUS_DATA_MAX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -60,9 +61,9 @@ class Requests:
         replica.route(codes.READ, FROM_NODES, on_read)
         replica.route(codes.RENEW, FROM_NODES, on_read)
         replica.route(codes.READ_INDEX, FROM_NODES, replica.reads.on_read_index)
-        replica.route(codes.POLL, FROM_NODES | FROM_CLIENTS, self._on_poll)
-        replica.route(codes.ADMIN_REQUEST, FROM_NODES | FROM_CLIENTS, self._on_admin_request)
-        replica.route(codes.FAULT, FROM_CLIENTS, self._on_admin_request)
+        replica.route(frame_types.POLL, FROM_NODES | FROM_CLIENTS, self._on_poll)
+        replica.route(frame_types.ADMIN_REQUEST, FROM_NODES | FROM_CLIENTS, self._on_admin_request)
+        replica.route(frame_types.FAULT, FROM_CLIENTS, self._on_admin_request)
 
     def _on_forward(self, message: "Message") -> None:
         # A diverged node would report wrong results. The client then tries another node.
@@ -86,7 +87,7 @@ class Requests:
         requester = (message.src, message.incarnation, message.epoch, message.request)
         if requester == self._accepted:
             code = codes.ACCEPTED
-        elif message.type == codes.FAULT:
+        elif message.type == frame_types.FAULT:
             code = admin.NO_FAULTS if self.inject is None else self.inject(message)
         else:
             code = self._execute(message.operation, message.sender, message.argument)

@@ -1,5 +1,6 @@
 """The restart of a node: it reads its journal, decides who it is, and restores the core."""
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.raft import message as codes
@@ -42,7 +43,7 @@ def restore(
         epoch = _draw_epoch(hardware)
         nobody = Configuration()
         raft = Raft(config.id, 0, nobody, store, spool, settings, hardware.random_below, epoch)
-        return raft, codes.LOST, lost
+        return raft, frame_types.LOST, lost
 
     initial = config.initial_configuration
     incarnation, _, _ = initial.find(config.id)
@@ -63,7 +64,7 @@ def restore(
     raft.commit(stored.applied_index)
     if is_survivor:
         become_only_member(raft, journal, identity.chip)
-    return raft, codes.NEW if stored.identity is None else codes.JOINED, None
+    return raft, frame_types.NEW if stored.identity is None else frame_types.JOINED, None
 
 
 def _why_lost(

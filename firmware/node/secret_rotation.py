@@ -7,7 +7,7 @@ frames make the others do the same. The secret itself is never sent by radio.
 
 from binascii import crc32
 
-from raftnow.raft.auth import SecretRing
+from raftnow.firmware.auth import SecretRing
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -5,6 +5,7 @@
 So a handler sees only authentic, fresh messages, from senders that may send their type.
 """
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node import counts
 from raftnow.firmware.node.replica import FROM_NODES, IDLE_MS
 from raftnow.raft import message as codes
@@ -24,6 +25,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.firmware.frame_types import Codec
     from raftnow.firmware.interfaces import NodeRadio
     from raftnow.firmware.node.airtime import Airtime
     from raftnow.firmware.node.corruption import CorruptionCheck
@@ -38,7 +40,6 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.status import Status
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
-    from raftnow.raft.wire import Codec
 
 # The results of `read_frames`.
 NO_FRAME = const(0)
@@ -49,10 +50,10 @@ _FRAMES_PER_STEP = const(32)  # bounds how long incoming frames can delay a jour
 _TRANSFER_MS = const(60_000)  # at the end of an epoch, a leader waits this long for a successor
 # An overloaded node drops these frames unread, because their senders repeat them: the less urgent,
 # the sooner (docs/design/protocol.md, "Priorities"). The lags are in half heartbeat periods.
-_LAG_MAX = {codes.VOTE_REQUEST: 1, codes.HELLO: 3, codes.FORWARD: 4, codes.READ: 4}
+_LAG_MAX = {codes.VOTE_REQUEST: 1, frame_types.HELLO: 3, codes.FORWARD: 4, codes.READ: 4}
 _PACED = (codes.FORWARD, codes.READ)
 _LAG_PACED = const(2)
-_DISCOVERY = (codes.DISCOVER, codes.ANNOUNCE)
+_DISCOVERY = (frame_types.DISCOVER, frame_types.ANNOUNCE)
 _FOR_THE_CORE = (
     codes.APPEND,
     codes.ACK,
@@ -65,7 +66,7 @@ _FOR_THE_CORE = (
     codes.MEMBER_TIMERS,
 )
 # These need no handler, but count towards airtime. The relay sees its requests before any handler.
-_UNHANDLED = (codes.RESULT, codes.RELAY_REQUEST)
+_UNHANDLED = (codes.RESULT, frame_types.RELAY_REQUEST)
 
 
 class Transport:
@@ -193,7 +194,7 @@ class Transport:
         frames as too old.
         """
         lag = (now_ms - self._caught_up_ms) // self._stall_ms
-        if lag and kind == codes.HELLO:
+        if lag and kind == frame_types.HELLO:
             if self._is_bystander(sender_of(self.radio.frame), now_ms):
                 return True
         elif lag >= _LAG_PACED and kind in _PACED and self._raft.role == codes.LEADER:
@@ -226,7 +227,7 @@ class Transport:
             return False
         if message.src == self.codec.src:
             # A replay of our own frame, or a duplicate id.
-            if message.type == codes.HELLO:
+            if message.type == frame_types.HELLO:
                 self._joining.on_duplicate_id(message)
             self.drops["own"] += 1
             return False
@@ -256,7 +257,7 @@ class Transport:
 
     def _drop_reason(self, message: "Message", now_ms: int) -> str | None:
         """Return why an authentic frame is dropped (counts.TRANSPORT_DROP_REASONS), or None."""
-        if message.type == codes.HELLO and self._joining.has_other_settings(message):
+        if message.type == frame_types.HELLO and self._joining.has_other_settings(message):
             return "settings"  # so its sender is never verified, and all its frames are dropped
         due_ms = self.peers.due_ms
         must_verify = self.relay.is_needed or self._joining.must_verify(message)
@@ -271,7 +272,11 @@ class Transport:
         if self.on_accepted is not None:
             self.on_accepted(message)
         kind = message.type
-        if now_ms >= self.relay.alert_ms or kind == codes.RELAY_REQUEST or kind == codes.HELLO:
+        if (
+            now_ms >= self.relay.alert_ms
+            or kind == frame_types.RELAY_REQUEST
+            or kind == frame_types.HELLO
+        ):
             self.relay.on_frame(message, length, now_ms)
         self.airtime.used(length)
         if self._neighbours.is_listening:
@@ -279,7 +284,11 @@ class Transport:
         if message.dst != self.codec.src and message.dst != codes.EVERYONE:
             if kind != codes.ACK and kind != codes.SNAPSHOT:
                 return False
-        if self._joining.is_participating or kind == codes.HELLO or kind == codes.WELCOME:
+        if (
+            self._joining.is_participating
+            or kind == frame_types.HELLO
+            or kind == frame_types.WELCOME
+        ):
             self._raft.set_time(now_ms)
             handler(message)
             if self._needs_tick(kind):

@@ -13,7 +13,8 @@ trial after a limited time, so it also ends if nodes sleep, are off, or keep fai
 
 from struct import pack
 
-from raftnow.firmware import unload
+from raftnow.firmware import frame_types, unload
+from raftnow.firmware.frame_types import STATUS_DATA_MAX
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.metadata import APP, GATEWAY, ON_TRIAL, PREVIOUS_APP, SETTINGS, TURN
 from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES, METADATA
@@ -21,7 +22,6 @@ from raftnow.firmware.storage import nvs
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
-from raftnow.raft.wire import STATUS_DATA_MAX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -90,8 +90,8 @@ class AppManager:
         self._failed_nodes = []  # the nodes that have reported the app's failure in that time
         self._suited_ms = 0  # from when this node offers to relieve a leader
         self._asked = 0  # how often it has asked to be relieved itself
-        replica.route(codes.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
-        replica.route(codes.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
+        replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
+        replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
         replica.on_poll(admin.APP_STATUS, self.status)
         replica.on_admin(admin.ADMIN_RUN, lambda _, number: self.activate(number))
         replica.on_admin(admin.ADMIN_CONFIGURE, lambda _, number: self.activate(number, SETTINGS))

@@ -16,10 +16,11 @@ and report the collector's channel to the leader.
 If an app joins a router's network, the router determines the channel. The node then does not scan,
 and returns to the cluster's channel when the app has left the network.
 
-DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (raft.auth). So they must
-not verify a peer for other frames, and have a separate `Peers`.
+DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (firmware.auth). So they
+must not verify a peer for other frames, and have a separate `Peers`.
 """
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.node import admin, metadata
 from raftnow.firmware.node.peers import Peers, echo
@@ -32,10 +33,10 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.firmware.frame_types import Codec
     from raftnow.firmware.interfaces import NodeRadio, RaftView
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.message import Message
-    from raftnow.raft.wire import Codec
 
 _MOVE_MS = const(500)  # delay before switching, so that all nodes learn the new channel first
 _SKEW_MS = const(400)  # under load, nodes may learn it, and so switch, this far apart
@@ -107,8 +108,8 @@ class Channels:
         self._requested_channel = 0  # the channel to request from the leader, or 0
         self._report_until_ms = 0
         self._report_ms = 0
-        replica.route(codes.DISCOVER, FROM_NODES, self.on_frame)
-        replica.route(codes.ANNOUNCE, FROM_NODES, self.on_frame)
+        replica.route(frame_types.DISCOVER, FROM_NODES, self.on_frame)
+        replica.route(frame_types.ANNOUNCE, FROM_NODES, self.on_frame)
         replica.on_admin(admin.ADMIN_MOVE, self._on_move_request)
 
     def tick(self, now_ms: int):
@@ -126,7 +127,7 @@ class Channels:
         if self._next and now_ms >= self._move_ms:
             self._change_home(self._next, now_ms)
         if self._asked is not None and now_ms >= self._answer_ms:
-            self._send(codes.ANNOUNCE, self._asked)
+            self._send(frame_types.ANNOUNCE, self._asked)
             self._asked = None
         if self._requested_channel and now_ms >= self._report_ms:
             self._report(raft, now_ms)
@@ -223,7 +224,7 @@ class Channels:
         return pause_ms + self._raft.random_below(pause_ms // 4)
 
     def _discover(self, now_ms: int):
-        self._peers.fill(self._send(codes.DISCOVER, b""), now_ms)
+        self._peers.fill(self._send(frame_types.DISCOVER, b""), now_ms)
 
     def _send(self, kind: int, data: bytes):
         message = self._replica.send(kind, codes.EVERYONE)
@@ -240,7 +241,7 @@ class Channels:
         self._replica.schedule(self)
         if self._has_leader:
             self._learn(self._raft, now_ms)  # so that `_index` is up to date
-        if message.type == codes.DISCOVER:
+        if message.type == frame_types.DISCOVER:
             self._on_discover(message, now_ms)
         elif 1 <= message.channel <= CHANNELS:
             is_of_node = message.src != codes.NOBODY

@@ -19,6 +19,7 @@ deferred jobs (firmware.node.replica) write them. Further chunks are dropped, an
 
 from errno import EINVAL
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node.metadata import APP, ON_TRIAL, PREVIOUS_APP, PREVIOUS_SETTINGS, SETTINGS
 from raftnow.firmware.storage import app_files
 from raftnow.firmware.storage.base import FULL
@@ -244,7 +245,7 @@ class Deployment:
             others.remove(raft.identity)
         if others:
             peer = others[self._peer_position % len(others)]
-            request = self._replica.send(codes.CHUNK_REQUEST, codes.id_of(peer))
+            request = self._replica.send(frame_types.CHUNK_REQUEST, codes.id_of(peer))
             request.digest = number
             request.offset = offset
 
@@ -269,7 +270,7 @@ class Deployment:
         except app_files.READ_ERRORS:  # also raised if there is no such chunk
             return
         self._served_ms = now_ms
-        chunk = self._replica.send(codes.APP_CHUNK, codes.EVERYONE)
+        chunk = self._replica.send(frame_types.APP_CHUNK, codes.EVERYONE)
         chunk.digest = number
         chunk.total = app.total
         chunk.offset = message.offset

@@ -10,6 +10,7 @@ The payload of a FAULT (raft.wire) is: amount u16, duration in seconds u16, then
 
 from struct import pack, unpack_from
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node import admin
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -124,7 +125,7 @@ class FaultyRadio:
 
     def _is_received(self):
         kind, src = self.frame[TYPE_AT], self.frame[SRC_AT]
-        if src >= codes.FIRST_CLIENT_ID and kind in (codes.FAULT, codes.HELLO):
+        if src >= codes.FIRST_CLIENT_ID and kind in (frame_types.FAULT, frame_types.HELLO):
             return True
         for member in (src, codes.NOBODY):
             if self._is_lost(self._deaf.get(member)):
@@ -134,7 +135,10 @@ class FaultyRadio:
     def send(self, frame: "memoryview | bytearray"):
         """Send like `Radio.send`. A dropped frame is reported as sent."""
         kind, dst = frame[TYPE_AT], frame[DST_AT]
-        if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (codes.HELLO, codes.RESULT):
+        if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (
+            frame_types.HELLO,
+            codes.RESULT,
+        ):
             self._answered = self._next is not None and kind == codes.RESULT
         elif self._is_lost(self._mute):
             return True

@@ -20,6 +20,7 @@ from raftnow.firmware.node.metadata import EXTENSION
 from raftnow.firmware.node.replica import APPLIED, IDLE_MS, LEADER_CHANGE
 from raftnow.firmware.store import kvstore
 from raftnow.firmware.store.encoding import LOCK, OWNER_OF
+from raftnow.firmware.store.results import FULL
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
@@ -288,7 +289,7 @@ class Leases:
 
     def _on_result(self, code: int, index: int, term: int, output: int) -> None:
         self._is_proposing = False
-        if code == codes.FULL and self._acquiring is not None:
+        if code == FULL and self._acquiring is not None:
             self._acquiring.is_full = True
             self._acquiring.wake()
 

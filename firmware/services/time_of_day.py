@@ -21,6 +21,7 @@ Integers are big-endian, so settings can be compared as bytes.
 
 from struct import pack, unpack_from
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.replica import FROM_NODES, IDLE_MS
 from raftnow.raft import message as codes
@@ -30,10 +31,10 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.firmware.frame_types import Codec
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.node.status import Status
     from raftnow.raft.message import Message
-    from raftnow.raft.wire import Codec
 
 # The valid Unix times. Until 2055, they differ from all values of MicroPython's time.time().
 FIRST_S = const(1_735_689_600)  # 2025-01-01
@@ -85,7 +86,7 @@ class TimeOfDay:
         self._setting = b""  # empty while the time is unknown
         self._set_at_ms = 0  # when the setting was made, on this node's clock
         self._send_ms = 0
-        replica.route(codes.STATUS, FROM_NODES, self._on_status)
+        replica.route(frame_types.STATUS, FROM_NODES, self._on_status)
         replica.on_poll(admin.TIME, self._encode)
         replica.on_admin(admin.ADMIN_SET_TIME, self.set)
 

@@ -21,15 +21,14 @@ import errno
 import io
 from hashlib import sha256
 
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.storage.base import APP_FOLDER, FULL
-from raftnow.raft.message import APP_CHUNK, const
-from raftnow.raft.wire import BODY_MAX, BODY_SIZES
+from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Files
 
-APP_CHUNK_MAX = BODY_MAX - BODY_SIZES[APP_CHUNK]
 APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 FLASHED = "raftnow-app.bundle"  # the file of app 0

@@ -18,9 +18,9 @@ Boards load this module only at boot and for a client's poll, and then unload it
 import json
 from binascii import unhexlify
 
+from raftnow.firmware.auth import Authenticator, aes, derive
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.storage.base import APP_FOLDER
-from raftnow.raft.auth import Authenticator, aes, derive
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False

@@ -28,7 +28,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from raftnow.raft.interfaces import Key, Value
+    from raftnow.firmware.interfaces import Key, Value
 
     Bytes = bytes | bytearray | memoryview
 

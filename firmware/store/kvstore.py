@@ -50,17 +50,15 @@ from raftnow.firmware.store.encoding import (
     record_sizes,
     value_end,
 )
-from raftnow.raft.message import (
-    BAD_COMMAND,
-    COMMITTED,
+from raftnow.firmware.store.results import (
     FULL,
     MISMATCH,
     NOT_AN_INTEGER,
     NOT_HELD,
     NOT_OWNER,
     OVERFLOW,
-    const,
 )
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, const
 from raftnow.raft.wire import COMMAND_MAX
 
 TYPE_CHECKING = False
@@ -68,7 +66,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from typing import Any
 
-    from raftnow.raft.interfaces import Buffer, Key, Value
+    from raftnow.firmware.interfaces import Key, Value
+    from raftnow.raft.interfaces import Buffer
 
 SET = const(1)
 ADD = const(2)

@@ -10,9 +10,9 @@ copy is then the state of the range at one moment.
 
 from struct import pack, unpack_from
 
+from raftnow.firmware.frame_types import STATUS_DATA_MAX
 from raftnow.firmware.store.encoding import ABSENT
 from raftnow.raft.message import const
-from raftnow.raft.wire import STATUS_DATA_MAX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from raftnow.firmware.store.encoding import is_decimal
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from raftnow.raft.interfaces import Value
+    from raftnow.firmware.interfaces import Value
 
 HEX = "hex:"
 _TRUE = ("true", "on", "press")  # Home Assistant's buttons send PRESS

@@ -1,7 +1,7 @@
 """Human-readable descriptions of the codes in `firmware.node.admin`. Not loaded on boards."""
 
 from raftnow.firmware.node import admin
-from raftnow.raft.results import RESULT_TEXTS
+from raftnow.firmware.store.results import RESULT_TEXTS
 
 ADMIN_TEXTS = {
     admin.ADMIN_TRANSFER: "transfer leadership",

@@ -8,11 +8,12 @@ from struct import calcsize, unpack_from
 from typing import TYPE_CHECKING
 
 from raftnow.firmware.config.values import FAR
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.firmware.node.airtime import airtime_us
 from raftnow.firmware.services.apps import HEAD
 from raftnow.firmware.services.deploy import SPARE_KB
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, AppFile, AppFileSystem, count_chunks
+from raftnow.firmware.storage.app_files import AppFile, AppFileSystem, count_chunks
 from raftnow.host_ui.client.printing import node_label
 from raftnow.host_ui.client.requests import Reading
 from raftnow.raft.message import STALE

@@ -19,6 +19,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from raftnow.collector import protocol
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.frame_types import (
+    ANNOUNCE,
+    APP_CHUNK,
+    APP_CHUNK_MAX,
+    DISCOVER,
+    HELLO,
+    STATUS,
+    Codec,
+)
 from raftnow.firmware.node.admin import (
     ADMIN_CONFIGURE,
     ADMIN_RESTART,
@@ -30,7 +40,6 @@ from raftnow.firmware.node.admin import (
 from raftnow.firmware.node.peers import name_in
 from raftnow.firmware.services import faults
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX
 from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.commands import Commands
@@ -43,24 +52,18 @@ from raftnow.host_ui.client.reads import REACHABLE_MS, ClientReads
 from raftnow.host_ui.client.requests import Command, Reading, check_node
 from raftnow.host_ui.client.store_text import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.subscription import Subscription
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACK,
-    ANNOUNCE,
-    APP_CHUNK,
     APPEND,
-    DISCOVER,
     EPOCH_LIMIT,
     EVERYONE,
     FIRST_CLIENT_ID,
-    HELLO,
     LINEARIZABLE,
     NOBODY,
     RESULT,
-    STATUS,
     Message,
 )
-from raftnow.raft.wire import COPY, EPOCH_MS, FRAME_MAX, TAG_SIZE, Codec
+from raftnow.raft.wire import COPY, EPOCH_MS, FRAME_MAX, TAG_SIZE
 
 COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000

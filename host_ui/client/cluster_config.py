@@ -14,6 +14,7 @@ from hashlib import sha256
 import tomlkit
 
 from raftnow.collector.protocol import PORT
+from raftnow.firmware.auth import SecretRing, network_name
 from raftnow.firmware.config import ROLES, Config, ConfigError
 from raftnow.firmware.config.collector import LINKS
 from raftnow.firmware.config.values import FAST, check_node_name
@@ -24,7 +25,6 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.node_settings import digests
 from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
-from raftnow.raft.auth import SecretRing, network_name
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.settings import Settings
 
@@ -95,7 +95,7 @@ class ClusterConfig:
     timezone: str = ""  # an IANA name; empty for the zone of whichever host flashes a board
     host: str = "127.0.0.1"  # the collector's address; empty to discover it
     port: int = PORT
-    # Incremented each time the cluster is re-created (raft.auth.network_name).
+    # Incremented each time the cluster is re-created (firmware.auth.network_name).
     generation: int = 1
     revision: int = 0  # incremented by each push of the settings (firmware.storage.settings_files)
     faults: bool = False  # True if hosts may inject faults on the nodes

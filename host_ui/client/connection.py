@@ -21,7 +21,7 @@ from raftnow.host_ui.client.store_text import lock_holders, store_of
 from raftnow.raft.message import BUSY, LINEARIZABLE, NO_LEADER, REMOVED, STALE, VOTER
 
 if TYPE_CHECKING:
-    from raftnow.raft.interfaces import Key, Value
+    from raftnow.firmware.interfaces import Key, Value
 
 TICK_S = 0.01
 AGAIN_MS = 100  # minimum interval between retries, and between the reads that serve `watch`

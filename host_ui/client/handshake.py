@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from random import Random
 
+from raftnow.firmware.frame_types import HELLO, Codec
 from raftnow.firmware.node.peers import Peers
-from raftnow.raft.message import EVERYONE, HELLO, Message
-from raftnow.raft.wire import Codec
+from raftnow.raft.message import EVERYONE, Message
 
 
 class Handshake:

@@ -1,5 +1,6 @@
 """Display names of frame types and roles."""
 
+from raftnow.firmware import frame_types
 from raftnow.raft import message
 
 LAST_CLIENT_ID = message.EVERYONE - 1
@@ -11,25 +12,25 @@ TYPE_NAMES = {
     message.VOTE: "Vote",
     message.FORWARD: "Forward",
     message.RESULT: "Result",
-    message.POLL: "Poll",
-    message.STATUS: "Status",
+    frame_types.POLL: "Poll",
+    frame_types.STATUS: "Status",
     message.TIMEOUT_NOW: "TimeoutNow",
-    message.ADMIN_REQUEST: "AdminRequest",
+    frame_types.ADMIN_REQUEST: "AdminRequest",
     message.SNAPSHOT: "InstallSnapshot",
     message.SNAPSHOT_ACK: "SnapshotAck",
     message.READ: "Read",
     message.RENEW: "Renew",
     message.READ_INDEX: "ReadIndex",
-    message.HELLO: "Hello",
-    message.WELCOME: "Welcome",
+    frame_types.HELLO: "Hello",
+    frame_types.WELCOME: "Welcome",
     message.CATCH_UP: "CatchUp",
     message.MEMBER_TIMERS: "MemberTimers",
-    message.FAULT: "Fault",
-    message.RELAY_REQUEST: "RelayRequest",
-    message.DISCOVER: "Discover",
-    message.ANNOUNCE: "Announce",
-    message.APP_CHUNK: "AppChunk",
-    message.CHUNK_REQUEST: "ChunkRequest",
+    frame_types.FAULT: "Fault",
+    frame_types.RELAY_REQUEST: "RelayRequest",
+    frame_types.DISCOVER: "Discover",
+    frame_types.ANNOUNCE: "Announce",
+    frame_types.APP_CHUNK: "AppChunk",
+    frame_types.CHUNK_REQUEST: "ChunkRequest",
 }
 
 MEMBER_NAMES = ("removed", "learner", "voter")

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raftnow.firmware.config.values import FAR
+from raftnow.firmware.frame_types import POLL
 from raftnow.firmware.node.admin import (
     APP_STATUS,
     CORRUPTION,
@@ -41,7 +42,7 @@ from raftnow.host_ui.client.requests import (
 from raftnow.host_ui.client.store_text import contents, store_of
 from raftnow.host_ui.client.time_of_day import read_time
 from raftnow.raft.membership import decode
-from raftnow.raft.message import POLL, STALE, Message
+from raftnow.raft.message import STALE, Message
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250

@@ -1,8 +1,8 @@
 """This host's subscription to the frames that a collector receives (collector.protocol)."""
 
 from raftnow.collector import protocol
+from raftnow.firmware.auth import SecretRing
 from raftnow.host_ui.client import simulated
-from raftnow.raft.auth import SecretRing
 
 EVERY_MS = 1000
 FIRST_EVERY_MS = 50  # retry interval until the first response: the collector may be starting

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
+from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS, ALL_RESULT_TEXTS, PART_TEXTS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.names import ROLE_NAMES, TYPE_NAMES
@@ -10,13 +11,11 @@ from raftnow.host_ui.model.filter import Filter
 from raftnow.host_ui.model.timeline import History
 from raftnow.raft.message import (
     ACK,
-    ADMIN_REQUEST,
     APPEND,
     CATCH_UP,
     EVERYONE,
     FIRST_CLIENT_ID,
     GRANTED,
-    HELLO,
     NOBODY,
     PRE_VOTE,
     RESULT,

@@ -24,13 +24,13 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
 
+from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private
 from raftnow.host_ui.model.report import Report
-from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import Message
-from raftnow.raft.wire import Codec
 
 SUFFIX = ".raftlog"
 VERSION = "recording 3"

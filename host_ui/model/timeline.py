@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
@@ -32,7 +33,6 @@ from raftnow.host_ui.model.recording import (
 from raftnow.host_ui.model.report import Report
 from raftnow.host_ui.model.roles import Roles
 from raftnow.host_ui.model.series import Series
-from raftnow.raft.auth import cluster_hash
 from raftnow.raft.message import STALE
 
 KEEP_MS = 600_000

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, POLL, STATUS
 from raftnow.firmware.node.admin import STORE
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.store_text import entry_text
@@ -34,21 +35,17 @@ from raftnow.host_ui.model.alarms import (
 )
 from raftnow.raft.message import (
     ACK,
-    ANNOUNCE,
     APPEND,
     CATCH_UP,
     COMMITTED,
-    DISCOVER,
     FIRST_CLIENT_ID,
     GRANTED,
     LEADER,
     NOBODY,
-    POLL,
     PRE_VOTE,
     RESULT,
     SNAPSHOT,
     STALE,
-    STATUS,
     VOTE,
     VOTE_REQUEST,
     identity,

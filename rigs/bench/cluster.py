@@ -10,8 +10,9 @@ from statistics import median, quantiles
 from raftnow.firmware.config.values import FAR
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.results import FULL
 from raftnow.raft.membership import VOTERS_MAX
-from raftnow.raft.message import COMMITTED, FULL
+from raftnow.raft.message import COMMITTED
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.rates import MBITS, airtime_us
 from raftnow.tools.sim.timing import FLASH_MHZ, MHZ, Timing

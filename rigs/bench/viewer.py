@@ -4,8 +4,8 @@ from collections import deque
 from random import Random
 
 from raftnow.collector.bridge import Collector
+from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.host_ui.client.client import Client
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 

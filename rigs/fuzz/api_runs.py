@@ -42,6 +42,7 @@ from raftnow.firmware.api.errors import (
 from raftnow.firmware.node.cluster_clock import difference
 from raftnow.firmware.services.leases import MARGIN_MS
 from raftnow.firmware.store import kvstore
+from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import message as codes
 from raftnow.tools.demo.apps import Loop
@@ -73,7 +74,7 @@ _KEYS = _FIRST, _LAST, _SUM
 # `items` lets other tasks run between _FIRST and _LAST only if there are this many keys.
 _FILLERS = {_PREFIX + "f%d" % n: n for n in range(16)}
 # In this order, because StoreFull is a Rejected. The apps cause no other rejection.
-_CODES = {Unavailable: codes.NO_LEADER, StoreFull: codes.FULL, Rejected: codes.NOT_AN_INTEGER}
+_CODES = {Unavailable: codes.NO_LEADER, StoreFull: FULL, Rejected: NOT_AN_INTEGER}
 
 
 class _ApiApp:
@@ -191,9 +192,7 @@ class _ApiApp:
         except tuple(_CODES) as error:
             returned(_CODES[type(error)])
             raise
-        returned(
-            codes.MISMATCH if result is False else codes.COMMITTED, result if has_sum else None
-        )
+        returned(MISMATCH if result is False else codes.COMMITTED, result if has_sum else None)
         return result
 
     async def _read(self, key: str | None) -> dict:

@@ -13,11 +13,12 @@ import io
 from collections.abc import Callable, Iterator
 from random import Random
 
+from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.services.gateway import appointer, entities, gateway
 from raftnow.firmware.storage import nvs
-from raftnow.raft.message import ADMIN_REQUEST, FORWARD, LEADER
-from raftnow.raft.results import RESULT_TEXTS
+from raftnow.firmware.store.results import RESULT_TEXTS
+from raftnow.raft.message import FORWARD, LEADER
 from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.cluster.apps import pack
 from raftnow.tools.demo.gateway import gateway_settings

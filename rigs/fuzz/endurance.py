@@ -12,9 +12,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from raftnow.collector.finder import ChannelFinder
+from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.tools.sim.faults import demand, flood, jump_clock, settle
 from raftnow.tools.sim.workload import Workload

@@ -14,8 +14,8 @@ from random import Random
 from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.raft.message import BUSY, COMMITTED, id_of
-from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.sim.faults import LIVENESS_MS
 from raftnow.tools.sim.holders import Holder
 from raftnow.tools.sim.node import SimulatedNode

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from statistics import median_low
 from typing import Any, NamedTuple
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.api.runner import OUT_OF_MEMORY
 from raftnow.firmware.board.console import QUERY
 from raftnow.firmware.node.admin import LOGS
@@ -212,7 +213,7 @@ class _Life(Workload):
         """Ask for the output and the crash log in turn. A node may send a POLL, as clients do."""
 
         def poll(_) -> None:
-            message = peer.running.replica.send(codes.POLL, CHIP)
+            message = peer.running.replica.send(frame_types.POLL, CHIP)
             message.request, message.part = self._polls, LOGS
             message.level, message.offset = codes.STALE, 0
             message.data = struct.pack(QUERY, self._polls % 2, 0)
@@ -232,7 +233,7 @@ class _Life(Workload):
         if message is not None and message.type == codes.ACK:
             self._acked_index = message.applied_index
             self._lowest_kb = (message.heap >> 8) - 1
-        if message is not None and message.type == codes.STATUS and message.part == LOGS:
+        if message is not None and message.type == frame_types.STATUS and message.part == LOGS:
             self._has_sent_output |= b"---" in bytes(message.data)
         super()._from_chip(frame)
 
@@ -265,7 +266,7 @@ class _Life(Workload):
         self._on_progress("out of the leader's range")
         self._unheard = self._peer().raft.leader
         self._sent_types.clear()
-        yield lambda: codes.RELAY_REQUEST in self._sent_types
+        yield lambda: frame_types.RELAY_REQUEST in self._sent_types
         yield from self._pause(_LOAD_MS // 2)
         self._unheard = codes.NOBODY
 

@@ -17,10 +17,10 @@ from threading import Timer
 from raftnow.firmware.board.stream import Stream
 from raftnow.firmware.node.admin import GATEWAY_STATUS
 from raftnow.firmware.services.gateway.mqtt import STATE_OPTIONS, MqttClient
+from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.store_text import commands_of, parsed_command
 from raftnow.raft.message import APPEND, COMMITTED, STALE
-from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.build import DATA
 from raftnow.tools.demo.gateway import gateway_settings
 from rigs.virtual.cluster import VirtualCluster, free_port

@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.collector import protocol
+from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK, CHUNK_REQUEST, STATUS
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.firmware.services import deploy
@@ -11,7 +12,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus, Push
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.requests import DONE
-from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK, CHUNK_REQUEST, COMMITTED, STALE, STATUS
+from raftnow.raft.message import COMMITTED, STALE
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_storage import MemoryFiles
 from rigs.rng import Rng

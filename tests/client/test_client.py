@@ -5,7 +5,9 @@ import random
 import pytest
 
 from raftnow.collector import protocol
+from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.config.values import FAR
+from raftnow.firmware.frame_types import HELLO, POLL, STATUS, Codec
 from raftnow.firmware.node.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.node.airtime import airtime_us
 from raftnow.firmware.node.peers import echo, find_echo
@@ -16,7 +18,6 @@ from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.commands import RESEND_MS
 from raftnow.host_ui.client.names import LAST_CLIENT_ID
 from raftnow.host_ui.client.reads import TURNS
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACCEPTED,
     ACK,
@@ -27,19 +28,16 @@ from raftnow.raft.message import (
     EVERYONE,
     FIRST_CLIENT_ID,
     FORWARD,
-    HELLO,
     INDETERMINATE,
     NO_SESSION,
     OPEN_SESSION,
-    POLL,
     RESULT,
     SESSION_COMMAND,
     STALE,
-    STATUS,
     Message,
 )
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
-from raftnow.raft.wire import FRAME_MAX, TAG_SIZE, VERSION, Codec
+from raftnow.raft.wire import FRAME_MAX, TAG_SIZE, VERSION
 from tests.portable.network import holding, make_message
 
 NAME = "test"

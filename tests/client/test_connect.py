@@ -7,8 +7,9 @@ import runpy
 import pytest
 
 import raftnow
+from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.store.encoding import LOCK
-from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT, STATUS
+from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT
 from raftnow.raft.sessions import SESSIONS_MAX, client_name
 from raftnow.tools import connect
 from raftnow.tools.build import ROOT

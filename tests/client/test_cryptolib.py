@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.cmac import CMAC
 
 from raftnow._cryptolib import aes
-from raftnow.raft.auth import SecretRing
+from raftnow.firmware.auth import SecretRing
 from raftnow.raft.message import FORWARD
 
 KEY = b"0123456789abcdef"

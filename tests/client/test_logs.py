@@ -7,9 +7,9 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.firmware.board import crashes
+from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import LOGS
 from raftnow.host_ui.client import logs
-from raftnow.raft.message import STATUS
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.world import AppWorld
 from rigs.bench.printing import Follower

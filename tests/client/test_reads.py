@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from raftnow.firmware.frame_types import POLL, STATUS, STATUS_DATA_MAX
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import (
@@ -13,13 +14,13 @@ from raftnow.firmware.store.kvstore import (
     set_command,
     update_command,
 )
+from raftnow.firmware.store.results import FULL
 from raftnow.host_ui.client.client import COMMAND_TIMEOUT_MS
 from raftnow.host_ui.client.mirror import key_range
 from raftnow.host_ui.client.reads import RESEND_MS
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.store_text import contents, ephemeral_owners, lock_holders, store_of
-from raftnow.raft.message import ACK, COMMITTED, FULL, LINEARIZABLE, POLL, STALE, STATUS
-from raftnow.raft.wire import STATUS_DATA_MAX
+from raftnow.raft.message import ACK, COMMITTED, LINEARIZABLE, STALE
 from raftnow.tools.cluster import backup
 from tests.client.test_client import FakeNode, make_client, poll_in, sent
 from tests.demo_cluster import DemoCluster

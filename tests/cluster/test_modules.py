@@ -7,7 +7,8 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.firmware.board.files import Files
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, AppFileSystem
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.firmware.storage.app_files import AppFileSystem
 from raftnow.firmware.storage.app_files import load as open_app
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure

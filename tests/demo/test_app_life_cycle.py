@@ -13,11 +13,11 @@ from raftnow.firmware.api import runner
 from raftnow.firmware.api.cluster import count_calls
 from raftnow.firmware.api.runner import Run
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
+from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
 from raftnow.firmware.services.apps import AppManager
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus
-from raftnow.raft.message import APP_CHUNK, FIRST_CLIENT_ID
+from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools.cluster.apps import pack
 from raftnow.tools.demo.apps import SimulatedPlatform
 from rigs.fuzz.settings_pushes import push_settings, revision_of

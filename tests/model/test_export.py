@@ -5,14 +5,15 @@ import csv
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.model import export
 from raftnow.host_ui.model.recording import Note, Recording, RecordingWriter, header, pack
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import APPEND, COMMAND, NOOP
-from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS, Codec
+from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS
 from raftnow.tools.cli import main as cli
 from tests.portable.network import make_message
 from tests.random_recording import CLUSTER, SECRET, RandomRecording

@@ -2,12 +2,13 @@
 
 import pytest
 
+from raftnow.firmware.frame_types import HELLO
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.recording import Note, pack
 from raftnow.host_ui.model.timeline import Live
-from raftnow.raft.message import ACK, APPEND, HELLO, VOTE
+from raftnow.raft.message import ACK, APPEND, VOTE
 from raftnow.raft.wire import FIELDS
 from tests.portable.network import make_message
 from tests.random_recording import CLUSTER, RandomRecording

@@ -2,8 +2,9 @@
 
 import pytest
 
+from raftnow.firmware.frame_types import STATUS
 from raftnow.host_ui.model.logs import ObservedLog
-from raftnow.raft.message import ACK, FOLLOWER, STATUS, SUCCESS, VOTE_REQUEST
+from raftnow.raft.message import ACK, FOLLOWER, SUCCESS, VOTE_REQUEST
 from rigs.rng import Rng
 from tests.model.test_model import FrameSource
 

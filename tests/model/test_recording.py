@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import (
@@ -22,7 +23,6 @@ from raftnow.host_ui.model.recording import (
 )
 from raftnow.host_ui.model.timeline import Live, apply, load_history
 from raftnow.host_ui.watch import watch_lines
-from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from rigs.fuzz import campaign
 from tests.demo_cluster import DemoCluster

@@ -3,13 +3,14 @@
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.frame_types import POLL, STATUS, Codec
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import ReceivedFrame, decrypted_frame
 from raftnow.host_ui.model import trace_checker
 from raftnow.host_ui.model.alarms import PROPERTIES
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.trace_checker import TraceChecker
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -22,14 +23,12 @@ from raftnow.raft.message import (
     LEADER,
     LINEARIZABLE,
     NOOP,
-    POLL,
     PRE_VOTE,
     RESULT,
-    STATUS,
     VOTE,
     VOTE_REQUEST,
 )
-from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.cli.main import app
 from raftnow.tools.sim import checks
 from rigs.fuzz import campaign

@@ -3,9 +3,10 @@
 Runs on CPython and on MicroPython.
 """
 
+from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft.acks import reply_if_due
-from raftnow.raft.auth import SecretRing
 from raftnow.raft.core import Raft
 from raftnow.raft.membership import Configuration, change, change_role
 from raftnow.raft.message import (
@@ -28,7 +29,7 @@ from raftnow.raft.proposals import Proposals
 from raftnow.raft.reads import ReadQueue
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot
-from raftnow.raft.wire import FRAME_MAX, Codec
+from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.sim.memory_storage import MemorySpool
 
 SECRET = b"0123456789abcdef"

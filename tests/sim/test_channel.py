@@ -5,12 +5,12 @@ import os
 import pytest
 
 from raftnow.collector.finder import ChannelFinder
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.neighbours import Neighbours
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.counters import decode_neighbours as decode
-from raftnow.raft.auth import SecretRing, cluster_hash
-from raftnow.raft.message import ANNOUNCE, COMMITTED, DISCOVER, Message
-from raftnow.raft.wire import Codec
+from raftnow.raft.message import COMMITTED, Message
 from raftnow.tools.sim.world import CLUSTER, OUTSIDER, SECRET_HEX, World
 
 SECRET = bytes.fromhex(SECRET_HEX)

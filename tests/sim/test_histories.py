@@ -12,17 +12,9 @@ from raftnow.firmware.store.kvstore import (
     delete_command,
     set_command,
 )
+from raftnow.firmware.store.results import MISMATCH, NOT_AN_INTEGER
 from raftnow.host_ui.client.store_text import contents
-from raftnow.raft.message import (
-    BAD_COMMAND,
-    COMMITTED,
-    INDETERMINATE,
-    LEASE,
-    LINEARIZABLE,
-    MISMATCH,
-    NOT_AN_INTEGER,
-    STALE,
-)
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
 from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability, history_of
 from raftnow.tools.sim.linearizability import NotLinearizable, Read, check, execute

@@ -2,8 +2,9 @@
 
 import pytest
 
+from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.pacing import Pacing
-from raftnow.raft.message import ADMIN_REQUEST, COMMITTED
+from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster

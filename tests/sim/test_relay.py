@@ -4,17 +4,10 @@ from random import Random
 
 import pytest
 
+from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import original_of
-from raftnow.raft.message import (
-    COMMITTED,
-    HELLO,
-    LEARNER,
-    RELAY_REQUEST,
-    REMOVED,
-    VOTE,
-    VOTE_REQUEST,
-)
+from raftnow.raft.message import COMMITTED, LEARNER, REMOVED, VOTE, VOTE_REQUEST
 from raftnow.raft.wire import COPY
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World

@@ -10,15 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.message import (
-    ANNOUNCE,
-    COMMITTED,
-    DISCOVER,
-    FORWARD,
-    INDETERMINATE,
-    VOTE_REQUEST,
-)
+from raftnow.raft.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_REQUEST
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim import node as node_module
 from raftnow.tools.sim.faults import RandomFaults

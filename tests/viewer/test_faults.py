@@ -7,12 +7,12 @@ import pytest
 from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
 
+from raftnow.firmware import frame_types
 from raftnow.host_ui.client.faults import KINDS, POWER
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.viewer.keys import NODE
-from raftnow.raft import message as codes
 from tests.viewer.test_viewer import boxes, cluster, open_window  # noqa: F401
 
 
@@ -93,7 +93,7 @@ def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
 
 def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     for node in cluster.nodes.values():
-        node.driver.replica.client_routes[codes.FAULT].__self__.inject = None
+        node.driver.replica.client_routes[frame_types.FAULT].__self__.inject = None
     press(qtbot, window, "4P")
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
     matching_events = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731

@@ -12,6 +12,7 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QApplication, QMessageBox
 
 from raftnow.collector import protocol
+from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client import client as client_module
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -20,7 +21,6 @@ from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.status import StatusMonitor
 from raftnow.host_ui.viewer.tables import FACTS
 from raftnow.host_ui.viewer.window import Window
-from raftnow.raft.auth import cluster_hash
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.scenario import run_scenario
 from tests.demo_cluster import DemoCluster, is_forward

@@ -10,12 +10,13 @@ import pytest
 from raftnow.collector import protocol, serial
 from raftnow.collector.bridge import Collector
 from raftnow.collector.serial import unwrap, wrap
+from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.admin import ADMIN_MOVE
 from raftnow.host_ui.client import bridge
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.subscription import Subscription
-from raftnow.raft.auth import SecretRing
-from raftnow.raft.message import ADMIN_REQUEST, APPEND
+from raftnow.raft.message import APPEND
 from raftnow.tools.build import modules, start_files
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster, free_port

@@ -6,11 +6,11 @@ from hashlib import sha256
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.firmware.storage.app_files import number_of
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import ADMIN_REQUEST, APP_CHUNK
 from raftnow.tools.cli import apps
 from raftnow.tools.cli.main import app
 from raftnow.tools.cluster.apps import PackedApp

@@ -5,6 +5,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
+from raftnow.firmware.store.results import MISMATCH
 from raftnow.host_ui.client.faults import ADMIN_OPERATIONS
 from raftnow.host_ui.client.requests import (
     DONE,
@@ -13,7 +14,7 @@ from raftnow.host_ui.client.requests import (
     Command,
     Reading,
 )
-from raftnow.raft.message import COMMITTED, INDETERMINATE, MISMATCH, REJECTED, STALE
+from raftnow.raft.message import COMMITTED, INDETERMINATE, REJECTED, STALE
 from rigs import __main__ as rigs
 from rigs.virtual.soak import soak
 from rigs.virtual.soak.clients import Notes

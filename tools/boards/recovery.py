@@ -9,11 +9,12 @@ import json
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
+from raftnow.firmware.auth import cluster_hash, network_name
+from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.auth import cluster_hash, network_name
-from raftnow.raft.message import STALE, STATUS, VOTER
+from raftnow.raft.message import STALE, VOTER
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.provision import CONFIG, erase_integers
 

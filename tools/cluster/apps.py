@@ -4,7 +4,8 @@ import hashlib
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, APP_CHUNKS_MAX, number_of
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.firmware.storage.app_files import APP_CHUNKS_MAX, number_of
 from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link

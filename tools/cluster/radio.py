@@ -1,11 +1,12 @@
 """The `raftnow radio` report: link quality between nodes, channel utilization, and advice."""
 
 from raftnow.firmware.config.values import FARTHEST
+from raftnow.firmware.frame_types import RELAY_REQUEST
 from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.firmware.node.airtime import airtime_us
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import node_label
-from raftnow.raft.message import RELAY_REQUEST, STALE
+from raftnow.raft.message import STALE
 from raftnow.tools.cluster import table
 from raftnow.tools.sim.rates import MBITS, RATES
 

@@ -3,6 +3,7 @@
 import time
 from datetime import timedelta
 
+from raftnow.firmware.frame_types import HELLO, LOST
 from raftnow.firmware.node.admin import (
     APP_STATUS,
     GATEWAY_STATUS,
@@ -24,7 +25,7 @@ from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import APP_ERROR, LOW_MEMORY
 from raftnow.raft.membership import NODES_MAX
-from raftnow.raft.message import HELLO, LEADER, LINEARIZABLE, LOST, NOBODY, REMOVED, STALE
+from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE
 from raftnow.tools.cluster import table
 from raftnow.tools.cluster.settings import problems as settings_problems
 from raftnow.tools.cluster.settings import read_reports

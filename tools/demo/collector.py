@@ -5,9 +5,9 @@ import os
 from collections import deque
 
 from raftnow.collector.bridge import Collector
+from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.simulated import ACT, EVERY_MS, SimulationState
-from raftnow.raft.auth import cluster_hash
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.demo.world import LiveWorld
 

@@ -13,13 +13,14 @@ from random import Random
 from struct import pack
 from typing import Any, cast
 
+from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.firmware.node.replica import Replica
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX, number_of
+from raftnow.firmware.storage.app_files import number_of
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy
-from raftnow.raft.message import APP_CHUNK, COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, STALE, Message
+from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, STALE, Message
 from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.checks import Checks
 from raftnow.tools.sim.client import SimulatedClient

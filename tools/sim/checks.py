@@ -48,6 +48,7 @@ The checker sees all nodes at once and trusts none of them: it inspects the fram
 from collections import Counter, deque
 from math import inf
 
+from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
 from raftnow.firmware.node import metadata
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.client.store_text import contents
@@ -60,11 +61,9 @@ from raftnow.raft.message import (
     CONFIGURATION,
     FIRST_CLIENT_ID,
     GRANTED,
-    HELLO,
     METADATA,
     PRE_VOTE,
     REJECTED,
-    RELAY_REQUEST,
     SUCCESS,
     TRANSFER,
     VOTE,

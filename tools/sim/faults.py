@@ -9,12 +9,12 @@ from functools import partial
 from itertools import combinations
 from random import Random
 
+from raftnow.firmware.frame_types import HELLO
 from raftnow.raft.message import (
     CANDIDATE,
     COMMITTED,
     EVERYONE,
     FIRST_CLIENT_ID,
-    HELLO,
     LEARNER,
     LEASE,
     LINEARIZABLE,

@@ -34,22 +34,17 @@ from raftnow.firmware.store.kvstore import (
     OWNER_ID_AT,
     WITH_TTL,
 )
-from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_command
-from raftnow.raft.message import (
-    BAD_COMMAND,
-    COMMITTED,
+from raftnow.firmware.store.results import (
     FULL,
-    INDETERMINATE,
-    LEASE,
-    LINEARIZABLE,
     MISMATCH,
     NOT_AN_INTEGER,
     NOT_HELD,
     NOT_OWNER,
     OVERFLOW,
-    STALE,
+    RESULT_TEXTS,
 )
-from raftnow.raft.results import RESULT_TEXTS
+from raftnow.host_ui.client.store_text import command_text, decode_key, parsed_command
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
 
 Values = dict[Any, Any]  # the contents of a store
 # Only an applied write has one of these.
@@ -82,7 +77,7 @@ class Write:
 
     Attributes:
         returned_us: None if `code` is INDETERMINATE: the write may be applied at any later time.
-        code: The result code (raft/message.py).
+        code: The result code (firmware/store/results.py).
         index: The log index that the client was told, or 0. None if its API does not tell.
         value: The output that the client got, or None: the sum for an `add`, otherwise 0.
     """

@@ -11,10 +11,12 @@ from random import Random
 from typing import TypeVar
 
 from raftnow.firmware.assemble import assemble
+from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import Console
 from raftnow.firmware.board.housekeeping import RadioCheck, Watchdog
 from raftnow.firmware.config import Config
+from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
@@ -26,9 +28,8 @@ from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.apps import read_modules
 from raftnow.host_ui.client.client import original_of
-from raftnow.raft.auth import SecretRing, cluster_hash
 from raftnow.raft.message import COUNTER_LIMIT, NOBODY, Message, identity
-from raftnow.raft.wire import EPOCH_MS, FRAME_MAX, Codec
+from raftnow.raft.wire import EPOCH_MS, FRAME_MAX
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from raftnow.tools.sim.timed_files import TimedFiles
 from raftnow.tools.sim.timing import FlashTime, Processor, erased_partition

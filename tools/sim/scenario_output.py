@@ -3,6 +3,7 @@
 from abc import ABC, abstractmethod
 from itertools import groupby
 
+from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.host_ui.client.names import ROLE_NAMES, TYPE_NAMES
 from raftnow.host_ui.client.store_text import natural_order
 from raftnow.host_ui.model import frames
@@ -20,7 +21,6 @@ from raftnow.raft.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raftnow.raft.results import RESULT_TEXTS
 from raftnow.tools.sim.actions import Proposal
 from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.scenario_parser import CommandError, form

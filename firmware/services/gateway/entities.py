@@ -48,19 +48,18 @@ from raftnow.firmware.store.encoding import (
     is_decimal,
 )
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.firmware.store.text import HEX, format_text, parse_text
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
-from raftnow.raft.results import RESULT_TEXTS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Protocol
 
     from raftnow.firmware.config.gateway import GatewaySettings
-    from raftnow.firmware.interfaces import Stream
+    from raftnow.firmware.interfaces import Stream, Value
     from raftnow.firmware.node.replica import Replica
-    from raftnow.raft.interfaces import Value
 
     class _Writer(Protocol):
         """What a connection uses of the gateway's GatewayWriter."""

@@ -1,5 +1,6 @@
 """The corruption check (firmware.node.corruption), on three nodes."""
 
+from raftnow.firmware.frame_types import POLL
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.store.kvstore import set_command
@@ -8,7 +9,6 @@ from raftnow.raft.message import (
     LEARNER,
     LINEARIZABLE,
     OPEN_SESSION,
-    POLL,
     RESULT,
     SNAPSHOT,
     VOTER,

@@ -2,38 +2,34 @@
 
 from struct import calcsize
 
+from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, POLL, STATUS, Codec
 from raftnow.firmware.node.admin import ADMIN_TRANSFER, APP_STATUS, NEIGHBOURS, WEAR
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.services.apps import HEAD, AppManager
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.pages import PAGE_HEAD_SIZE
 from raftnow.host_ui.client.counters import decode_wear
-from raftnow.raft.auth import SecretRing
 from raftnow.raft.message import (
     ACCEPTED,
     ACK,
-    ADMIN_REQUEST,
     APPEND,
     COMMITTED,
     EVERYONE,
     FORWARD,
     GRANTED,
-    HELLO,
     LEADER,
     LEASE,
     NO_LEADER,
     NOOP,
     OPEN_SESSION,
-    POLL,
     READ,
     READ_INDEX,
     RESULT,
-    STATUS,
     TIMEOUT_NOW,
     VOTE,
 )
 from raftnow.raft.sessions import commands_entry
-from raftnow.raft.wire import Codec
 from tests.portable.network import holding, make_message, raises
 from tests.portable.testbed import CLIENT, CLIENT_ID, SECRET, Testbed, bootstrapped, running
 

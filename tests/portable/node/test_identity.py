@@ -1,5 +1,15 @@
 """Node identity rule: nodes that are new, have lost their flash, or are clones."""
 
+from raftnow.firmware.frame_types import (
+    ANNOUNCE,
+    DISCOVER,
+    HELLO,
+    JOINED,
+    LOST,
+    NEW,
+    RELAY_REQUEST,
+    WELCOME,
+)
 from raftnow.firmware.node.join import Joining
 from raftnow.firmware.node.peers import Peers
 from raftnow.firmware.node.persistence import Persistence
@@ -9,20 +19,12 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Raft
 from raftnow.raft.membership import MEMBERS_MAX, change, change_role
 from raftnow.raft.message import (
-    ANNOUNCE,
     COMMITTED,
-    DISCOVER,
     FIRST_CLIENT_ID,
-    HELLO,
-    JOINED,
     LEARNER,
-    LOST,
-    NEW,
     NOBODY,
-    RELAY_REQUEST,
     REMOVED,
     VOTER,
-    WELCOME,
     identity,
 )
 from raftnow.tools.sim.memory_storage import MemoryIdentity, MemoryStorage

@@ -1,10 +1,11 @@
 """Replay protection rule: a frame is accepted only once, and only while it is fresh."""
 
+from raftnow.firmware.frame_types import HELLO, POLL, Codec
 from raftnow.firmware.node.peers import Peers, echo, find_echo
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, FORWARD, HELLO, POLL, VOTE_REQUEST
+from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, FORWARD, VOTE_REQUEST
 from raftnow.raft.sessions import commands_entry
-from raftnow.raft.wire import BODY_MAX, BODY_SIZES, Codec
+from raftnow.raft.wire import BODY_MAX, BODY_SIZES
 from rigs.rng import Rng
 from tests.portable.network import make_message
 from tests.portable.testbed import Testbed

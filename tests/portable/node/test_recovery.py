@@ -1,16 +1,12 @@
 """Disaster recovery after the loss of a majority, and the later return of the lost nodes."""
 
 from raftnow.firmware.config import Config
+from raftnow.firmware.frame_types import HELLO
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.message import (
-    HELLO,
-    LEADER,
-    LEARNER,
-    REMOVED,
-)
+from raftnow.raft.message import LEADER, LEARNER, REMOVED
 from raftnow.tools.sim.memory_storage import MemoryStorage
 from tests.portable.testbed import QUICK, Testbed
 

@@ -1,6 +1,7 @@
 """The guards of relaying, also on MicroPython. Topologies are tested in tests/sim/test_relay.py."""
 
-from raftnow.raft.message import APPEND, HELLO, OUT_OF_RANGE, RELAY_REQUEST, VOTE_REQUEST
+from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
+from raftnow.raft.message import APPEND, OUT_OF_RANGE, VOTE_REQUEST
 from raftnow.raft.wire import COPY
 from tests.portable.testbed import bootstrapped, running
 

@@ -1,5 +1,6 @@
 """A service is one class and one line of wiring: it needs no change in firmware.node."""
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.board.housekeeping import Watchdog
 from raftnow.firmware.node import replica as door
 from raftnow.firmware.node.metadata import APP
@@ -50,8 +51,7 @@ class Recorder:
 
 
 def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation():
-    codes.FIELDS[PING] = (("index", "I", "number of this ping"),)  # one line in raft/message.py
-    wire.BODY_SIZES[PING] = 4
+    wire.add_frame_types({PING: (("index", "I", "number of this ping"),)})
     try:
         testbed = running()
         testbed.introduce(1)
@@ -61,12 +61,12 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
         testbed.client_sends(PING, 1, index=99)  # clients may not send it
         testbed[2].driver.replica.tell(1, FORGET, 3)
         testbed.run(5)
-        testbed.client_sends(codes.POLL, 1, part=PINGS_HEARD)
+        testbed.client_sends(frame_types.POLL, 1, part=PINGS_HEARD)
         testbed.run(5)
-        assert [bytes(m.data) for m in testbed.client_receives(codes.STATUS)] == [bytes([10])]
+        assert [bytes(m.data) for m in testbed.client_receives(frame_types.STATUS)] == [bytes([10])]
         assert testbed[2].driver.replica.find(Pings).heard == {1: 10, 3: 10}
     finally:
-        del codes.FIELDS[PING], wire.BODY_SIZES[PING]
+        del wire.FIELDS[PING]
 
 
 def test_a_service_is_woken_by_its_events_and_no_others():
@@ -161,7 +161,7 @@ def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     service.tick = lambda now_ms: replica.name_of(named) or now_ms + 10
     testbed.run(3000)
     del replica.names[named]
-    testbed.drop = lambda message, to: message.type == codes.HELLO and to == asker
+    testbed.drop = lambda message, to: message.type == frame_types.HELLO and to == asker
     replica.add(service)
     testbed.run(1500)
     testbed.drop = None

@@ -1,7 +1,9 @@
 """Nodes whose settings differ, or change at a restart (docs/design/protocol.md, "Settings")."""
 
+from raftnow.firmware.frame_types import JOINED, LOST, NEW
 from raftnow.firmware.store.kvstore import add_command, set_command
-from raftnow.raft.message import COMMITTED, FULL, JOINED, LOST, NEW, VOTE
+from raftnow.firmware.store.results import FULL
+from raftnow.raft.message import COMMITTED, VOTE
 from tests.portable.testbed import QUICK, Testbed, running
 
 SLOW = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}

@@ -1,6 +1,7 @@
 """Any node forwards a command to the leader, and it is applied once."""
 
 from raftnow.firmware.store.kvstore import add_command, set_command
+from raftnow.firmware.store.results import OVERFLOW
 from raftnow.raft.message import (
     ACCEPTED,
     BAD_COMMAND,
@@ -11,7 +12,6 @@ from raftnow.raft.message import (
     NO_LEADER,
     NO_SESSION,
     OPEN_SESSION,
-    OVERFLOW,
     SESSION_COMMAND,
 )
 from raftnow.raft.proposals import CAPACITY

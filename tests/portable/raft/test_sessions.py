@@ -1,5 +1,6 @@
 """Client sessions and exactly-once semantics (thesis 6.3; replay protection rule)."""
 
+from raftnow.firmware.store.results import MISMATCH
 from raftnow.raft.message import (
     BAD_COMMAND,
     COMMITTED,
@@ -7,7 +8,6 @@ from raftnow.raft.message import (
     FENCED,
     INDETERMINATE,
     METADATA,
-    MISMATCH,
     NO_SESSION,
     OPEN_SESSION,
     SESSION_COMMAND,

@@ -2,8 +2,8 @@
 
 from binascii import hexlify, unhexlify
 
+from raftnow.firmware.auth import Authenticator, Cmac, SecretRing, cluster_hash
 from raftnow.raft import entries, wire
-from raftnow.raft.auth import Authenticator, Cmac, SecretRing, cluster_hash
 from raftnow.raft.message import (
     ACK,
     APPEND,

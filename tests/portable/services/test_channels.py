@@ -1,15 +1,15 @@
 """Channel scanning: when a node visits other channels, and which answers make it switch."""
 
+from raftnow.firmware.frame_types import ADMIN_REQUEST, ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.node.replica import Replica
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.raft.core import Raft
 from raftnow.raft.membership import Configuration
-from raftnow.raft.message import ADMIN_REQUEST, ANNOUNCE, DISCOVER, LEARNER, NOBODY, VOTER
+from raftnow.raft.message import LEARNER, NOBODY, VOTER
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.settings import Settings
-from raftnow.raft.wire import Codec
 from raftnow.tools.sim.memory_storage import MemorySpool
 from tests.portable.network import make_message
 

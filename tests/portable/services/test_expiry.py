@@ -10,6 +10,7 @@ from raftnow.firmware.store.kvstore import (
     swap_command,
     update_command,
 )
+from raftnow.firmware.store.results import MISMATCH
 from raftnow.raft import message as codes
 from raftnow.raft.core import Raft
 from tests.portable.api.test_cluster import Nodes
@@ -70,7 +71,7 @@ def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_bet
         key, timer = store.timer(0)
         for command in later:
             assert store.apply(command) == codes.COMMITTED
-        assert store.apply(swap_command(key, timer, None)) == codes.MISMATCH
+        assert store.apply(swap_command(key, timer, None)) == MISMATCH
         assert store.get("k") == 1
 
 

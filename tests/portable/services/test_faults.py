@@ -1,5 +1,6 @@
 """Fault injection: each fault has the intended effect, and expires by itself."""
 
+from raftnow.firmware.frame_types import FAULT, POLL, STATUS
 from raftnow.firmware.node.admin import BAD_ADMIN_REQUEST, NO_FAULTS
 from raftnow.firmware.services.faults import (
     DEAFEN,
@@ -11,7 +12,7 @@ from raftnow.firmware.services.faults import (
     TIME_OUT,
     body,
 )
-from raftnow.raft.message import ACCEPTED, FAULT, LEADER, NO_LEADER, POLL, RESULT, STATUS
+from raftnow.raft.message import ACCEPTED, LEADER, NO_LEADER, RESULT
 from tests.portable.network import raises
 from tests.portable.testbed import Testbed
 

@@ -1,5 +1,6 @@
 """Key leases: one directed test for each guard, as random faults rarely reach the subtle ones."""
 
+from raftnow.firmware import frame_types
 from raftnow.firmware.node.metadata import EXTENSION
 from raftnow.firmware.services.leases import CHECK_MS, EXTENDED_MS, MARGIN_MS, Leases
 from raftnow.firmware.store.encoding import LOCK, OWNER_OF
@@ -13,6 +14,7 @@ from raftnow.firmware.store.kvstore import (
     update_command,
     with_header,
 )
+from raftnow.firmware.store.results import MISMATCH, NOT_OWNER
 from raftnow.raft import membership
 from raftnow.raft import message as codes
 from raftnow.raft.core import Raft
@@ -188,7 +190,7 @@ def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():
     """That may be another board, which is cut off and still inside."""
     held = Held(5000)
     held.testbed.lose_flash(held.node.number, 2500)
-    assert held.node.state == codes.JOINED and held.is_stored()
+    assert held.node.state == frame_types.JOINED and held.is_stored()
 
 
 def test_a_removed_node_cannot_keep_its_lock():
@@ -229,17 +231,17 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
     assert store.apply(longest) == codes.COMMITTED
     before = store.snapshot()
     for command in (set_command(key, 1), delete_command(key), update_command({"a": 1, key: 1})):
-        assert store.apply(command) == codes.NOT_OWNER
+        assert store.apply(command) == NOT_OWNER
         for lease in (lease_of(1, 5), lease_of(3, 5), lease_of(2, 4)):
             for op in (AS_OWNER, AS_EPHEMERAL):
-                assert store.apply(with_header(op, lease, command)) == codes.NOT_OWNER
+                assert store.apply(with_header(op, lease, command)) == NOT_OWNER
     assert store.snapshot() == before
     store = KeyValueStore()
     store.restore([before])
     newer = with_header(AS_EPHEMERAL, lease_of(2, 6), set_command(key, 1))
     assert store.apply(newer) == codes.COMMITTED and list(store.items()) == [(key, 1)]
     lease_key = OWNER_OF + key.encode()
-    assert store.apply(swap_command(lease_key, lease_of(2, 5), None)) == codes.MISMATCH
+    assert store.apply(swap_command(lease_key, lease_of(2, 5), None)) == MISMATCH
     assert store.apply(swap_command(lease_key, lease_of(2, 6), None)) == codes.COMMITTED
     assert store.snapshot() == b""
 

@@ -1,7 +1,7 @@
 """Restarts by radio (firmware.services.restarts)."""
 
+from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.admin import ADMIN_RESTART
-from raftnow.raft.message import ADMIN_REQUEST
 from tests.portable.testbed import bootstrapped
 
 

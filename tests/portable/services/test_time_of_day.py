@@ -2,9 +2,9 @@
 
 from struct import pack
 
+from raftnow.firmware.frame_types import HELLO, STATUS
 from raftnow.firmware.node import admin
 from raftnow.firmware.services.time_of_day import BOARD_EPOCH_S, END_S, FIRST_S, SNTP, TimeOfDay
-from raftnow.raft.message import HELLO, STATUS
 from tests.portable.api.test_cluster import Nodes
 from tests.portable.network import raises
 from tests.portable.services.test_gateway import GatewayTestbed

@@ -5,9 +5,9 @@ import sys
 from hashlib import sha256
 
 from raftnow.firmware.board.files import Files
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.services.deploy import SPARE_KB
 from raftnow.firmware.storage import app_files
-from raftnow.firmware.storage.app_files import APP_CHUNK_MAX
 from rigs.rng import Rng
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises

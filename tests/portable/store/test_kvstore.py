@@ -13,7 +13,8 @@ from raftnow.firmware.store.kvstore import (
     set_command,
     update_command,
 )
-from raftnow.raft.message import BAD_COMMAND, COMMITTED, FULL, MISMATCH, NOT_AN_INTEGER, OVERFLOW
+from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER, OVERFLOW
+from raftnow.raft.message import BAD_COMMAND, COMMITTED
 from raftnow.raft.wire import COMMAND_MAX
 from tests.portable.network import Dice, holding, raises
 

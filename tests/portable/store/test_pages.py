@@ -2,9 +2,9 @@
 
 from struct import pack
 
+from raftnow.firmware.frame_types import STATUS_DATA_MAX
 from raftnow.firmware.store import pages
 from raftnow.firmware.store.kvstore import delete_command, set_command
-from raftnow.raft.wire import STATUS_DATA_MAX
 from tests.portable.network import holding
 
 

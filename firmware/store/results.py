@@ -1,6 +1,14 @@
-"""User-facing descriptions of the result codes in `raft.message`."""
+"""The result codes that the store adds to those of `raft.message`, and a text for each result."""
 
 from raftnow.raft import message
+from raftnow.raft.message import const
+
+NOT_OWNER = const(20)
+NOT_HELD = const(21)
+OVERFLOW = const(22)
+MISMATCH = const(23)
+NOT_AN_INTEGER = const(24)
+FULL = const(25)
 
 RESULT_TEXTS = {
     message.ACCEPTED: "accepted, not committed yet",
@@ -13,10 +21,10 @@ RESULT_TEXTS = {
     message.FENCED: "rejected: the write depends on cluster metadata that has changed",
     message.NO_SESSION: "rejected: the session has expired, the change was not applied",
     message.BAD_COMMAND: "rejected: the state machine does not know this command",
-    message.NOT_OWNER: "rejected: the key is ephemeral, and only the app that set it can change it",
-    message.NOT_HELD: "rejected: the lock is no longer held",
-    message.OVERFLOW: "rejected: the sum does not fit into 32 bits",
-    message.MISMATCH: "rejected: compare-and-set failed, the current value is different",
-    message.NOT_AN_INTEGER: "rejected: the key does not hold an integer",
-    message.FULL: "rejected: the store is full, delete something first",
+    NOT_OWNER: "rejected: the key is ephemeral, and only the app that set it can change it",
+    NOT_HELD: "rejected: the lock is no longer held",
+    OVERFLOW: "rejected: the sum does not fit into 32 bits",
+    MISMATCH: "rejected: compare-and-set failed, the current value is different",
+    NOT_AN_INTEGER: "rejected: the key does not hold an integer",
+    FULL: "rejected: the store is full, delete something first",
 }

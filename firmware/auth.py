@@ -15,7 +15,8 @@ Keys are derived with HMAC-SHA256 (RFC 2104), which MicroPython lacks.
 
 from hashlib import sha256
 
-from raftnow.raft.message import ANNOUNCE, DISCOVER, const
+from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
+from raftnow.raft.message import const
 
 try:
     from cryptolib import aes
