@@ -42,12 +42,15 @@ __import__(sys.argv[0])
 
 
 @functools.cache
-def application():
+def application(has_library):
     """Return the official application with the firmware and the portable tests frozen in.
 
-    It would be too big for a real chip.
+    It would be too big for a real chip. If it `has_library`, raft/ is as a user of the core copies
+    it to a board: the firmware's build leaves `RawNode` out.
     """
-    paths = PORTABLE.rglob("*.py")
+    paths = list(PORTABLE.rglob("*.py"))
+    if has_library:
+        paths += [path for path in ROOT.glob("raftnow/raft/*.py") if path.stem != "interfaces"]
     tests = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
     tests |= {name: (ROOT / name.removeprefix("raftnow/")).read_bytes() for name in STAND_INS}
     return with_firmware({**tests, "start.py": START})
@@ -56,7 +59,8 @@ def application():
 def run(*arguments):
     """Run a module of tests/portable with arguments, and return its output."""
     text = json.dumps(["tests.portable." + arguments[0], *arguments[1:]]).encode()
-    with OfficialInterpreter(application(), HEAP_BYTES, WRAP_MS - LEAD_MS) as python:
+    image = application("raft.test_raw_node" in arguments)
+    with OfficialInterpreter(image, HEAP_BYTES, WRAP_MS - LEAD_MS) as python:
         python.put(ARGUMENTS_AT, bytes([len(text)]) + text)
         return python.run("start", limit_s=200)
 
