@@ -7,7 +7,7 @@ One invariant holds for apps too:
 
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_FAILS
 from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN
-from raftnow.firmware.services.rollout import TRIAL_MS, TURN_MS
+from raftnow.firmware.services.rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TURN_MS
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.node_settings import bundle_of
 from raftnow.tools.sim.faults import LIVENESS_MS, demand
@@ -16,6 +16,9 @@ from raftnow.tools.sim.world import World
 
 INVALID = {"txpower": 99}  # a node fails its trial with this at once
 _TRIAL_END_MS = 125_000 + LIVENESS_MS
+# A sole voter that nobody receives fails every trial: one of the last push, and then all those of
+# the settings that it rolls back to, if it had not confirmed them.
+_SETTLED_MS = TURN_MS + (1 + TRIAL_BOOTS_MAX) * TRIAL_MS + LIVENESS_MS
 
 
 def marks_of(revision: int) -> dict:
@@ -61,7 +64,7 @@ def demand_one_settings(world: World) -> None:
     def are_settled() -> bool:
         return all(map(is_settled, world.nodes.values())) and world.checks.all_equal()
 
-    demand(world, are_settled, "the same settings on all nodes", TURN_MS + TRIAL_MS + LIVENESS_MS)
+    demand(world, are_settled, "the same settings on all nodes", _SETTLED_MS)
     for node in world.nodes.values():
         revision_of(node)
 
