@@ -11,7 +11,7 @@ from textual.binding import Binding
 from textual.widgets import DataTable, Footer, Input, Label, RichLog
 
 from raftnow.firmware.store.text import format_text
-from raftnow.host_ui.client.apps import node_names
+from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.simulated import ASLEEP, is_asleep
 from raftnow.host_ui.client.store_text import shortened

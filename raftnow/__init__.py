@@ -44,7 +44,7 @@ except ImportError:
     __path__.append(os.path.dirname(__path__[0]))
 
 
-def __getattr__(name: str):
+def __getattr__(name: str) -> object:
     """Import a public name on first use, so that commands and nodes without an app load less."""
     if name == "connect":
         import sys

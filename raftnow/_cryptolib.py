@@ -4,14 +4,16 @@ AES comes from the `cryptography` package. Creating a cipher there is slower tha
 frame, so one ECB cipher is cached per key, and this module does the CBC chaining itself.
 """
 
+from collections.abc import Callable
 from functools import lru_cache
 
 _ECB, _CBC = 1, 2
 _BLOCK = 16
+_Buffer = bytes | bytearray | memoryview
 
 
 @lru_cache(maxsize=256)
-def _blocks(key):
+def _blocks(key: bytes) -> tuple[Callable[[_Buffer], bytes], Callable[[_Buffer], bytes]]:
     """Return the ECB (encrypt, decrypt) functions for `key`."""
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
@@ -19,7 +21,7 @@ def _blocks(key):
     return cipher.encryptor().update, cipher.decryptor().update
 
 
-def _xor(left, right):
+def _xor(left: _Buffer, right: _Buffer) -> bytes:
     mixed = int.from_bytes(left, "little") ^ int.from_bytes(right, "little")
     return mixed.to_bytes(len(left), "little")
 
@@ -36,14 +38,14 @@ class aes:  # noqa: N801  its name in MicroPython
         ValueError: An argument is invalid.
     """
 
-    def __init__(self, key, mode, iv: bytes | bytearray = bytes(_BLOCK)):
+    def __init__(self, key: _Buffer, mode: int, iv: bytes | bytearray = bytes(_BLOCK)) -> None:
         if len(key) not in (16, 32) or mode not in (_ECB, _CBC) or len(iv) != _BLOCK:
             raise ValueError("key, mode or iv")
         self._encrypt, self._decrypt = _blocks(bytes(key))
         self._is_chained = mode == _CBC
         self._last = bytes(iv)
 
-    def encrypt(self, data, out):
+    def encrypt(self, data: _Buffer, out: bytearray | memoryview) -> None:
         """Encrypt `data` into `out`, which may be the same buffer.
 
         Raises:
@@ -58,7 +60,7 @@ class aes:  # noqa: N801  its name in MicroPython
             out[at : at + _BLOCK] = last = encrypt(_xor(data[at : at + _BLOCK], last))
         self._last = last
 
-    def decrypt(self, data, out):
+    def decrypt(self, data: _Buffer, out: bytearray | memoryview) -> None:
         """Decrypt `data` into `out`, with the same requirements as `encrypt`."""
         size = _checked_length(data)
         clear = self._decrypt(data)
@@ -69,7 +71,7 @@ class aes:  # noqa: N801  its name in MicroPython
         out[:size] = clear
 
 
-def _checked_length(data):
+def _checked_length(data: _Buffer) -> int:
     if len(data) % _BLOCK:
         raise ValueError("blksize % 16")
     return len(data)

@@ -8,6 +8,7 @@ import contextlib
 import os
 import socket
 import time
+from collections.abc import Callable
 
 import serial
 
@@ -25,7 +26,13 @@ class BridgeError(RuntimeError):
     """The bridge cannot run; the message says what to do."""
 
 
-def run(port, host, udp_port, on_progress, until=lambda: False):
+def run(
+    port: str,
+    host: str,
+    udp_port: int,
+    on_progress: Callable[[str], object],
+    until: Callable[[], bool] = lambda: False,
+) -> None:
     """Forward datagrams between a serial port and a UDP socket.
 
     Args:

@@ -17,6 +17,7 @@ mirror.py     a copy of a node's keys, which a read brings up to date
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Any, Self
 
 from raftnow.collector import protocol
 from raftnow.firmware.auth import SecretRing, cluster_hash
@@ -43,15 +44,15 @@ from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.commands import Commands
-from raftnow.host_ui.client.faults import FAULT_TEXTS
 from raftnow.host_ui.client.handshake import Handshake
 from raftnow.host_ui.client.mirror import KeyRange
 from raftnow.host_ui.client.names import LAST_CLIENT_ID
 from raftnow.host_ui.client.printing import node_label
-from raftnow.host_ui.client.reads import REACHABLE_MS, ClientReads
+from raftnow.host_ui.client.reads import REACHABLE_MS, ClientReads, KnownNode
 from raftnow.host_ui.client.requests import Command, Reading, check_node
 from raftnow.host_ui.client.store_text import CHANGES, Key, Value, command_text
 from raftnow.host_ui.client.subscription import Subscription
+from raftnow.raft.interfaces import Sealer
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -99,8 +100,17 @@ class ReceivedFrame:
     is_copy: bool = False
 
     @classmethod
-    def by(cls, codec, at_ms, frame, ticks_ms=None, rssi=None, mac=None, ours=False):
-        """Decode `frame` (bytes) with `codec`."""
+    def by(
+        cls,
+        codec: Codec,
+        at_ms: int,
+        frame: bytes,
+        ticks_ms: int | None = None,
+        rssi: int | None = None,
+        mac: bytes | None = None,
+        ours: bool = False,
+    ) -> Self:
+        """Decode `frame` with `codec`."""
         message = Message()
         original = original_of(frame)
         reason = codec.decode(original, len(original), message)
@@ -117,10 +127,12 @@ def original_of(frame: bytes) -> bytes:
     return bytes([frame[0], frame[1] - COPY, *frame[2:]])
 
 
-def decrypted_frame(secrets, frame):
+def decrypted_frame(secrets: Sealer, frame: bytes) -> bytes:
     """Decrypt an authentic `frame`, keeping its tag."""
     end = len(frame) - TAG_SIZE
-    return bytes(secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)[:end]) + frame[end:]
+    clear = secrets.open(frame, end, frame[0] % _SECRET_NUMBERS)
+    assert clear is not None
+    return bytes(clear[:end]) + frame[end:]
 
 
 class Client:
@@ -135,7 +147,7 @@ class Client:
         ValueError: If the secret is shorter than 16 or longer than 64 bytes.
     """
 
-    def __init__(self, cluster: str, secret: bytes, random_bytes: Callable[[int], bytes]):
+    def __init__(self, cluster: str, secret: bytes, random_bytes: Callable[[int], bytes]) -> None:
         self._random_bytes = random_bytes
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
         # A session is identified by (id, incarnation, epoch), which must be unique among clients.
@@ -151,15 +163,15 @@ class Client:
         self._reads = ClientReads(self._send, self._new_request, self.label)
         self.polls_in_background = True  # keeps `stores` and the nodes' status up to date
         self.frames = 0  # number of frames that the collector has delivered
-        self.other_versions = {}  # {node: protocol version} of nodes whose version differs
+        self.other_versions: dict[int, int] = {}  # {node: its protocol version, if that differs}
         self.names: dict[int, str] = {}  # {node: its name, or "" if it has none}
-        self.leader = None  # (term, node) of the newest AppendEntries
-        self._leads = None  # (sender, epoch, term) of the last AppendEntries
+        self.leader: tuple[int, int] | None = None  # (term, node) of the newest AppendEntries
+        self._leads: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
         self._led_ms = -REACHABLE_MS  # last contact with a leader, or with one of its followers
         self._handshake = Handshake(self.codec, self._send, self._introduced)
         self._buf = bytearray(FRAME_MAX)
-        self._outgoing = []
-        self._received = []
+        self._outgoing: list[bytes] = []
+        self._received: list[ReceivedFrame] = []
 
     def use_secret(self, secret: bytes) -> None:
         """Switch to another cluster secret."""
@@ -178,8 +190,8 @@ class Client:
         return self.codec.src
 
     @property
-    def nodes(self):
-        """{id: host_ui.client.reads.KnownNode} of all nodes seen so far."""
+    def nodes(self) -> dict[int, KnownNode]:
+        """All nodes seen so far, by id."""
         return self._reads.nodes
 
     @property
@@ -317,10 +329,10 @@ class Client:
         node: int,
         what: int,
         now_ms: int,
-        amount: int = 0,
-        lasts_s: int = 60,
-        members=(),
-        words: str = "",
+        amount: int,
+        lasts_s: int,
+        members: Sequence[int],
+        words: str,
     ) -> Command:
         """Inject a fault on a node.
 
@@ -331,7 +343,7 @@ class Client:
             amount: Frame loss in percent, or a time in ms, depending on the kind.
             lasts_s: The duration.
             members: The peers whose frames a DEAFEN drops; empty for all.
-            words: The user's description, if this is one part of a larger fault.
+            words: The user's description of the fault, of which this may be one part.
 
         Returns:
             The Command that tracks the request.
@@ -340,7 +352,7 @@ class Client:
             ValueError: If a number is out of range.
         """
         data = faults.body(amount, lasts_s, members)
-        return self._start(node, now_ms, words or FAULT_TEXTS[what], operation=what, fault=data)
+        return self._start(node, now_ms, words, operation=what, fault=data)
 
     def read(
         self,
@@ -377,14 +389,14 @@ class Client:
         elif not request.finished:
             self._commands.give_up(request, now_ms)
 
-    def _start(self, node, now_ms, words, **fields):
+    def _start(self, node: int | None, now_ms: int, words: str, **fields: Any) -> Command:
         if node is not None:
             check_node(node)
         fields["result_timeout_ms"] = COMMAND_TIMEOUT_MS
         command = Command(self._new_request(), node, now_ms, words, names=self.names, **fields)
         return self._commands.start(command)
 
-    def _choose_node(self, command, now_ms):
+    def _choose_node(self, command: Command, now_ms: int) -> int | None:
         """Choose the target of a `command` that may go to any node.
 
         Prefer the leader, and fail over to the most recently seen node. Return None while there is
@@ -403,18 +415,18 @@ class Client:
         }
         return max(received, key=lambda node: received[node], default=command.node)
 
-    def _draw_id(self, taken):
+    def _draw_id(self, taken: Sequence[int]) -> int:
         free = [i for i in range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1) if i not in taken]
         return free[int.from_bytes(self._random_bytes(2), "little") % len(free)]
 
-    def _draw_number(self):
+    def _draw_number(self) -> int:
         return int.from_bytes(self._random_bytes(4), "little") % FIRST_REQUEST_MAX
 
-    def _new_request(self):
+    def _new_request(self) -> int:
         self._request += 1
         return self._request
 
-    def _send(self, message, now_ms):
+    def _send(self, message: Message, now_ms: int) -> int:
         """Send a frame through the collector, and return its length in bytes."""
         if self.codec.clock(now_ms) >= EPOCH_MS:
             self.codec.begin_epoch(now_ms)
@@ -426,11 +438,11 @@ class Client:
         self._received.append(ReceivedFrame(now_ms, clear, message, ours=True))
         return length
 
-    def _introduced(self, node, epoch, now_ms):
+    def _introduced(self, node: int, epoch: int, now_ms: int) -> None:
         self._commands.introduced(node, epoch, now_ms)
         self._reads.again(node, now_ms)
 
-    def _receive(self, record, now_ms):  # noqa: C901
+    def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:  # noqa: C901
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         if not any(mac):
@@ -490,7 +502,7 @@ class Client:
         if not self.subscription.has_expired(now_ms):
             self._commands.note_commit(index, now_ms)
 
-    def _change_id(self, now_ms):
+    def _change_id(self, now_ms: int) -> None:
         """Pick a new id after a collision with another client."""
         self.codec.src = self._draw_id((self.id,))
         self._commands.change_id(now_ms)

@@ -10,6 +10,7 @@ import tomllib
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
+from typing import Any
 
 import tomlkit
 
@@ -20,9 +21,9 @@ from raftnow.firmware.config.collector import LINKS
 from raftnow.firmware.config.values import FAST, check_node_name
 from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client import cluster_schema
-from raftnow.host_ui.client.apps import node_names
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
+from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.node_settings import digests
 from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
 from raftnow.raft.membership import NODES_MAX
@@ -73,7 +74,7 @@ class BoardEntry:
     led_low: bool | None = None
     button: int | None = None
 
-    def __post_init__(self):
+    def __post_init__(self) -> None:
         if self.role not in ROLES:
             raise ConfigError("a board's role is %s, not %r" % (" or ".join(ROLES), self.role))
 
@@ -114,7 +115,7 @@ class ClusterConfig:
     password: str | None = None  # that network's password; empty for an open network
     path: pathlib.Path | None = field(default=None, compare=False)  # where the file is stored
 
-    def __post_init__(self):
+    def __post_init__(self) -> None:
         self.nodes = list(self.nodes)
         self.settings = dict(self.settings)
         if self.password is None:
@@ -129,7 +130,7 @@ class ClusterConfig:
         return network_name(self.name, self.generation)
 
     @classmethod
-    def create(cls, name: str, nodes: Iterable[int], **settings) -> "ClusterConfig":
+    def create(cls, name: str, nodes: Iterable[int], **settings: Any) -> "ClusterConfig":
         """Create a cluster config with a new random secret, by default in the host's zone."""
         settings.setdefault("timezone", host_zone_name())
         return cls(name, secrets.token_bytes(32), list(nodes), **settings)
@@ -384,12 +385,12 @@ def _given(values: dict) -> dict:
     return {name: value for name, value in values.items() if value is not None}
 
 
-def _password(secret):
+def _password(secret: bytes) -> str:
     """Derive the default password of the collector's Wi-Fi from the secret."""
     return sha256(b"network" + bytes(secret)).hexdigest()[:20]
 
 
-def _update(old, new):
+def _update(old: dict, new: dict) -> None:
     """Update the TOML table `old` in place to the values of `new`, preserving comments."""
     for name in old.keys() - new.keys():
         del old[name]

@@ -11,10 +11,11 @@ simulated nodes. All other faults also work on real boards: the node applies the
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
+from typing import Protocol
 
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_TRANSFER
 from raftnow.firmware.services.faults import (
@@ -27,7 +28,9 @@ from raftnow.firmware.services.faults import (
     STEP_DOWN,
     TIME_OUT,
 )
+from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.node_names import DEFAULT_NAME, or_one_of, read_node
+from raftnow.host_ui.client.requests import Command
 from raftnow.raft.message import FIRST_CLIENT_ID
 
 LASTS_S = 60
@@ -50,8 +53,6 @@ KINDS = {
     "kill": ("a simulated node loses power", None),
     "start": ("a simulated node is powered on again", None),
 }
-# {firmware fault code: kind}
-FAULT_TEXTS = {what: kind for kind, (_, what) in reversed(KINDS.items()) if what is not None}
 ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": ADMIN_REMOVE}
 POWER = ("kill", "start")
 LASTING = ("mute", "deafen", "cut", "partition")
@@ -81,18 +82,18 @@ class Fault:
     """
 
     kind: str
-    groups: tuple = ()
+    groups: tuple[tuple[int, ...], ...] = ()
     amount: int = 0
     lasts_s: int | None = None
 
-    def __post_init__(self):
+    def __post_init__(self) -> None:
         if self.lasts_s is None and self.kind in LASTING:
             object.__setattr__(self, "lasts_s", LASTS_S)
         wrong = self._validation_error()
         if wrong:
             raise FaultError("%s: %s" % (self.kind, wrong))
 
-    def _validation_error(self):
+    def _validation_error(self) -> str | None:
         if self.kind not in KINDS:
             return "no such fault; choose one of %s" % ", ".join(KINDS)
         nodes = self.nodes
@@ -123,7 +124,7 @@ class Fault:
         return None
 
     @property
-    def nodes(self):
+    def nodes(self) -> tuple[int, ...]:
         return tuple(node for group in self.groups for node in group)
 
     @property
@@ -139,7 +140,7 @@ class Fault:
         enders = ("start",) if other.kind == "kill" else ("heal", "reboot")
         return self.kind in enders and is_about_all
 
-    def __str__(self):
+    def __str__(self) -> str:
         between = " to " if self.kind == "cut" else " / "
         words = [self.kind, between.join(" ".join(map(str, group)) for group in self.groups)]
         if self.kind in LASTING and self.amount != 100:
@@ -198,7 +199,7 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     return Fault(kind, groups, amount, lasts_s)
 
 
-def examples(node, others):
+def examples(node: int, others: Sequence[int]) -> Iterator[Fault]:
     """Yield one Fault of each kind for `node`; `others` are the ids of the remaining nodes."""
     others_of = {"cut": others[:1], "partition": others}
     for kind in KINDS:
@@ -209,20 +210,24 @@ def examples(node, others):
             yield parse(" ".join(map(str, words)))
 
 
+class PowerSwitch(Protocol):
+    """What powers simulated or virtual nodes off and on."""
+
+    def kill(self, node: int, /) -> None:
+        """Power `node` off. For a fault with a duration, it also gets that, in seconds."""
+
+    def start(self, node: int, /) -> None:
+        """Power `node` on."""
+
+
 class FaultInjector:
-    """Fault injection into a running cluster.
+    """Fault injection into the cluster of `client`. Real boards have no `power` switch."""
 
-    Args:
-        client: The cluster's host_ui.client.client.Client.
-        power: A power switch with kill(node), kill(node, seconds) and start(node), or None if there
-            is none.
-    """
-
-    def __init__(self, client, power=None):
+    def __init__(self, client: Client, power: PowerSwitch | None = None) -> None:
         self.client = client
         self._power = power
 
-    def do(self, fault, now_ms):
+    def do(self, fault: Fault, now_ms: int) -> list[Command]:
         """Inject `fault`, and return the pending Commands.
 
         Raises:
@@ -247,14 +252,14 @@ class FaultInjector:
                 for b in fault.nodes
             ]
         lasts_s = fault.lasts_s or LASTS_S  # the frame has this field for every fault
+        _, code = KINDS[kind]
+        assert code is not None
         return [
-            self.client.fault(
-                node_id, KINDS[kind][1], now_ms, fault.amount, lasts_s, others, str(fault)
-            )
+            self.client.fault(node_id, code, now_ms, fault.amount, lasts_s, others, str(fault))
             for node_id, others in self._targets(fault)
         ]
 
-    def _targets(self, fault):
+    def _targets(self, fault: Fault) -> list[tuple[int, tuple[int, ...]]]:
         """Return [(node that applies the fault, peers whose frames it drops)]."""
         all_nodes = sorted(self.client.nodes)
         if fault.kind == "cut":

@@ -7,7 +7,7 @@ from functools import partial
 TEXT_MAX = 16_000_000  # bytes; larger than any hand-edited file
 
 
-def read_text(path, bytes_max=TEXT_MAX):
+def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:
     """Read a UTF-8 file, stripping the byte order mark (BOM) that Notepad may write.
 
     Raises:

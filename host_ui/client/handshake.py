@@ -23,7 +23,7 @@ class Handshake:
         codec: Codec,
         send: Callable[[Message, int], int],
         introduced: Callable[[int, int, int], None],
-    ):
+    ) -> None:
         self._peers = Peers(codec, 0, Random(codec.epoch).randrange)
         self._send = send
         self._introduced = introduced

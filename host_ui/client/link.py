@@ -3,44 +3,41 @@
     with Link("127.0.0.1", 5310, "demo", secret) as link:
         print(link.set(None, 3, 42, 5).text)
 
-The viewer uses the same class, and calls `poll()` regularly.
+The viewer uses the same class, and calls `poll()` regularly. admin.py adds the admin requests.
 """
 
 import contextlib
 import os
+import pathlib
 import select
 import socket
 import time
-from collections.abc import Callable, Mapping
-from typing import TypeVar
+from collections.abc import Callable, Mapping, Sequence
+from typing import Self, TypeVar
 
 from raftnow.collector import protocol
 from raftnow.firmware.node.admin import (
-    ADMIN_CONFIGURE,
-    ADMIN_MOVE,
-    ADMIN_REPAIR,
-    ADMIN_RESTART,
-    ADMIN_RUN,
-    ADMIN_TRANSFER,
     CORRUPTION,
     MEMBERS,
     STORE,
 )
-from raftnow.host_ui.client.apps import node_names
-from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client
+from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client, ReceivedFrame
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
-from raftnow.host_ui.client.node_names import read_node
+from raftnow.host_ui.client.node_names import node_names, read_node
 from raftnow.host_ui.client.reads import REACHABLE_MS
-from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED
+from raftnow.host_ui.client.requests import (
+    STATE_INDETERMINATE,
+    Command,
+    Reading,
+)
 from raftnow.host_ui.client.simulated import SimulationClock
-from raftnow.host_ui.client.store_text import CHANGES
+from raftnow.host_ui.client.store_text import CHANGES, Key, Value
 from raftnow.raft.message import LINEARIZABLE, REMOVED, STALE
 
 RECEIVE_MAX = 65535
 DATAGRAMS_PER_POLL = 2000  # so that a flood of frames does not block the caller
 TICK_S = 0.02
-AGAIN_S = 0.2
 MEMBERS_S = 5
 MEMBERS_TRIES = 3  # a leader may fail, or be blocked by its app, just when it is asked
 _T = TypeVar("_T")
@@ -61,7 +58,7 @@ class LinkError(UserError):
     """The cluster cannot be reached; the message says what to check."""
 
 
-def _best_clock():
+def _best_clock() -> int | None:
     """Return the first of _CLOCKS that this system supports, or None."""
     for name in _CLOCKS:
         # In a browser the constants exist, but the clocks do not.
@@ -74,7 +71,7 @@ def _best_clock():
 _CLOCK = _best_clock()
 
 
-def clock_ms():
+def clock_ms() -> int:
     """Return monotonic time in ms.
 
     It includes time spent suspended, so that an old request is not retransmitted hours later.
@@ -84,20 +81,18 @@ def clock_ms():
     return time.clock_gettime_ns(_CLOCK) // 1_000_000
 
 
-def _date_back(received, since_ms):
+def _date_back(received: list[ReceivedFrame], since_ms: int) -> None:
     """Backdate queued frames to when the collector received them, but not before `since_ms`.
 
     Otherwise a busy host would conclude that the nodes had been silent.
     """
     newest = next((frame for frame in reversed(received) if frame.ticks_ms is not None), None)
     for frame in received:
-        if newest is not None and frame.ticks_ms is not None:
+        if newest and newest.ticks_ms is not None and frame.ticks_ms is not None:
             ago_ms = newest.ticks_ms - frame.ticks_ms & TICKS_MAX
             # A larger difference means that the collector has restarted.
             frame.at_ms = max(since_ms, newest.at_ms - ago_ms)
-    received.sort(
-        key=lambda frame: frame.at_ms
-    )  # frames that this client sent keep the current time
+    received.sort(key=lambda frame: frame.at_ms)  # this client's own frames keep the current time
 
 
 class Link:
@@ -117,7 +112,16 @@ class Link:
         ValueError: If the secret has an invalid length.
     """
 
-    def __init__(self, host, port, cluster, secret, on_frame=None, file=None, udp=None):
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        cluster: str,
+        secret: bytes,
+        on_frame: Callable[[ReceivedFrame], object] | None = None,
+        file: pathlib.Path | None = None,
+        udp: socket.socket | None = None,
+    ) -> None:
         self.cluster = cluster
         self.host = host
         self.port = port
@@ -133,9 +137,9 @@ class Link:
         self._address = None  # address of the discovered collector
         self._finds = not host
         self._find_at_ms = 0
-        self._socket = udp or self._opened()
+        self._socket = udp or self._open_socket()
 
-    def _opened(self):
+    def _open_socket(self) -> socket.socket:
         """Open a socket to the collector. Raises LinkError."""
         try:
             if self._finds:
@@ -154,31 +158,33 @@ class Link:
         return udp
 
     @classmethod
-    def to(cls, cluster, on_frame=None):
-        """Connect to `cluster`, a host_ui.client.cluster_config.ClusterConfig."""
+    def to(
+        cls, cluster: ClusterConfig, on_frame: Callable[[ReceivedFrame], object] | None = None
+    ) -> Self:
+        """Connect to the cluster that a cluster file describes."""
         at = cluster.host, cluster.port
         link = cls(*at, cluster.network_name, cluster.secret, on_frame, cluster.path)
         link.client.names.update(cluster.names)  # until the nodes have told their own
         return link
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.close()
 
-    def close(self):
+    def close(self) -> None:
         self.send(self.client.subscription.subscribe(stays=False))
         self._socket.close()
 
-    def now_ms(self):
+    def now_ms(self) -> int:
         """Return the time to pass to all methods of `client`, in ms."""
         return self._clock.now_ms()
 
-    def fileno(self):
+    def fileno(self) -> int:
         return self._socket.fileno()
 
-    def poll(self):
+    def poll(self) -> list[ReceivedFrame]:
         """Receive, run the timers and send, without blocking. Return the new ReceivedFrames."""
         began_ms = self.now_ms()
         if began_ms - self._polled_ms > AWAY_MS:
@@ -215,14 +221,14 @@ class Link:
                 self._on_frame(frame)
         return received
 
-    def _reload_secret(self, file):
+    def _reload_secret(self, file: pathlib.Path) -> None:
         """Reload the secret from the cluster file, after the collector has rejected this client."""
         if self.now_ms() - self._file_read_ms >= FILE_EVERY_MS:
             self._file_read_ms = self.now_ms()
             with contextlib.suppress(ClusterError):
                 self.client.use_secret(ClusterConfig.load(file).secret)
 
-    def _find(self):
+    def _find(self) -> None:
         """Discover the collector, and start again whenever it goes silent."""
         if self._address is not None and self.silence_reason():
             self._address = None
@@ -239,12 +245,12 @@ class Link:
             except OSError:
                 pass  # this host is not on that network
 
-    def flush(self):
+    def flush(self) -> None:
         """Send the client's queued datagrams."""
         for data in self.client.outgoing():
             self.send(data)
 
-    def send(self, data):
+    def send(self, data: bytes) -> None:
         """Send a datagram to the collector, best effort."""
         try:
             if not self._finds:
@@ -256,7 +262,7 @@ class Link:
         except OSError:
             self.rejected = True
 
-    def silence_reason(self):
+    def silence_reason(self) -> str | None:
         """Return why the collector does not respond; None if it does, or it is too early."""
         since_ms = self.now_ms() - max(self._listens_ms, self.client.subscription.last_seen_ms or 0)
         if since_ms < COLLECTOR_SILENT_MS:
@@ -274,7 +280,7 @@ class Link:
         text = "no answer from the collector at %s for %d s: is this host in its network?"
         return text % (where, since_ms // 1000)
 
-    def run(self, until, timeout_s):
+    def run(self, until: Callable[[], object], timeout_s: float) -> bool:
         """Poll until `until()` is true.
 
         Returns:
@@ -283,12 +289,12 @@ class Link:
         Raises:
             LinkError: If the collector is silent for 5 s.
         """
-        end = self._passed_s() + timeout_s
+        end = self.passed_s() + timeout_s
         while True:
             self.poll()
             if until():
                 return True
-            left_s = end - self._passed_s()
+            left_s = end - self.passed_s()
             if left_s <= 0:
                 return False
             silence = self.silence_reason()
@@ -296,7 +302,7 @@ class Link:
                 raise LinkError(silence)
             select.select([self._socket], [], [], min(TICK_S, left_s))
 
-    def _passed_s(self):
+    def passed_s(self) -> float:
         """Return a time in seconds that stops while the host is suspended or simulated time is."""
         return time.monotonic() - self._clock.behind_ms() / 1000
 
@@ -305,7 +311,7 @@ class Link:
         """True if the nodes are simulated. Their collector says so in its first response."""
         return self.client.subscription.state is not None
 
-    def leader(self):
+    def leader(self) -> int | None:
         """Return the leader's id, or None if no leader has been seen in the last second."""
         if self.client.leader is None:
             return None
@@ -321,7 +327,7 @@ class Link:
         """
         leader = None
 
-        def is_led():
+        def is_led() -> bool:
             nonlocal leader
             leader = self.leader()  # keep it: a moment later it may count as unreachable
             return leader not in (None, other_than)
@@ -330,19 +336,19 @@ class Link:
             raise LinkError(self._leaderless(timeout_s))
         return leader
 
-    def _leaderless(self, timeout_s):
+    def _leaderless(self, timeout_s: float) -> str:
         nodes = node_names(self.client.nodes, 0, self.client.names)
         nodes += " is" if len(self.client.nodes) == 1 else " are"
         why = self.diagnosis() or "%s up; run 'raftnow status' for details" % nodes
         return "no leader within %g s: %s" % (timeout_s, why)
 
-    def diagnosis(self):
+    def diagnosis(self) -> str:
         """Return why no node is reachable and what to do; "" if one is, or it is too early."""
         if self.connection_error() or not self._is_quiet():
             return self.connection_error()
         return "no node answers: do they have power, and are they on the collector's channel?"
 
-    def connection_error(self):
+    def connection_error(self) -> str:
         """Return a connection error that hides a possibly healthy cluster from this host, or ""."""
         client = self.client
         silence = client.subscription.denied or self.silence_reason()
@@ -355,7 +361,7 @@ class Link:
             return "only another cluster is in range: is this the newest cluster file?"
         return ""
 
-    def _is_quiet(self):
+    def _is_quiet(self) -> bool:
         """Return True if no node has been seen, although there has been enough time."""
         since_ms = self.now_ms() - max(self._listens_ms, self._subscribed_ms)
         return not self.client.nodes and since_ms >= NODES_SPEAK_MS
@@ -390,7 +396,7 @@ class Link:
         """Return the id of a node, given by its id or name. Raises as `with_names` does."""
         return self.with_names(lambda names: read_node(node, names))
 
-    def wait_node(self, timeout_s):
+    def wait_node(self, timeout_s: float) -> None:
         """Wait for a frame from any node.
 
         Raises:
@@ -399,7 +405,9 @@ class Link:
         if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
             raise LinkError(self.diagnosis() or "no node answers: run 'raftnow status' for details")
 
-    def ask(self, what, node, key, values, timeout_s):
+    def ask(
+        self, what: str, node: int | None, key: Key | int, values: Sequence[Value], timeout_s: float
+    ) -> Command:
         """Write to `key` and wait for the result, like `change`.
 
         See `Client.ask` for `what` and `values`.
@@ -409,11 +417,11 @@ class Link:
         """
         return self.change(node, CHANGES[what](key, *values), timeout_s)
 
-    def set(self, node, key, value, timeout_s):
+    def set(self, node: int | None, key: Key | int, value: Value, timeout_s: float) -> Command:
         """Set `key` to `value` and wait for the result, like `change`."""
         return self.ask("set", node, key, (value,), timeout_s)
 
-    def change(self, node, data, timeout_s):
+    def change(self, node: int | None, data: bytes, timeout_s: float) -> Command:
         """Submit a state machine command and wait for its result.
 
         If the named node does not respond within 5 s, the command fails over to other nodes. It is
@@ -434,17 +442,18 @@ class Link:
         command = self.client.change(node, data, began_ms)
         if node is None:
             command.result_timeout_ms = 1000 * timeout_s
-        self._end(command, timeout_s)
+        self.wait_result(command, timeout_s)
         left_s = timeout_s - (self.now_ms() - began_ms) / 1000
         if command.state == STATE_INDETERMINATE and node is not None and left_s > 0:
             self.client.retry(command, None, self.now_ms())
             command.result_timeout_ms = 1000 * left_s
-            self._end(command, left_s)
+            self.wait_result(command, left_s)
         if command.node is None:
             raise LinkError(self._leaderless(timeout_s))
         return command
 
-    def _end(self, command, timeout_s):
+    def wait_result(self, command: Command, timeout_s: float) -> Command:
+        """Wait until `command` has finished, and return it. Raises LinkError, like `run`."""
         try:
             # Wait one extra tick, so that the command's own timeout fires first.
             self.run(lambda: command.finished, timeout_s + TICK_S)
@@ -455,16 +464,9 @@ class Link:
         self.client.finished()
         return command
 
-    def _at_leader(self, do, timeout_s):
-        """Return the Command from `do(leader)`, retrying transient rejections until the timeout."""
-        end = self._passed_s() + timeout_s
-        while True:
-            command = do(self.wait_leader(timeout_s))
-            if not command.is_transient or self._passed_s() >= end:
-                return command
-            self.run(lambda: False, AGAIN_S)
-
-    def read(self, node, timeout_s, level=LINEARIZABLE, part=STORE):
+    def read(
+        self, node: int, timeout_s: float, level: int = LINEARIZABLE, part: int = STORE
+    ) -> Reading:
         """Read the store, or another `part` (see `Client.read`), from `node`.
 
         Returns:
@@ -478,111 +480,6 @@ class Link:
         self.run(lambda: reading.finished, timeout_s)
         return reading
 
-    def transfer(self, target, timeout_s):
-        """Transfer leadership to node `target`, and wait until it is the leader.
-
-        Raises:
-            LinkError: If the transfer is rejected or takes longer than `timeout_s`.
-            ValueError: If the node id is invalid.
-        """
-        leader = self.wait_leader(timeout_s)
-        if leader == target:
-            return
-        self._check_member(target)
-        command = self.client.admin_request(leader, ADMIN_TRANSFER, target, self.now_ms())
-        self.run(lambda: command.state == STATE_REJECTED or self.leader() == target, timeout_s)
-        self.client.finished()
-        if self.leader() != target:
-            why = "%s did not become the leader within %g s" % (
-                self.client.label(target),
-                timeout_s,
-            )
-            raise LinkError(command.text if command.state == STATE_REJECTED else why)
-
-    def admin_request(self, operation, target, timeout_s):
-        """Send an admin request to the leader, and wait until it is accepted.
-
-        Args:
-            operation: An operation of firmware.node.admin.
-            target: The node id, channel or app number that the operation applies to.
-            timeout_s: How long to wait.
-
-        Raises:
-            LinkError: If the leader rejects the request or does not respond in time.
-            ValueError: If the node id is invalid.
-        """
-        if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_CONFIGURE):
-            self._check_member(target)
-
-        def do(leader):
-            return self._end(
-                self.client.admin_request(leader, operation, target, self.now_ms()), timeout_s
-            )
-
-        command = self._at_leader(do, timeout_s)
-        if command.state != DONE:
-            raise LinkError(command.text)
-
-    def set_time(self, timeout_s: float) -> int:
-        """Give the cluster this host's time of day. Return the id of the node that passes it on.
-
-        Raises:
-            LinkError: If no node answers within `timeout_s`.
-            ValueError: If this host's clock is out of range.
-        """
-        self.wait_node(timeout_s)
-        command = self._end(self.client.set_time(time.time(), self.now_ms()), timeout_s)
-        if command.state != DONE or command.node is None:
-            raise LinkError(command.text)
-        return command.node
-
-    def restart(self, node: int, timeout_s: float) -> None:
-        """Restart `node` once, and wait until it is back. This needs no leader.
-
-        Raises:
-            LinkError: If it does not answer, or is not back within `timeout_s`.
-        """
-        nodes, label = self.client.nodes, self.client.label(node)
-        self.wait_node(timeout_s)
-        reading = self.read(node, timeout_s, STALE, MEMBERS)
-        if reading.boot is None:
-            raise LinkError("%s does not answer, and was not restarted: is it on?" % label)
-        boot = reading.boot
-        request = self.client.admin_request(node, ADMIN_RESTART, boot[1], self.now_ms())
-        # The reply may be lost, but a new boot is proof enough.
-        self.run(lambda: nodes[node].boot != boot or request.state == STATE_REJECTED, timeout_s)
-        self.client.cancel(request, self.now_ms())
-        self.client.finished()
-        if nodes[node].boot == boot:
-            text = "%s has not come back within %g s: see 'raftnow status'" % (label, timeout_s)
-            raise LinkError(text if request.state == DONE else request.text)
-
-    def repair(self, node: int, timeout_s: float) -> None:
-        """Let `node` replace its data with the leader's, and wait until it has them.
-
-        The only voter of a cluster keeps its data, and trusts them again.
-
-        Raises:
-            LinkError: If the node is not a member, the leader has diverged too, or the node is not
-                repaired within `timeout_s`.
-        """
-        self._check_member(node)
-        leader = self.wait_leader(timeout_s)
-        if leader != node and self.is_diverged(leader):
-            raise LinkError("the leader's store has diverged: see 'raftnow status' first")
-        request = self.client.admin_request(node, ADMIN_REPAIR, node, self.now_ms())
-        if self._end(request, timeout_s).state != DONE:
-            raise LinkError(request.text)
-        end_s = self._passed_s() + timeout_s
-        while self.read(node, MEMBERS_S).state != DONE:  # which a diverged node rejects
-            if self._passed_s() >= end_s:
-                raise LinkError(
-                    "%s is not repaired yet. It continues once the other voters have a"
-                    " majority without it, and their leader has not diverged: see 'raftnow status'"
-                    % self.client.label(node)
-                )
-            self.run(lambda: False, AGAIN_S)
-
     def is_diverged(self, node: int) -> bool:
         """Return True if `node` reports that it has failed the corruption check."""
         return bool(self.read(node, MEMBERS_S, STALE, CORRUPTION).values)
@@ -594,7 +491,7 @@ class Link:
                 return {member: role for member, _, role, _ in members}
         return {}
 
-    def members(self):
+    def members(self) -> dict[int, int]:
         """Return {id: role} of all nodes. A role is raft.message.VOTER, LEARNER or REMOVED.
 
         Raises:
@@ -612,14 +509,6 @@ class Link:
         """Return {id: role} of the voters and learners. Raises LinkError, like `members`."""
         return {member: role for member, role in self.members().items() if role != REMOVED}
 
-    def _check_member(self, node):
-        """Raise LinkError if `node` is not a member, with a clearer message than the leader's."""
-        known = self.members()
-        if node not in known:
-            raise LinkError(
-                "there is no node %d here, only %s" % (node, ", ".join(map(str, known)))
-            )
-
-    def stores(self):
+    def stores(self) -> dict[int, tuple]:
         """Return {node: (applied index, {key: value})}, the last store read from each node."""
         return self.client.stores()

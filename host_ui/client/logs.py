@@ -47,7 +47,7 @@ class Line(NamedTuple):
 class _Reader:
     """A position in one `log` of `node`. The next poll is due at `due_ms`."""
 
-    def __init__(self, node: int, log: int, now_ms: int):
+    def __init__(self, node: int, log: int, now_ms: int) -> None:
         self.node, self.log, self.position = node, log, 0
         self.due_ms = now_ms
         self.reading: Reading | None = None
@@ -56,7 +56,7 @@ class _Reader:
 
 
 class _OutputReader(_Reader):
-    def __init__(self, node: int, now_ms: int):
+    def __init__(self, node: int, now_ms: int) -> None:
         super().__init__(node, _OUTPUT, now_ms)
         self._text = b""  # not shown yet: the beginning of a line, or lines whose time will follow
         self._mark = ""  # to be shown before `_text`, which then follows a gap
@@ -131,7 +131,7 @@ class _OutputReader(_Reader):
 class _CrashLogReader(_Reader):
     """Reads what has been added to the crash log, once after each boot of the node."""
 
-    def __init__(self, node: int, now_ms: int, reads_all: bool):
+    def __init__(self, node: int, now_ms: int, reads_all: bool) -> None:
         super().__init__(node, _OLD_CRASH_LOG if reads_all else _CRASH_LOG, now_ms)
         self.position = 0 if reads_all else POSITION_MASK
         self._text = b""
@@ -165,7 +165,9 @@ class LogFollower:
         with_old_crashes: Read the whole crash logs. Otherwise, only what is added from now on.
     """
 
-    def __init__(self, client: Client, nodes: Collection[int] = (), with_old_crashes: bool = False):
+    def __init__(
+        self, client: Client, nodes: Collection[int] = (), with_old_crashes: bool = False
+    ) -> None:
         self._client = client
         self._nodes = nodes
         self._with_old_crashes = with_old_crashes

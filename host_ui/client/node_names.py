@@ -1,9 +1,9 @@
 """How users refer to a node: by its id or by its name. `names` is always {node id: name}."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
-from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.client.printing import node_label, printable
 from raftnow.host_ui.client.requests import check_node
 
 DEFAULT_NAME = "node[0-9]{1,9}"  # a regular expression for the name of a node that has none
@@ -26,6 +26,19 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
         check_node(int(digits))
         return int(digits)
     raise ValueError("node %r is unknown: use an id%s" % (text, or_one_of(names)))
+
+
+def node_names(nodes: Iterable[int], count: int, names: Mapping[int, str]) -> str:
+    """Name `nodes` for a message: "node 3", "nodes 1, 2", or "all nodes" if there are `count`.
+
+    Those that are in `names`, {node id: name}, are called by their name: "shed, node 3".
+    """
+    ids = sorted(nodes)
+    if len(ids) == count > 1:
+        return "all nodes"
+    if len(ids) == 1 or any(map(names.get, ids)):
+        return ", ".join(node_label(node, names.get(node)) for node in ids)
+    return "nodes " + ", ".join(map(str, ids))
 
 
 def or_one_of(names: Mapping[int, str]) -> str:

@@ -107,7 +107,7 @@ class KnownNode:
         is_new = self.turns < len(TURNS)
         return 3 if waited_ms >= (AGAIN_MS if is_new else EVERY_MS) else None
 
-    def _has_news(self):
+    def _has_news(self) -> bool:
         if self.known is None or self.reported is None:
             return self.known is None
         if self.reported[1] is None:  # a leader reports only its commit index, and no digest
@@ -129,7 +129,7 @@ class ClientReads:
         send: Callable[[Message, int], int],
         new_request: Callable[[], int],
         label: Callable[[int], str],
-    ):
+    ) -> None:
         self.nodes: dict[int, KnownNode] = {}
         self._send = send
         self._new_request = new_request
@@ -171,7 +171,7 @@ class ClientReads:
         """Send no more polls for `reading`, and ignore their responses."""
         self._pending.pop(reading.request, None)
 
-    def _ask(self, reading, now_ms):
+    def _ask(self, reading: Reading, now_ms: int) -> None:
         """Request what is missing."""
         message = Message()
         if reading.part == STORE:
@@ -200,7 +200,7 @@ class ClientReads:
             self._charge(length, now_ms)
             self._charge(seen.answer_length, now_ms)
 
-    def _charge(self, length, now_ms):
+    def _charge(self, length: int, now_ms: int) -> None:
         """Postpone the next background poll, to pay for a frame of `length` bytes."""
         cost_ms = airtime_us(length, FAR) / 1000
         self._poll_at_ms = max(now_ms, self._poll_at_ms) + cost_ms / AIRTIME_SHARE
@@ -235,6 +235,7 @@ class ClientReads:
         urgency, _, node = min(waiting)
         seen, part = self.nodes[node], STORE
         if urgency == 0:
+            assert seen.poll is not None
             self._ask(seen.poll, now_ms)
             return
         if urgency == 3:
@@ -285,7 +286,7 @@ class ClientReads:
             pass  # malformed: `tick` repeats the request
         return None
 
-    def _on_chunk(self, reading, message, now_ms):
+    def _on_chunk(self, reading: Reading, message: Message, now_ms: int) -> None:
         if message.offset != len(reading.chunks.data):
             return
         whole = reading.chunks.take(message, is_fixed=reading.part == SETTINGS_VALUES)
@@ -295,7 +296,7 @@ class ClientReads:
         else:
             self._finish(reading, _READ[reading.part](whole), message, now_ms)
 
-    def _on_page(self, reading, message, now_ms):
+    def _on_page(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
         mirror, reply = reading.mirror, reading.chunks
         boot, moment = (message.incarnation, message.epoch), (message.applied_index, message.digest)
         if mirror.boot not in (None, boot):
@@ -317,7 +318,7 @@ class ClientReads:
             self._ask(reading, now_ms)
         return None
 
-    def _on_complete(self, reading, message, now_ms):
+    def _on_complete(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
         snapshot, moment = reading.mirror.snapshot(), (message.applied_index, message.digest)
         store, is_whole = store_of(snapshot), reading.mirror.keys == ALL_KEYS
         if is_whole and store.digest() != message.digest:
@@ -331,17 +332,17 @@ class ClientReads:
         seen.mirror = reading.mirror
         return snapshot
 
-    def _start_over(self, reading, moment):
+    def _start_over(self, reading: Reading, moment: tuple[int, int]) -> None:
         """Discard what was read. The next poll has a new number, and the read's level again."""
         reading.mirror, reading.boot = Mirror(reading.mirror.keys), None
         reading.chunks.moment = moment
 
-    def _finish(self, reading, values, message, now_ms):
+    def _finish(self, reading: Reading, values: object, message: Message, now_ms: int) -> None:
         reading.values, reading.applied_index = values, message.applied_index
         reading.boot = message.incarnation, message.epoch
         self._end(reading, DONE, now_ms)
 
-    def _end(self, reading, state, now_ms):
+    def _end(self, reading: Reading, state: str, now_ms: int) -> None:
         reading.state = state
         reading.elapsed_ms = now_ms - reading.started_ms
         del self._pending[reading.request]

@@ -10,7 +10,7 @@ from raftnow.firmware.node.admin import ADMIN_SET_TIME, NOT_NOW, STORE
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.mirror import Mirror
 from raftnow.host_ui.client.printing import node_label
-from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER
+from raftnow.raft.message import FIRST_CLIENT_ID, LINEARIZABLE, NO_LEADER, Message
 
 SENT = "sent"
 IN_LOG = "accepted"
@@ -136,7 +136,7 @@ class Chunks:
     # (applied index, digest, total); None if no transfer is in progress.
     moment: tuple | None = None
 
-    def take(self, message, is_fixed: bool = False) -> bytes | None:
+    def take(self, message: Message, is_fixed: bool = False) -> bytes | None:
         """Add the chunk in a STATUS `message`. Return the part once it is complete.
 
         A part that `is_fixed` changes only at a restart, so writes do not disturb its transfer.

@@ -3,7 +3,7 @@
 import contextlib
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from raftnow.firmware.services.expiry import UNITS_PER_S, ttl_of
 from raftnow.firmware.services.leases import owner_of
@@ -104,7 +104,7 @@ def natural_order(key: Key) -> tuple:
 # Commands.
 
 
-def commands_of(kind, data):
+def commands_of(kind: int, data: bytes) -> Iterator[bytes]:
     """Yield the state machine commands in a log entry."""
     if kind == COMMAND:
         yield data

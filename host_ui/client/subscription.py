@@ -16,9 +16,9 @@ class Subscription:
         name: 4 bytes that are unique among the collector's clients.
     """
 
-    def __init__(self, secret: bytes, name: bytes):
+    def __init__(self, secret: bytes, name: bytes) -> None:
         self.name = name
-        self.last_seen_ms = None  # the collector's last response; None before the first
+        self.last_seen_ms: int | None = None  # the collector's last response
         self.channel = None
         self.lost = 0  # number of datagrams from the collector that were lost
         self.dropped = 0  # number of overheard frames for which its serial line had no room
@@ -92,7 +92,7 @@ class Subscription:
                 self.last_seen_ms = now_ms  # the subscription expired while the host slept
         return []
 
-    def _count_gap(self, sequence):
+    def _count_gap(self, sequence: int) -> None:
         last = sequence - 1 if self._sequence is None else self._sequence
         # A late datagram was already counted as lost.
         self.lost = max(0, self.lost + (sequence - last - 1 if sequence > last else -1))

@@ -1,7 +1,7 @@
 """User actions on a node, such as killing it, and their notes in the history.
 
 The path from a click to a simulated node: `NodeActions.do`, `FaultInjector.do`
-(host_ui.client.faults), `SimulationControl.kill` (host_ui.client.simulated), a datagram,
+(host_ui.client.faults), `SimulationControl.kill` (host_ui.client.simulation_control), a datagram,
 `SimulatedCollector` (tools/demo).
 """
 

@@ -3,9 +3,9 @@
 import time
 from collections import deque
 
-from raftnow.host_ui.client.apps import node_names
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.logs import ROUND_MS, Line, LogFollower
+from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
 
 LINES_MAX = 1000

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
-from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.push import Push
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.message import STALE
 

@@ -2,7 +2,7 @@
 
 from PyQt6.QtWidgets import QLabel, QToolBar, QVBoxLayout, QWidget
 
-from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.examples import EXAMPLES
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null

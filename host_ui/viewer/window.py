@@ -35,7 +35,7 @@ from PyQt6.QtWidgets import (
 
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE
-from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.events import Event, Mark
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.model import Model

@@ -8,7 +8,7 @@ from raftnow.firmware.node.admin import ADMIN_SET_TIME
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
-from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.client.store_text import editable_text, read_key, read_values
 from raftnow.host_ui.model.lessons import FLIGHT_MS, LESSONS, Lesson
 from raftnow.host_ui.model.log_table import log_table

@@ -9,8 +9,9 @@ from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.firmware.services import deploy
 from raftnow.firmware.storage import app_files
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.apps import AppStatus, Push
+from raftnow.host_ui.client.apps import AppStatus
 from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.push import Push
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import COMMITTED, STALE
 from raftnow.raft.wire import TAG_SIZE

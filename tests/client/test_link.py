@@ -8,8 +8,8 @@ import pytest
 
 from raftnow.collector import protocol
 from raftnow.firmware.node.admin import ADMIN_REMOVE
+from raftnow.host_ui.client import admin, requests
 from raftnow.host_ui.client import link as link_module
-from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
 from tests.demo_cluster import DemoCluster, is_forward
@@ -95,7 +95,10 @@ def test_failed_compare_and_set_is_rejected(cluster):
 
 def test_a_node_that_does_not_exist_is_named(cluster):
     with cluster.link() as link:
-        for ask in (lambda: link.admin_request(ADMIN_REMOVE, 9, 5), lambda: link.transfer(9, 5)):
+        for ask in (
+            lambda: admin.request(link, ADMIN_REMOVE, 9, 5),
+            lambda: admin.transfer(link, 9, 5),
+        ):
             with pytest.raises(LinkError, match="there is no node 9 here, only 1, 2, 3, 4, 5"):
                 ask()
 

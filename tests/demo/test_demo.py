@@ -6,7 +6,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT

@@ -18,7 +18,7 @@ from textual.app import App
 from textual.events import AppBlur
 
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.terminal import Terminal
 from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT

@@ -6,6 +6,7 @@ import pytest
 
 from raftnow.firmware.api.runner import BLOCKED_MS
 from raftnow.firmware.node.admin import ADMIN_MOVE, WEAR
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.raft.message import ACK, STALE
 from raftnow.tools.boards.provision import logs
@@ -491,7 +492,7 @@ def test_app_connected_to_a_router_pins_its_node_to_that_channel():
         link.wait_leader(WAIT_S)
         link.set(None, 0, 1, WAIT_S)
         running.wait_for(1, "JOINED")
-        link.admin_request(ADMIN_MOVE, 6, WAIT_S)
+        admin.request(link, ADMIN_MOVE, 6, WAIT_S)
         expected = "Wi-Fi is on channel 1: it cannot reach the cluster on channel 6"
         running.wait_for(1, expected)
         assert link.set(None, 0, 2, WAIT_S).state == "committed"
@@ -527,7 +528,7 @@ async def main(cluster):
 """)
     with VirtualCluster("clock", nodes=1, app=tmp_path / "app.py") as running:
         with Link.to(running.cluster) as link:
-            link.set_time(WAIT_S)
+            admin.set_time(link, WAIT_S)
             assert link.run(lambda: "error" in link.stores().get(1, (0, {}))[1], WAIT_S)
             assert "use cluster.localtime" in link.stores()[1][1]["error"]
         assert "epochs 94668480" in running.boards.log("node1").read_text()

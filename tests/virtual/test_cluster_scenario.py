@@ -13,6 +13,7 @@ from typer.testing import CliRunner
 
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
 from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.boards import partitions
@@ -156,7 +157,7 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
     committed(link, leader, 0, 30)
     wait_equal(link, demo, [30, 3, 3, 3, 3])
-    link.admin_request(ADMIN_PROMOTE, victim, WAIT_S)
+    admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
     demo.boards.restart(board)
     wait_equal(link, demo, [30, 3, 3, 3, 3])
@@ -168,15 +169,15 @@ def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
     victim = next(n for n in demo.cluster.nodes if n != leader)
     incarnation = members(link, leader)[victim][0]
     demo.boards.kill(demo.board(victim))
-    link.admin_request(ADMIN_REMOVE, victim, WAIT_S)
+    admin.request(link, ADMIN_REMOVE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, REMOVED), WAIT_S)
     demo.boards.start(demo.board(victim))
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, LEARNER), WAIT_S)
     wait_equal(link, demo, link.read(leader, WAIT_S).values)
-    link.admin_request(ADMIN_PROMOTE, victim, WAIT_S)
+    admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, leader)[victim] == (incarnation, VOTER), WAIT_S)
     with pytest.raises(LinkError, match="too few voters"):
-        link.admin_request(ADMIN_PROMOTE, victim, 10)
+        admin.request(link, ADMIN_PROMOTE, victim, 10)
 
 
 def test_command_line_reads_writes_and_transfers_leadership(demo, link, tmp_path):

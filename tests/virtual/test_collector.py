@@ -13,7 +13,7 @@ from raftnow.collector.serial import unwrap, wrap
 from raftnow.firmware.auth import SecretRing
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.admin import ADMIN_MOVE
-from raftnow.host_ui.client import bridge
+from raftnow.host_ui.client import admin, bridge
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.subscription import Subscription
 from raftnow.raft.message import APPEND
@@ -113,7 +113,7 @@ def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
             with reach(demo, port) as other:
                 assert other.wait_leader(WAIT_S) and other.client.subscription.lost == 0
             by_serial.run(lambda: False, 0.5)  # lets a client pick a new id if both drew the same
-            by_serial.admin_request(ADMIN_MOVE, 11, WAIT_S)
+            admin.request(by_serial, ADMIN_MOVE, 11, WAIT_S)
             assert by_serial.run(lambda: by_serial.client.subscription.channel == 11, WAIT_S)
             write(by_serial, 4)
             assert by_serial.client.subscription.lost == 0

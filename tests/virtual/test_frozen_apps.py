@@ -8,6 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.firmware.node.admin import ADMIN_RUN
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link
 from raftnow.tools import build
 from raftnow.tools.boards import firmware, provision
@@ -81,7 +82,7 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
             app, absent = apps.load(folders[chosen]), random.choice(nodes)
             site.kill(absent)
             apps.push(link, app, [node for node in nodes if node != absent])
-            link.admin_request(ADMIN_RUN, app.number, WAIT_S)
+            admin.request(link, ADMIN_RUN, app.number, WAIT_S)
             if random.random() < 0.5:
                 site.flash(absent, random.choice(folders))
             site.start(absent)

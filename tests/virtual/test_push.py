@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.firmware.storage.app_files import number_of
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.cli import apps
@@ -163,7 +164,7 @@ def test_no_app_disables_a_node_permanently(site):
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
         members = list(link.present())
         send(link, bad, list(members))
-        link.admin_request(ADMIN_RUN, bad.number, WAIT_S)
+        admin.request(link, ADMIN_RUN, bad.number, WAIT_S)
 
         def is_back():
             found = apps.read_running(link, members).values()

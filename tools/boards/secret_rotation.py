@@ -17,6 +17,7 @@ from dataclasses import replace
 
 from raftnow.firmware.config import ROLES
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_REMOVE, ADMIN_RUN
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.tools.boards import BoardError
@@ -118,9 +119,9 @@ def _lock_out(path, boards, on_progress):
     try:
         with Link.to(cluster) as link:
             for operation in (ADMIN_RUN, ADMIN_CONFIGURE):
-                link.admin_request(operation, 0, LEADER_S)  # 0 is what was flashed
+                admin.request(link, operation, 0, LEADER_S)  # 0 is what was flashed
             for node in link.present().keys() - cluster.node_ids:
-                link.admin_request(ADMIN_REMOVE, node, LEADER_S)
+                admin.request(link, ADMIN_REMOVE, node, LEADER_S)
     except LinkError as error:
         text = "all boards have the new secret, but: %s. %s; then run this again"
         raise BoardError(text % (error, _REACHED_AGAIN[cluster.link])) from None

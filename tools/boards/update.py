@@ -4,6 +4,7 @@ The leader is updated last, after a leadership transfer to an updated node, so l
 only once. If it is unknown which node is at which port, the first updated node becomes the leader.
 """
 
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError
@@ -53,7 +54,7 @@ def rolling(link: Link, boards, on_progress):
             able += [node for node in voters if node != leader]
         if board.node in (leader, None) and leader not in done and able:
             on_progress("transferring leadership to node %d from node %d" % (able[0], leader))
-            link.transfer(able[0], LEADER_S)
+            admin.transfer(link, able[0], LEADER_S)
         boots = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()

@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from raftnow.firmware.node.admin import ADMIN_RESTART_APP, ADMIN_RUN, APP_STATUS
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.apps import AppStatus, app_error_texts
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
@@ -93,7 +94,7 @@ def _deploy(link: Link, app: PackedApp, members: Collection[int]) -> list[int]:
     while True:
         holders = send(link, app, list(members))
         try:
-            link.admin_request(ADMIN_RUN, app.number, ANSWER_S)
+            admin.request(link, ADMIN_RUN, app.number, ANSWER_S)
             return holders
         except LinkError:
             tries_left -= 1
@@ -112,7 +113,7 @@ def back(cluster: ClusterFile = ""):
         if status is None or status.before == status.desired_app:
             fail("there is no previous app: use 'raftnow app push' to run another one")
         try:
-            link.admin_request(ADMIN_RUN, status.before, ANSWER_S)
+            admin.request(link, ADMIN_RUN, status.before, ANSWER_S)
         except LinkError as error:
             fail("%s. If the leader lacks the previous app, use 'raftnow app push'" % error)
         await_switch(link, members, [node for node in members if reports[node]], status.before)

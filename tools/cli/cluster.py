@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from raftnow.firmware.node.admin import ADMIN_MOVE, ADMIN_REMOVE
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import read_node
@@ -66,7 +67,7 @@ def transfer(node: Node, cluster: ClusterFile = ""):
     with connect(cluster) as link:
         try:
             node_id = link.node_id(node)
-            link.transfer(node_id, ADMIN_TIMEOUT_S)
+            admin.transfer(link, node_id, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
     echo("%s is the leader" % node_label(node_id, link.client.names.get(node_id)))
@@ -80,7 +81,7 @@ def restart(node: Node, cluster: ClusterFile = ""):
     """
     with connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
-        link.restart(node_id, RESTART_TIMEOUT_S)
+        admin.restart(link, node_id, RESTART_TIMEOUT_S)
     echo("%s has restarted" % link.client.label(node_id))
 
 
@@ -94,7 +95,7 @@ def set_time(cluster: ClusterFile = ""):
 
     with connect(cluster) as link:
         try:
-            node_id = link.set_time(ADMIN_TIMEOUT_S)
+            node_id = admin.set_time(link, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
         found = ask_time(link, node_id, ClusterConfig.load(cluster).timezone)
@@ -106,7 +107,7 @@ def send_admin_request(what, about, cluster):
     with connect(cluster) as link:
         try:
             target = link.node_id(about) if what == ADMIN_REMOVE else about
-            link.admin_request(what, target, ADMIN_TIMEOUT_S)
+            admin.request(link, what, target, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
     echo("the leader begins to %s" % ADMIN_TEXTS[what])
@@ -132,7 +133,7 @@ def repair(node: Node, yes: Yes = False, cluster: ClusterFile = ""):
             fail(error)
         label = node_label(node_id, link.client.names.get(node_id))
         ConsoleReporter(yes).confirm("Replace the data of %s with the leader's?" % label)
-        link.repair(node_id, REPAIR_TIMEOUT_S)
+        admin.repair(link, node_id, REPAIR_TIMEOUT_S)
     echo("%s is repaired" % label)
 
 

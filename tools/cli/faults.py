@@ -6,7 +6,7 @@ import typer
 
 from raftnow.host_ui.client.faults import KINDS, POWER, Fault, FaultError, FaultInjector, parse
 from raftnow.host_ui.client.printing import echo
-from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.tools.cli.common import ClusterFile, connect, fail
 
 group = typer.Typer()

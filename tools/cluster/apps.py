@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.storage.app_files import APP_CHUNKS_MAX, number_of
-from raftnow.host_ui.client.apps import Push
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.push import Push
 from raftnow.tools.cluster import modules, mpy, source
 
 PUSH_S = 120

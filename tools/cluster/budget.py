@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.firmware.storage.app_files import loaded_bytes
-from raftnow.host_ui.client.apps import node_names
 from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.node_names import node_names
 from raftnow.tools.cluster import apps, chips, modules, mpy
 
 WARNING = "warning: "  # starts each line about something that will probably not work

@@ -15,11 +15,11 @@ from raftnow.firmware.node.admin import (
 from raftnow.firmware.services.rollout import TRIAL_MS, TURN_MS
 from raftnow.firmware.storage.app_files import number_of
 from raftnow.firmware.storage.settings_files import USB_ONLY, comparable, unseal
-from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.apps import node_names
+from raftnow.host_ui.client import admin, gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.node_settings import SettingsStatus, bundle_of
 from raftnow.raft.message import COUNTER_LIMIT, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.cluster import apps
@@ -242,7 +242,7 @@ def _activate(link: Link, packed: apps.PackedApp, found: Plan) -> None:
     for _ in range(TRIES):
         apps.push(link, packed, list(found.members), "the settings")
         try:
-            link.admin_request(ADMIN_CONFIGURE, packed.number, ANSWER_S)
+            admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
         except LinkError:
             continue  # the next leader may have missed the transfer
         if _is_committed(link, packed.number, found):

@@ -4,8 +4,10 @@ host_ui/web_ui/worker.js first loads AES (browser_aes.py), then calls `BrowserDe
 """
 
 import json
+import socket
 import time
 from collections import deque
+from typing import cast
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
@@ -57,7 +59,7 @@ class BrowserDemo:
         cable: list[End] = []
         self._collector = SimulatedCollector(self.cluster, self.world, End(cable))
         network_name, secret = self.cluster.network_name, self.cluster.secret
-        self._link = Link("here", 0, network_name, secret, udp=End(cable))
+        self._link = Link("here", 0, network_name, secret, udp=cast(socket.socket, End(cable)))
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
         self._refresh_s = 0.0

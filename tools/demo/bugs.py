@@ -12,8 +12,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import ModuleType
 
+from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.simulated import SimulationControl
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.tools.demo import world
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError
@@ -113,7 +114,7 @@ class BugControls:
         off = others[: (len(self.nodes) - 1) // 2]
         for node in off:
             self.simulated.kill(node)
-        self.link.transfer(successor, WAIT_S)
+        admin.transfer(self.link, successor, WAIT_S)
         for node in off:
             self.simulated.start(node)
         return successor
@@ -201,7 +202,7 @@ def _answers_alone(scene):
     and commit a write. A client then reads through the partitioned follower.
     """
     if scene.link.wait_leader(WAIT_S) != NODE:
-        scene.link.transfer(NODE, WAIT_S)
+        admin.transfer(scene.link, NODE, WAIT_S)
     follower, *others = (node for node in scene.nodes if node != NODE)
     scene.write(NODE, 34)
     scene.simulated.part([[NODE, follower], others])

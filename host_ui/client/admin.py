@@ -1,0 +1,133 @@
+"""Admin requests that block until they have taken effect. The codes are in firmware.node.admin."""
+
+import time
+
+from raftnow.firmware.node.admin import (
+    ADMIN_CONFIGURE,
+    ADMIN_MOVE,
+    ADMIN_REPAIR,
+    ADMIN_RESTART,
+    ADMIN_RUN,
+    ADMIN_TRANSFER,
+    MEMBERS,
+)
+from raftnow.host_ui.client.link import MEMBERS_S, Link, LinkError
+from raftnow.host_ui.client.requests import DONE, STATE_REJECTED
+from raftnow.raft.message import STALE
+
+AGAIN_S = 0.2  # between two attempts
+
+
+def transfer(link: Link, target: int, timeout_s: float) -> None:
+    """Transfer leadership to node `target`, and wait until it is the leader.
+
+    Raises:
+        LinkError: If the transfer is rejected or takes longer than `timeout_s`.
+        ValueError: If the node id is invalid.
+    """
+    leader = link.wait_leader(timeout_s)
+    if leader == target:
+        return
+    _check_member(link, target)
+    command = link.client.admin_request(leader, ADMIN_TRANSFER, target, link.now_ms())
+    link.run(lambda: command.state == STATE_REJECTED or link.leader() == target, timeout_s)
+    link.client.finished()
+    if link.leader() != target:
+        why = "%s did not become the leader within %g s" % (link.client.label(target), timeout_s)
+        raise LinkError(command.text if command.state == STATE_REJECTED else why)
+
+
+def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
+    """Send an admin request to the leader, and wait until it is accepted.
+
+    Args:
+        link: The link to the cluster.
+        operation: An operation of firmware.node.admin.
+        target: The node id, channel or app number that the operation applies to.
+        timeout_s: How long to wait, and to repeat a request whose rejection is transient.
+
+    Raises:
+        LinkError: If the leader rejects the request or does not respond in time.
+        ValueError: If the node id is invalid.
+    """
+    if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_CONFIGURE):
+        _check_member(link, target)
+    end_s = link.passed_s() + timeout_s
+    while True:
+        leader = link.wait_leader(timeout_s)
+        command = link.client.admin_request(leader, operation, target, link.now_ms())
+        if not link.wait_result(command, timeout_s).is_transient or link.passed_s() >= end_s:
+            break
+        link.run(lambda: False, AGAIN_S)
+    if command.state != DONE:
+        raise LinkError(command.text)
+
+
+def set_time(link: Link, timeout_s: float) -> int:
+    """Give the cluster this host's time of day. Return the id of the node that passes it on.
+
+    Raises:
+        LinkError: If no node answers within `timeout_s`.
+        ValueError: If this host's clock is out of range.
+    """
+    link.wait_node(timeout_s)
+    command = link.wait_result(link.client.set_time(time.time(), link.now_ms()), timeout_s)
+    if command.state != DONE or command.node is None:
+        raise LinkError(command.text)
+    return command.node
+
+
+def restart(link: Link, node: int, timeout_s: float) -> None:
+    """Restart `node` once, and wait until it is back. This needs no leader.
+
+    Raises:
+        LinkError: If it does not answer, or is not back within `timeout_s`.
+    """
+    nodes, label = link.client.nodes, link.client.label(node)
+    link.wait_node(timeout_s)
+    reading = link.read(node, timeout_s, STALE, MEMBERS)
+    if reading.boot is None:
+        raise LinkError("%s does not answer, and was not restarted: is it on?" % label)
+    boot = reading.boot
+    request = link.client.admin_request(node, ADMIN_RESTART, boot[1], link.now_ms())
+    # The reply may be lost, but a new boot is proof enough.
+    link.run(lambda: nodes[node].boot != boot or request.state == STATE_REJECTED, timeout_s)
+    link.client.cancel(request, link.now_ms())
+    link.client.finished()
+    if nodes[node].boot == boot:
+        text = "%s has not come back within %g s: see 'raftnow status'" % (label, timeout_s)
+        raise LinkError(text if request.state == DONE else request.text)
+
+
+def repair(link: Link, node: int, timeout_s: float) -> None:
+    """Let `node` replace its data with the leader's, and wait until it has them.
+
+    The only voter of a cluster keeps its data, and trusts them again.
+
+    Raises:
+        LinkError: If the node is not a member, the leader has diverged too, or the node is not
+            repaired within `timeout_s`.
+    """
+    _check_member(link, node)
+    leader = link.wait_leader(timeout_s)
+    if leader != node and link.is_diverged(leader):
+        raise LinkError("the leader's store has diverged: see 'raftnow status' first")
+    request = link.client.admin_request(node, ADMIN_REPAIR, node, link.now_ms())
+    if link.wait_result(request, timeout_s).state != DONE:
+        raise LinkError(request.text)
+    end_s = link.passed_s() + timeout_s
+    while link.read(node, MEMBERS_S).state != DONE:  # which a diverged node rejects
+        if link.passed_s() >= end_s:
+            raise LinkError(
+                "%s is not repaired yet. It continues once the other voters have a"
+                " majority without it, and their leader has not diverged: see 'raftnow status'"
+                % link.client.label(node)
+            )
+        link.run(lambda: False, AGAIN_S)
+
+
+def _check_member(link: Link, node: int) -> None:
+    """Raise LinkError if `node` is not a member, with a clearer message than the leader's."""
+    known = link.members()
+    if node not in known:
+        raise LinkError("there is no node %d here, only %s" % (node, ", ".join(map(str, known))))

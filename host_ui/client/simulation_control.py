@@ -1,0 +1,72 @@
+"""Control of what only simulated nodes have: a power switch, simulated inputs and virtual time."""
+
+import json
+from collections.abc import Sequence
+
+from raftnow.firmware.node.admin import ADMIN_RUN
+from raftnow.host_ui.client.faults import FaultError
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.simulated import ACT, SimulationState
+
+
+class SimulationControl:
+    """Control of the simulated nodes behind `link`. An unknown node id raises FaultError."""
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+
+    def __bool__(self) -> bool:
+        """Return True if the cluster has identified itself as simulated."""
+        return self.state is not None
+
+    @property
+    def state(self) -> SimulationState | None:
+        return self._link.client.subscription.state
+
+    def kill(self, node: int, lasts_s: int = 0) -> None:
+        """Power `node` off for `lasts_s` seconds, or until `start` if that is 0."""
+        self._check_link()
+        self._act_on("kill", node, lasts_s)
+
+    def start(self, node: int) -> None:
+        """Power `node` on."""
+        self._check_link()
+        self._act_on("start", node)
+
+    def set_input(self, node: int, pin: int, value: float) -> None:
+        """Set the input at `pin`: 1 (pressed) or 0 for a button, 0 to 1 for a slider."""
+        self._act_on("set_input", node, pin, value)
+
+    def part(self, groups: Sequence[Sequence[int]]) -> None:
+        """Partition the nodes into `groups`. The collector still receives from all of them."""
+        self._act("part", [list(group) for group in groups])
+
+    def heal(self) -> None:
+        """Remove the partition."""
+        self._act("heal")
+
+    def run_at(self, speed: float) -> None:
+        """Set the speed of simulated time: 1 is real time, 0 pauses it."""
+        self._act("run_at", speed)
+
+    def run_example(self, name: str) -> None:
+        """Make `name`, a key of host_ui.model.examples.EXAMPLES, the nodes' built-in app.
+
+        A deployed app takes precedence over the built-in one, so it is withdrawn.
+        """
+        leader = self._link.leader()
+        if leader is not None and self.state is not None and not self.state.example:
+            self._link.client.admin_request(leader, ADMIN_RUN, 0, self._link.now_ms())
+        self._act("run_example", name)
+
+    def _check_link(self) -> None:
+        if silence := self._link.silence_reason():
+            raise FaultError(silence)
+
+    def _act_on(self, what: str, node: int, *args: object) -> None:
+        if self.state is not None and node not in self.state.nodes:
+            raise FaultError("there is no node %d" % node)
+        self._act(what, node, *args)
+
+    def _act(self, *words: object) -> None:
+        self._link.send(self._link.client.subscription.signed(ACT, json.dumps(words).encode()))
