@@ -30,15 +30,15 @@ from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.client.time_of_day import encode_zone, zone_named
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
-from raftnow.tools.cluster.apps import sources
-from raftnow.tools.cluster.budget import WARNING, Footprint
-from raftnow.tools.demo.fake_chip import Blocked, Reset
-from raftnow.tools.demo.framebuf import text_columns
-from raftnow.tools.demo.hardware import Board, attach_to, load
+from raftnow.tools.app.budget import WARNING, Footprint
+from raftnow.tools.app.packing import sources
 from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
-from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.board.fake_chip import Blocked, Reset
+from raftnow.tools.sim.board.framebuf import text_columns
+from raftnow.tools.sim.board.hardware import Board, attach_to, load
+from raftnow.tools.sim.checks.histories import check_linearizability
+from raftnow.tools.sim.checks.invariants import Violation
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
-from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.world import BOOT_SPREAD_MS
 
 __all__ = ["Board", "SimulationNode", "Simulation", "SimulationFailure"]

@@ -10,6 +10,8 @@ spec/                model-checks spec/*.tla, and validates simulator runs again
 flaky.py             runs the fast tests with other seeds, and in other orders
 powercuts.py         cuts the power at every flash operation
 scenarios.py         finds all scenario files
+chip/                an emulated chip that runs the official MicroPython image
+costs/               measures the simulator's cost table on that chip
 bench/, ram/         measure time and airtime in the simulator, and memory on the official image
 docs/                generates tables, screenshots and the website's pages
 memory_broker.py     an in-memory Wi-Fi router and MQTT broker; it runs on MicroPython too

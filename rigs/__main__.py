@@ -305,8 +305,8 @@ def home_assistant(
 @group.command()
 def regen():
     """Update the generated parts of docs/, the output in the scenario files, and subset.txt."""
-    from raftnow.tools import subset
-    from raftnow.tools.sim import scenario
+    from raftnow.tools.app import subset
+    from raftnow.tools.sim.scenario import scenario
     from rigs import scenarios, subset_table
     from rigs.bench import report
     from rigs.docs import tables

@@ -2,7 +2,7 @@
 
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.tools.demo.gateway import gateway_settings
-from raftnow.tools.sim.holders import Holder, Keeper
+from raftnow.tools.sim.checks.holders import Holder, Keeper
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
 from rigs.memory_broker import MemoryBroker, MemoryRouter

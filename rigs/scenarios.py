@@ -1,7 +1,7 @@
 """All scenario files of the project: the lessons that ship, and those in tests/scenarios."""
 
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.scenario import LESSONS_FOLDER, Scenario
+from raftnow.tools.sim.scenario.scenario import LESSONS_FOLDER, Scenario
 
 _PATHS = {
     path.stem: path

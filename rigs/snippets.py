@@ -1,6 +1,6 @@
 """Snippets that compare a simulated node with a board, and the known differences between the two.
 
-tests/test_subset.py runs them on both. The differences are also a table in the documentation.
+tests/app/test_subset.py runs them on both. The differences are also a table in the documentation.
 """
 
 import textwrap

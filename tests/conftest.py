@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests import needs
+from tests.harness import needs
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Shells start background jobs with SIGINT ignored. Child processes would inherit that, so tests
@@ -15,7 +15,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # With `make test ARGS=...`, the commands of make that the tests try would get those options too.
 os.environ.pop("MAKEFLAGS", None)
 
-pytest_plugins = ["pytester", "tests.isolation"]
+pytest_plugins = ["pytester", "tests.harness.isolation"]
 # Without Qt, pytest-qt would abort the whole run, so pyproject.toml disables its autoloading.
 if not needs.missing("qt"):
     pytest_plugins.append("pytestqt.plugin")
@@ -74,13 +74,13 @@ def own_demo(request, tmp_path_factory, monkeypatch):
 def short_waits(request, monkeypatch):
     """Let a fast test fail quickly."""
     if not request.node.get_closest_marker("slow"):
-        monkeypatch.setattr("tests.waiting.CONDITION_S", 5)
+        monkeypatch.setattr("tests.harness.waiting.CONDITION_S", 5)
 
 
 @pytest.fixture
 def simulated_time():
     """Run the test, and each Demo that it starts, in simulated time (rigs/clock.py)."""
-    from tests.demo_cluster import demos_in_simulated_time  # only these tests need the demo
+    from tests.support.demo_cluster import demos_in_simulated_time  # only these tests need the demo
 
     with demos_in_simulated_time():
         yield
@@ -89,4 +89,4 @@ def simulated_time():
 @pytest.fixture
 def slow_chip(monkeypatch):
     """Let a simulated app's busy loop reach the limit for blocking after fewer lines."""
-    monkeypatch.setattr("raftnow.tools.demo.fake_chip._LINE_US", 250)
+    monkeypatch.setattr("raftnow.tools.sim.board.fake_chip._LINE_US", 250)

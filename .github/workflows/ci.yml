@@ -37,7 +37,7 @@ jobs:
         with:
           python-version: "3.14"
       - run: pip install homeassistant
-      - run: python -m tests.home_assistant
+      - run: python -m tests.firmware.home_assistant
 
   release:
     if: startsWith(github.ref, 'refs/tags/v')

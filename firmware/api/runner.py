@@ -9,7 +9,7 @@ A lock's body must have left before another node can enter. If it has not, or wa
 node restarts in a way that releases its pins. However the firmware ends, the app is stopped first.
 
 This module neither uses hardware nor drives the event loop. An `interfaces.Platform` does both
-(firmware.board.board_runner, tools.demo.apps), in this order:
+(firmware.board.board_runner, tools.sim.board.apps), in this order:
 
     while not runner.is_replaced():
         if runner.start_if_due():

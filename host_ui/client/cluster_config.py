@@ -53,7 +53,7 @@ class BoardEntry:
         secret_number: The number of the newest secret that it has.
         name: The node's name; empty for the default.
         vote: False if the node must not be a voter, for example because it sleeps.
-        model: Its chip (tools.cluster.chips); empty if unknown.
+        model: Its chip (tools.app.chips); empty if unknown.
         frozen: The digests of the app's modules that are frozen on it, separated by spaces.
         txpower, led, led_low, button: Its own value of that setting, or None for the cluster's.
     """
@@ -100,7 +100,7 @@ class ClusterConfig:
     generation: int = 1
     revision: int = 0  # incremented by each push of the settings (firmware.storage.settings_files)
     faults: bool = False  # True if hosts may inject faults on the nodes
-    fast_flash: bool = False  # part of the image (tools.boards.firmware.with_fast_flash)
+    fast_flash: bool = False  # part of the image (tools.image.firmware.with_fast_flash)
     secret_number: int = 0  # number of secret rotations, modulo 16
     # Set only during a secret rotation (tools.boards.secret_rotation).
     next_secret: bytes = b""

@@ -6,7 +6,7 @@ entry is at an index of its log. An alarm is a pair of frames that contradict ea
 reordered and replayed frames do no harm. Only a node's terms are compared in the order in which it
 sent them, by (epoch, seq).
 
-The simulator checks the same invariants (tools/sim/checks.py) with access to the state of all
+The simulator checks the same invariants (tools/sim/checks) with access to the state of all
 nodes. This checker sees only the frames that were received, and its memory is bounded.
 """
 

@@ -1,7 +1,7 @@
 """What a user feels of a write: the time from a button press on one node to the lamp on another."""
 
-from raftnow.tools.demo.apps import STEP_MS
 from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
+from raftnow.tools.sim.board.apps import STEP_MS
 from raftnow.tools.sim.timing import FAST_FLASH_MHZ, FLASH_MHZ
 from rigs.bench.cluster import BenchCluster, spread
 

@@ -14,7 +14,7 @@ from raftnow.firmware.store.results import FULL
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.raft.settings import Settings
-from raftnow.tools.sim.rates import MBITS, airtime_us
+from raftnow.tools.rates import MBITS, airtime_us
 from raftnow.tools.sim.timing import FLASH_MHZ, MHZ, Timing
 from raftnow.tools.sim.world import World
 from rigs.bench.viewer import Viewer

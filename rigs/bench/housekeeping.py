@@ -10,7 +10,7 @@ from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.push import Push
 from raftnow.raft.message import APPEND, COMMITTED
-from raftnow.tools.cluster.apps import pack
+from raftnow.tools.app.packing import pack
 from rigs.bench.cluster import BenchCluster, spread
 from rigs.bench.viewer import POLL_US, Viewer
 from rigs.router_world import RouterWorld

@@ -3,8 +3,8 @@
 import pathlib
 
 from raftnow.tools.sim import timing
-from rigs.costs.chip import count_instructions
-from rigs.ram.interpreter import OfficialInterpreter, with_firmware
+from rigs.chip.interpreter import OfficialInterpreter, with_firmware
+from rigs.chip.measured import count_instructions
 
 _SCRIPT = pathlib.Path(__file__).with_name("store_on_chip.py")
 

@@ -10,7 +10,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import NODES_MAX
 from raftnow.tools.demo.world import Unchecked
 from raftnow.tools.sim.world import OUTSIDER, World
-from rigs.costs.chip import Finished, MeasuredChip
+from rigs.chip.measured import Finished, MeasuredChip
 
 CHIP = 1  # the id of the measured node
 _NODES, _MOST_NODES = 5, NODES_MAX

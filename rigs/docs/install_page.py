@@ -10,12 +10,12 @@ import zipfile
 from pathlib import Path
 
 from raftnow.tools import build
-from raftnow.tools.boards import firmware, images
 from raftnow.tools.build import ROOT
+from raftnow.tools.image import firmware, images
 from rigs.docs import demo_page
 
 PAGE = ROOT / "tools" / "install"
-OURS = ("boot.py", "tools/boards", "tools/cluster", "tools/install")
+OURS = ("boot.py", "tools/app", "tools/image", "tools/boards", "tools/install")
 # Packages that tools/boards imports. esptool cannot be imported without those of its command line.
 PACKAGES = ("esptool", "mpremote", "pyserial", "esp-pylib", "intelhex")
 PACKAGES += ("rich-click", "click", "rich", "tzdata")

@@ -16,7 +16,7 @@ from raftnow.host_ui.viewer.tour_banner import TourBanner
 from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.sim.scenario import run_scenario
+from raftnow.tools.sim.scenario.scenario import run_scenario
 
 FOLDER = ROOT / "docs" / "screenshots"
 SIZE = 1366, 768  # of a small laptop

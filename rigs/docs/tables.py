@@ -8,12 +8,12 @@ from raftnow.firmware.board import led
 from raftnow.firmware.store.kvstore import BYTES_MAX
 from raftnow.host_ui.client.cluster_config import NODES_MAX
 from raftnow.host_ui.model.lessons import LESSONS
-from raftnow.tools.boards import images
+from raftnow.tools.app import chips, packing
 from raftnow.tools.build import ROOT
-from raftnow.tools.cluster import apps, chips
-from raftnow.tools.demo.fakes._models import MODELS as SIMULATED_CHIPS
+from raftnow.tools.image import images
 from raftnow.tools.sim import probes, timing
-from raftnow.tools.sim.scenario import Scenario, found
+from raftnow.tools.sim.board.fakes._models import MODELS as SIMULATED_CHIPS
+from raftnow.tools.sim.scenario.scenario import Scenario, found
 from rigs import snippets
 from rigs.docs import api, commands, settings, wire_format
 from rigs.docs.markup import table, with_parts
@@ -151,7 +151,7 @@ def app_environment_parts():
         "size": table(head, [[str(cell) for cell in row] for row in rows]),
         "tasks": tasks % (*task_bytes, chips.GATEWAY_TASKS, chips.FEW_TASKS_KB, fewer_kb),
         "bundle": "An app has at most %d KB of compiled code, libraries included.\n"
-        % (apps.SIZE_MAX // 1024),
+        % (packing.SIZE_MAX // 1024),
     }
 
 
@@ -226,7 +226,8 @@ def hardware_parts():
     wakes = ("`wake_on_ext0`", "`wake_on_ext1`", "`wake_on_gpio`")
     example = (ROOT / "examples" / "host" / "weather_hardware.py").read_text()
     return {
-        "bme280": "```py\n%s```\n" % example,  # not run as an app: tests/test_weather.py runs it
+        "bme280": "```py\n%s```\n"
+        % example,  # not run as an app: tests/examples/test_weather.py runs it
         "chips": table(("chip", "pins", "input only", "`ADC`", *wakes, "timers"), rows),
     }
 
@@ -234,7 +235,7 @@ def hardware_parts():
 def raft_core_parts():
     """Return {name: Markdown} for the generated part of docs/how-to/raft-core.md."""
     example = (ROOT / "examples" / "host" / "five_integers.py").read_text()
-    return {"example": "```py\n%s```\n" % example}  # tests/test_raw_node.py runs it
+    return {"example": "```py\n%s```\n" % example}  # tests/firmware/test_raw_node.py runs it
 
 
 def _spans(numbers):

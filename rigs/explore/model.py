@@ -36,8 +36,8 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.replication import Progress
 from raftnow.raft.settings import Settings
+from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
 from raftnow.tools.sim.memory_storage import MemorySpool
-from raftnow.tools.sim.safety import SafetyChecks, Seen
 
 NODES = (1, 2, 3)
 FRAMES_MAX = 4  # in flight at the same time; beyond that, the oldest are lost

@@ -3,7 +3,7 @@
 The apps record only what a user can see: arguments, return values and exceptions. These properties
 are checked, in addition to those of every run:
 
-    api history     The calls are linearizable (tools.sim.linearizability). So `add` returns its own
+    api history     The calls are linearizable (tools.sim.checks). So `add` returns its own
                     sum, `items` never sees half an `update`, a write that raises Unavailable is
                     never applied, and a cancelled one at most once. Each pair that a watcher yields
                     counts as a stale read, so it never goes back; after a restart, by 5 s at most.
@@ -45,11 +45,11 @@ from raftnow.firmware.store import kvstore
 from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import message as codes
-from raftnow.tools.demo.apps import Loop
+from raftnow.tools.sim.board.apps import Loop
+from raftnow.tools.sim.checks.histories import history_of
+from raftnow.tools.sim.checks.holders import TTLS_MS, Holder
+from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Write, check
 from raftnow.tools.sim.faults import LIVENESS_MS, demand, settle
-from raftnow.tools.sim.histories import history_of
-from raftnow.tools.sim.holders import TTLS_MS, Holder
-from raftnow.tools.sim.linearizability import NotLinearizable, Read, Write, check
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
 from rigs.fuzz.time_runs import TimeChecker

@@ -20,7 +20,7 @@ from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.raft.message import FORWARD, LEADER
 from raftnow.raft.wire import EPOCH_MS
-from raftnow.tools.cluster.apps import pack
+from raftnow.tools.app.packing import pack
 from raftnow.tools.demo.gateway import gateway_settings
 from raftnow.tools.demo.world import AppWorld, LiveNode
 from raftnow.tools.sim.faults import LIVENESS_MS, RandomFaults, demand, settle

@@ -10,9 +10,9 @@ from random import Random
 
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.raft.membership import VOTERS_MAX
-from raftnow.tools.sim.checks import Violation
+from raftnow.tools.sim.checks.histories import check_linearizability
+from raftnow.tools.sim.checks.invariants import Violation
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults, settle
-from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World

@@ -11,10 +11,10 @@ import contextlib
 from collections.abc import Iterator
 from random import Random
 
-from raftnow.tools.cluster.apps import pack
+from raftnow.tools.app.packing import pack
 from raftnow.tools.demo.world import AppWorld
+from raftnow.tools.sim.checks.holders import TTLS_MS
 from raftnow.tools.sim.faults import AssumedFaults, RandomFaults, demand, settle
-from raftnow.tools.sim.holders import TTLS_MS
 from rigs import lock_apps
 
 ONE_OUTPUT = "one output"

@@ -3,7 +3,7 @@
 Apart from the router, at most one node at a time has a fault, and in half of the runs none. So the
 firmware's own housekeeping is all that can keep the cluster from serving:
 
-    lock retention   See tools.sim.holders.require_lock_retention.
+    lock retention   See tools.sim.checks.holders.require_lock_retention.
     housekeeping     While no node has a fault, the leader stays, and so does each ephemeral key.
     liveness         In the end, the router is found, even if every node holds a lock.
 """
@@ -15,8 +15,8 @@ from random import Random
 
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.sim.checks.holders import TTLS_MS, Holder
 from raftnow.tools.sim.faults import demand, settle
-from raftnow.tools.sim.holders import TTLS_MS, Holder
 from rigs.fuzz.healthy_runs import HealthyRun
 from rigs.router_world import RouterWorld
 

@@ -10,10 +10,10 @@ import textwrap
 import time
 from functools import partial
 
+from raftnow.tools.sim.checks.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.faults import settle
-from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
-from raftnow.tools.sim.scenario_parser import CommandError, milliseconds
-from raftnow.tools.sim.scenario_runner import ScenarioRunner, run_line
+from raftnow.tools.sim.forms import CommandError, milliseconds
+from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 from rigs.fuzz import campaign
 from rigs.fuzz.profiles import PROFILES

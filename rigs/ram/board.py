@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.timing import MHZ
-from rigs.costs.chip import MeasuredChip
-from rigs.ram.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
+from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
+from rigs.chip.measured import MeasuredChip
 
 # Observed on a completely emulated ESP32 with the official image.
 FIRST_AREA_BYTES = 56_000  # of MicroPython's heap

@@ -23,15 +23,16 @@ from raftnow.host_ui.client.logs import ROUND_MS
 from raftnow.raft import message as codes
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry
 from raftnow.raft.wire import SRC_AT, TYPE_AT
-from raftnow.tools.boards import firmware, provision
-from raftnow.tools.cluster import apps
+from raftnow.tools.app import packing
+from raftnow.tools.boards import provision
+from raftnow.tools.image import firmware
 from raftnow.tools.sim.node import RXBUF_BYTES
 from raftnow.tools.sim.timing import MHZ
 from rigs import libraries
-from rigs.costs.chip import Finished
+from rigs.chip.interpreter import ProgramError
+from rigs.chip.measured import Finished
 from rigs.costs.workload import CHIP, Peers, Script, Workload
 from rigs.ram.board import EmulatedBoard
-from rigs.ram.interpreter import ProgramError
 
 APP = pathlib.Path(__file__).with_name("app.py")
 TASKS = 8  # that write, on each node
@@ -88,14 +89,14 @@ class Case(NamedTuple):
 def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
     """Return the bundle of the app, and {path: .mpy data} of what is frozen of it."""
     if case.also_runs is None:
-        return apps.load(APP).bundle, {}
+        return packing.load(APP).bundle, {}
     with tempfile.TemporaryDirectory() as name:
         folder = libraries.install(pathlib.Path(name))
         (folder / "both.py").write_text(_BOTH)
         for module, path in ("load", APP), ("other", case.also_runs):
             (folder / (module + ".py")).write_text(path.read_text().replace("def main", "def run"))
         frozen = firmware.app_modules(provision.modules_of(provision.compiled_app(folder)))
-        return apps.load(folder).bundle, frozen
+        return packing.load(folder).bundle, frozen
 
 
 class _Life(Workload):
@@ -385,7 +386,7 @@ class DeepSleeper(_Life):
         self._on_progress("receives a push")
         yield from self._set("pause", 1)
         yield lambda: "sleeps until it is replaced" in self.chip.output()
-        self._world.push(apps.load(APP).bundle)
+        self._world.push(packing.load(APP).bundle)
         yield lambda: not self._store.get("alive")
         yield lambda: self._store.get("alive")
         if "blocked" in self.chip.output() or "Error" in self.chip.output():

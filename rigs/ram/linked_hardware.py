@@ -1,8 +1,8 @@
-"""The hardware of on_board.py: that of rigs/costs, plus ESP-IDF's memory, sockets and I2C."""
+"""The hardware of on_board.py: that of rigs/chip, plus ESP-IDF's memory, sockets and I2C."""
 
 import sys
 
-import on_chip  # of rigs/costs
+import on_chip  # of rigs/chip
 import uctypes
 from stub_hardware import Fake, nothing, put_files, put_modules
 

@@ -16,13 +16,13 @@ from typing import NamedTuple
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT
-from raftnow.tools.cluster import chips
 from raftnow.tools.sim.memory_flash import ERASED, MemoryFlash
 from raftnow.tools.sim.timing import SECTORS
 from raftnow.tools.sim.world import World
+from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, ProgramError, with_firmware
 from rigs.costs.store_times import store_times
-from rigs.ram.interpreter import STUB_HARDWARE, OfficialInterpreter, ProgramError, with_firmware
 from rigs.ram.life import BusyLife, Case, DeepSleeper, Overload
 from rigs.ram.trace import TraceRecorder
 from rigs.workers import workers

@@ -202,7 +202,7 @@ def _play(run: str) -> None:
 
 def main() -> None:
     sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))
-    from raftnow.tools.sim.checks import Checks
+    from raftnow.tools.sim.checks.invariants import Checks
 
     mock.patch.object(Checks, "broken", lambda *_: None).start()
     signal.signal(signal.SIGPROF, signal.default_int_handler)

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from mpremote.romfs import VfsRomWriter
 
-from raftnow.tools.boards import partitions
-from raftnow.tools.boards.partitions import PartitionEntry
 from raftnow.tools.demo.running_demo import DemoError
+from raftnow.tools.image import partitions
+from raftnow.tools.image.partitions import PartitionEntry
 from rigs.interpreter import micropython
 
 HERE = Path(__file__).resolve().parent

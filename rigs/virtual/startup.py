@@ -72,7 +72,7 @@ def soft_reboot():
 
 def install(settings):
     """Initialize _chip and load the fakes. Return the fake `esp32` module."""
-    sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/demo/fakes"]
+    sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/sim/board/fakes"]
     import _chip
     import nor
 

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
+from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
 from rigs.ram import measure
 from rigs.ram.board import FIRST_AREA_BYTES, second_area_bytes
-from rigs.ram.interpreter import OfficialInterpreter, ProgramError, with_firmware
 from rigs.ram.life import Case, Overload
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]

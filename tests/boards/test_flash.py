@@ -22,28 +22,20 @@ from raftnow.firmware.storage.settings_files import SETTINGS_FILE
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import LEARNER, VOTER
-from raftnow.tools.boards import (
-    BoardError,
-    chip,
-    flash,
-    images,
-    partitions,
-    ports,
-    provision,
-    serial,
-)
+from raftnow.tools.app import packing
+from raftnow.tools.boards import BoardError, chip, flash, ports, provision, serial
 from raftnow.tools.boards.chip import Chip
 from raftnow.tools.boards.ports import Port
 from raftnow.tools.build import ROOT, modules
 from raftnow.tools.cli import main as cli
-from raftnow.tools.cluster import apps
+from raftnow.tools.image import images, partitions
 from rigs.virtual import image as virtual_image
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster, free_port
-from tests import flash_bench
-from tests.demo_cluster import DemoCluster
-from tests.flash_bench import Bench
-from tests.waiting import WAIT_S
+from tests.boards import flash_bench
+from tests.boards.flash_bench import Bench
+from tests.harness.waiting import WAIT_S
+from tests.support.demo_cluster import DemoCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
@@ -604,8 +596,8 @@ def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
 ):
     file, port = flashed_cluster
     modules = {"lamp": b"M1", "microdot": b"M2"}
-    pushed, identify = apps.pack("lamp.py", modules), provision.identify
-    frozen = " ".join(apps.digests(modules).values())
+    pushed, identify = packing.pack("lamp.py", modules), provision.identify
+    frozen = " ".join(packing.digests(modules).values())
     monkeypatch.setattr(
         provision, "identify", lambda board: identify(board)._replace(frozen=frozen)
     )

@@ -12,7 +12,7 @@ from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.air import airtime_us
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

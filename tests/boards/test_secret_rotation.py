@@ -16,7 +16,7 @@ from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli import main as cli
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
-from tests.waiting import WAIT_S, wait_until
+from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

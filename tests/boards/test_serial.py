@@ -16,7 +16,7 @@ from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.build import ROOT, modules, start_files
 from rigs.clock import Thread, run_python, simulated_time
 from rigs.virtual.boards import PROMPT, VirtualBoards
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

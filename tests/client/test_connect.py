@@ -13,7 +13,7 @@ from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID, OPEN_SESSION, RESULT
 from raftnow.raft.sessions import SESSIONS_MAX, client_name
 from raftnow.tools import connect
 from raftnow.tools.build import ROOT
-from tests.demo_cluster import DemoCluster, is_forward
+from tests.support.demo_cluster import DemoCluster, is_forward
 
 
 @pytest.fixture

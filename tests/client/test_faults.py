@@ -10,7 +10,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.tools.cli import main as cli
 from rigs.clock import run_python
 from rigs.virtual.cluster import VirtualCluster
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
 
 EXAMPLES = {
     "mute 3 for 10 s": Fault("mute", ((3,),), 100, 10),

@@ -12,7 +12,7 @@ from raftnow.host_ui.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.world import OUTSIDER, mac_of
-from tests.demo_cluster import DemoCluster
+from tests.support.demo_cluster import DemoCluster
 
 HOST = 0
 

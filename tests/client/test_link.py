@@ -12,8 +12,8 @@ from raftnow.host_ui.client import admin, requests
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
-from tests.demo_cluster import DemoCluster, is_forward
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
+from tests.support.demo_cluster import DemoCluster, is_forward
 
 
 @pytest.fixture

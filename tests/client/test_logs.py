@@ -13,7 +13,7 @@ from raftnow.host_ui.client import logs
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.world import AppWorld
 from rigs.bench.printing import Follower
-from tests.demo_cluster import DemoCluster
+from tests.support.demo_cluster import DemoCluster
 
 # Lines of 40 characters, with the boot's random number and a count.
 COUNTS = """

@@ -23,7 +23,7 @@ from raftnow.host_ui.client.store_text import contents, ephemeral_owners, lock_h
 from raftnow.raft.message import ACK, COMMITTED, LINEARIZABLE, STALE
 from raftnow.tools.cluster import backup
 from tests.client.test_client import FakeNode, make_client, poll_in, sent
-from tests.demo_cluster import DemoCluster
+from tests.support.demo_cluster import DemoCluster
 
 
 class StoreNode(FakeNode):

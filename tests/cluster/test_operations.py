@@ -30,9 +30,9 @@ from raftnow.tools.boards import BoardError, recovery
 from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import backup, radio, status
 from rigs.virtual.cluster import VirtualCluster
-from tests.demo_cluster import DemoCluster
+from tests.harness.waiting import WAIT_S
 from tests.portable.network import holding
-from tests.waiting import WAIT_S
+from tests.support.demo_cluster import DemoCluster
 
 VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
 

@@ -12,8 +12,8 @@ from raftnow.raft.message import ACK, APPEND
 from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import radio, status
 from raftnow.tools.sim.recorder import Recorder
-from tests.demo_cluster import DemoCluster
 from tests.sim.test_relay import led_by
+from tests.support.demo_cluster import DemoCluster
 
 
 def test_status_and_radio_name_the_relay_node():

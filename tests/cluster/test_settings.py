@@ -16,8 +16,8 @@ from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cluster import settings
 from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings
 from raftnow.tools.demo.world import LiveNode
-from tests.demo_cluster import DemoCluster
-from tests.test_commands import raftnow
+from tests.cli.test_commands import raftnow
+from tests.support.demo_cluster import DemoCluster
 
 
 class Garden(DemoCluster):

@@ -6,7 +6,7 @@ import pytest
 
 from raftnow.host_ui.client.link import LinkError
 from raftnow.tools.demo.bugs import BrokenDemo
-from tests.waiting import WAIT_S, wait_until
+from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
 

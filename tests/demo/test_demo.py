@@ -13,7 +13,7 @@ from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
-from tests.waiting import WAIT_S, wait_until
+from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = pytest.mark.usefixtures("simulated_time")
 

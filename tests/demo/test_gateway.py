@@ -17,7 +17,7 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.mqtt import Mosquitto, MqttUser
-from tests.waiting import REAL_WAIT_S, wait_until
+from tests.harness.waiting import REAL_WAIT_S, wait_until
 
 
 def test_broker_connection_needs_no_select_poll(monkeypatch):

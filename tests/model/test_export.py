@@ -16,7 +16,7 @@ from raftnow.raft.message import APPEND, COMMAND, NOOP
 from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS
 from raftnow.tools.cli import main as cli
 from tests.portable.network import make_message
-from tests.random_recording import CLUSTER, SECRET, RandomRecording
+from tests.support.random_recording import CLUSTER, SECRET, RandomRecording
 
 WALL_MS = 1_700_000_000_000
 MAC = bytes.fromhex("020000000007")

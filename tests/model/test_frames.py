@@ -11,7 +11,7 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import ACK, APPEND, VOTE
 from raftnow.raft.wire import FIELDS
 from tests.portable.network import make_message
-from tests.random_recording import CLUSTER, RandomRecording
+from tests.support.random_recording import CLUSTER, RandomRecording
 
 LINE = {"type": "RequestVote", "node": [4, 255], "term": 7, "rssi": -40, "dropped": None}
 

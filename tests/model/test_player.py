@@ -5,7 +5,7 @@ import pytest
 from raftnow.host_ui.model.player import SPEEDS, Player
 from raftnow.host_ui.model.timeline import Live, load_history
 from tests.model.test_recording import play
-from tests.random_recording import CLUSTER, RandomRecording, state
+from tests.support.random_recording import CLUSTER, RandomRecording, state
 
 
 @pytest.fixture

@@ -25,8 +25,8 @@ from raftnow.host_ui.model.timeline import Live, apply, load_history
 from raftnow.host_ui.watch import watch_lines
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from rigs.fuzz import campaign
-from tests.demo_cluster import DemoCluster
-from tests.random_recording import CLUSTER, RandomRecording, state
+from tests.support.demo_cluster import DemoCluster
+from tests.support.random_recording import CLUSTER, RandomRecording, state
 
 HASH = cluster_hash(CLUSTER)
 HEADER = header(HASH, 77)

@@ -9,7 +9,7 @@ from raftnow.host_ui.model.model import SILENT, Model
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
 from tests.model.test_recording import play, straight
-from tests.random_recording import CLUSTER, RandomRecording, state
+from tests.support.random_recording import CLUSTER, RandomRecording, state
 
 
 @pytest.fixture(autouse=True)

@@ -30,10 +30,10 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.cli.main import app
-from raftnow.tools.sim import checks
+from raftnow.tools.sim.checks import invariants
 from rigs.fuzz import campaign
 from tests.portable.network import make_message
-from tests.random_recording import CLUSTER, SECRET
+from tests.support.random_recording import CLUSTER, SECRET
 
 CLIENT_ID = FIRST_CLIENT_ID
 
@@ -235,7 +235,7 @@ def test_there_is_a_case_for_each_invariant():
 def test_simulator_uses_the_same_invariant_names():
     """The simulator does not need the commit rule: it sees on which nodes an entry is durable."""
     for name in set(PROPERTIES) - {trace_checker.COMMIT_RULE}:
-        assert "\n    %s  " % name in checks.__doc__, name
+        assert "\n    %s  " % name in invariants.__doc__, name
 
 
 def test_an_alarm_is_raised_once():

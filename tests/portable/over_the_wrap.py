@@ -1,6 +1,6 @@
 """Three Raft cores that run on a board's clock while its ticks wrap around.
 
-tests/test_official.py runs this on the chip's interpreter, starting shortly before the wraparound.
+tests/firmware/test_official.py runs this on the chip's interpreter, from just before the wrap.
 """
 
 import time

@@ -8,8 +8,8 @@ import pytest
 from raftnow.firmware.node import airtime
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED
+from raftnow.tools.rates import MBITS, RATES
 from raftnow.tools.sim.air import PROFILES, QUEUE_MAX, SLOT_US, Air, airtime_us
-from raftnow.tools.sim.rates import MBITS, RATES
 from raftnow.tools.sim.world import World
 
 A, B, C, D, E = (b"\x02RAFT" + bytes([n]) for n in range(1, 6))

@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.raft.core import Busy
 from raftnow.raft.message import VOTER
-from raftnow.tools.cluster import apps
+from raftnow.tools.app import packing
 from raftnow.tools.sim.world import World
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
@@ -26,7 +26,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
     """This includes a node that was down during the deployment, and survives a power cut."""
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
-    made = apps.load(tmp_path, is_source=True)
+    made = packing.load(tmp_path, is_source=True)
     world = led(1)
     assert world.nodes[1].modules() == {}
     late = next(node_id for node_id in world.nodes if node_id != world.leader())

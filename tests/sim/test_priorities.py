@@ -5,7 +5,7 @@ import pytest
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.pacing import Pacing
 from raftnow.raft.message import COMMITTED
-from raftnow.tools.sim.holders import Holder
+from raftnow.tools.sim.checks.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
 

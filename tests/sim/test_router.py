@@ -5,7 +5,7 @@ import pytest
 from raftnow.firmware.node.metadata import GATEWAY
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.tools.sim.holders import Keeper, require_lock_retention
+from raftnow.tools.sim.checks.holders import Keeper, require_lock_retention
 from rigs.fuzz import campaign
 from rigs.router_world import RouterWorld
 

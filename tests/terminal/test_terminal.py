@@ -24,9 +24,9 @@ from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.world import example_app
-from tests import waiting
-from tests.demo_cluster import DemoCluster
-from tests.waiting import REAL_WAIT_S
+from tests.harness import waiting
+from tests.harness.waiting import REAL_WAIT_S
+from tests.support.demo_cluster import DemoCluster
 
 RAFTNOW = [sys.executable, "-m", "raftnow"]
 

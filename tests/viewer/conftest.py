@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from tests import needs
-from tests.waiting import wait_until
+from tests.harness import needs
+from tests.harness.waiting import wait_until
 
 os.environ["QT_QPA_PLATFORM"] = "offscreen"  # a window system would keep real time
 

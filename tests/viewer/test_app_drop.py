@@ -9,7 +9,7 @@ from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.host_ui.watch import Watch
 from raftnow.tools.cli.view import load
 from raftnow.tools.demo.demo import Demo
-from tests.demo_cluster import DemoCluster
+from tests.support.demo_cluster import DemoCluster
 from tests.viewer.test_viewer import boxes, node_fact, open_window  # noqa: F401
 
 

@@ -2,7 +2,7 @@
 
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
 from raftnow.tools.demo.demo import Demo
-from tests.demo_cluster import DemoCluster
+from tests.support.demo_cluster import DemoCluster
 from tests.viewer.test_topology import written
 from tests.viewer.test_viewer import column, open_window  # noqa: F401
 

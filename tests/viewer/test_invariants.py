@@ -6,8 +6,8 @@ from PyQt6.QtWidgets import QLabel, QToolTip
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMAND
-from tests.demo_cluster import DemoCluster
 from tests.model.test_trace_checker import FrameSequence, appends, applied
+from tests.support.demo_cluster import DemoCluster
 from tests.viewer.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401
 
 

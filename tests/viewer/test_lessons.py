@@ -13,8 +13,8 @@ from raftnow.host_ui.viewer.tables import NOTHING
 from raftnow.host_ui.viewer.theme import look
 from raftnow.host_ui.viewer.window import TEXT_MS, Window
 from raftnow.raft.message import LEADER
-from raftnow.tools.sim.scenario import Scenario, found, run_scenario
-from tests.lesson_claims import Entry, Node, Picture, disagreements
+from raftnow.tools.sim.scenario.scenario import Scenario, found, run_scenario
+from tests.support.lesson_claims import Entry, Node, Picture, disagreements
 from tests.viewer.test_viewer import cluster, open_window  # noqa: F401
 
 

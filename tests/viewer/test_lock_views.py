@@ -11,7 +11,7 @@ from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import status
-from tests.demo_cluster import DemoCluster
+from tests.support.demo_cluster import DemoCluster
 
 NAMES = ["house", "shed", "gate"]
 PUMP = (ROOT / "examples" / "pump.py").read_bytes()

@@ -16,7 +16,7 @@ from raftnow.host_ui.model.timeline import Live, load_history
 from raftnow.host_ui.viewer import events, tables, theme
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
-from tests.random_recording import CLUSTER, RandomRecording
+from tests.support.random_recording import CLUSTER, RandomRecording
 from tests.viewer import test_viewer
 from tests.viewer.test_viewer import cluster, do, node_fact, open_window, window  # noqa: F401
 

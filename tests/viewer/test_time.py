@@ -13,7 +13,7 @@ from raftnow.host_ui.viewer.window import Window
 from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.tools.cli import main as cli
 from raftnow.tools.cli import view
-from tests.random_recording import state
+from tests.support.random_recording import state
 from tests.viewer import test_viewer
 from tests.viewer.test_viewer import boxes, cluster, do, open_window, window  # noqa: F401
 

@@ -22,9 +22,9 @@ from raftnow.host_ui.viewer.status import StatusMonitor
 from raftnow.host_ui.viewer.tables import FACTS
 from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.scenario import run_scenario
-from tests.demo_cluster import DemoCluster, is_forward
-from tests.waiting import REAL_WAIT_S
+from raftnow.tools.sim.scenario.scenario import run_scenario
+from tests.harness.waiting import REAL_WAIT_S
+from tests.support.demo_cluster import DemoCluster, is_forward
 
 
 @pytest.fixture

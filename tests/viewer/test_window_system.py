@@ -8,7 +8,7 @@ import pytest
 
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
-from tests.waiting import REAL_WAIT_S
+from tests.harness.waiting import REAL_WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("xvfb")]
 

@@ -7,8 +7,8 @@ from raftnow.tools.boards import provision
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import VirtualCluster
-from tests.app_folder import FILES, PRINTS, write
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
+from tests.support.app_folder import FILES, PRINTS, write
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

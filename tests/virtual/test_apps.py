@@ -13,9 +13,9 @@ from raftnow.tools.boards.provision import logs
 from raftnow.tools.build import ROOT, modules, start_files
 from raftnow.tools.cluster.status import collect
 from rigs.virtual.cluster import VirtualCluster
-from tests import app_endings
-from tests.documents import python_files
-from tests.waiting import WAIT_S, wait_until
+from tests.docs.documents import python_files
+from tests.harness.waiting import WAIT_S, wait_until
+from tests.support import app_endings
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

@@ -16,13 +16,13 @@ from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
-from raftnow.tools.boards import partitions
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli
+from raftnow.tools.image import partitions
 from raftnow.tools.sim.memory_flash import MemoryFlash
 from rigs.virtual import nor
 from rigs.virtual.cluster import VirtualCluster
-from tests.waiting import REAL_WAIT_S, WAIT_S
+from tests.harness.waiting import REAL_WAIT_S, WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

@@ -20,7 +20,7 @@ from raftnow.raft.message import APPEND
 from raftnow.tools.build import modules, start_files
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster, free_port
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

@@ -11,12 +11,14 @@ from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link
 from raftnow.tools import build
-from raftnow.tools.boards import firmware, provision
+from raftnow.tools.app import packing
+from raftnow.tools.boards import provision
 from raftnow.tools.cli.main import app as cli
-from raftnow.tools.cluster import apps
+from raftnow.tools.cluster.push import send
+from raftnow.tools.image import firmware
 from rigs.virtual.cluster import VirtualCluster
-from tests.app_folder import MODULES, random_app, versioned, write
-from tests.waiting import WAIT_S, wait_until
+from tests.harness.waiting import WAIT_S, wait_until
+from tests.support.app_folder import MODULES, random_app, versioned, write
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -79,9 +81,9 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
             site.flash(node, random.choice(folders))
         pushed = random.sample(range(len(folders)), 3)
         for chosen in [*pushed, pushed[-2]]:  # the last step is a rollback
-            app, absent = apps.load(folders[chosen]), random.choice(nodes)
+            app, absent = packing.load(folders[chosen]), random.choice(nodes)
             site.kill(absent)
-            apps.push(link, app, [node for node in nodes if node != absent])
+            send(link, app, [node for node in nodes if node != absent])
             admin.request(link, ADMIN_RUN, app.number, WAIT_S)
             if random.random() < 0.5:
                 site.flash(absent, random.choice(folders))

@@ -10,7 +10,7 @@ from raftnow.raft.message import STALE
 from raftnow.tools.cluster import status
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.mqtt import Mosquitto, MqttUser, until
-from tests.waiting import REAL_WAIT_S
+from tests.harness.waiting import REAL_WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "broker")]
 

@@ -9,8 +9,8 @@ from raftnow.tools.cli.main import app
 from rigs import lock_apps
 from rigs.lock_apps import LEFT_ON, OUTPUT
 from rigs.virtual.cluster import VirtualCluster
-from tests import app_endings
-from tests.waiting import wait_until
+from tests.harness.waiting import wait_until
+from tests.support import app_endings
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

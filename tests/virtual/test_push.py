@@ -12,13 +12,13 @@ from raftnow.firmware.storage.app_files import number_of
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
+from raftnow.tools.app.packing import PackedApp
 from raftnow.tools.cli import apps
 from raftnow.tools.cli.main import app
-from raftnow.tools.cluster.apps import PackedApp
-from raftnow.tools.cluster.apps import push as send
+from raftnow.tools.cluster.push import send
 from rigs.clock import call_later
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
-from tests.waiting import WAIT_S, wait_until
+from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

@@ -19,7 +19,7 @@ from rigs.clock import Thread
 from rigs.virtual import airlink
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

@@ -5,7 +5,7 @@ from typer.testing import CliRunner
 
 from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
-from tests.waiting import wait_until
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.build import ROOT, compiled, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
 from rigs.virtual.cluster import free_port
-from tests.waiting import WAIT_S, wait_until
+from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

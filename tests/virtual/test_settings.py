@@ -10,8 +10,8 @@ from raftnow.raft.message import LINEARIZABLE
 from raftnow.tools.cluster import status
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.mqtt import Mosquitto, MqttUser, until
-from tests.test_commands import raftnow
-from tests.waiting import WAIT_S, wait_until
+from tests.cli.test_commands import raftnow
+from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

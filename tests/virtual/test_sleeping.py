@@ -1,4 +1,4 @@
-"""Apps that sleep or block on virtual boards. tests/demo/test_sleeping.py has more cases."""
+"""Apps that sleep or block on virtual boards. tests/sim/board/test_sleeping.py has more cases."""
 
 import pytest
 from typer.testing import CliRunner
@@ -8,9 +8,9 @@ from raftnow.tools.cli.main import app
 from rigs import lock_apps
 from rigs.virtual import sleeping
 from rigs.virtual.cluster import VirtualCluster
-from tests import app_endings, sleeping_apps
+from tests.harness.waiting import wait_until
+from tests.support import app_endings, sleeping_apps
 from tests.virtual.test_leaving import Pumps
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

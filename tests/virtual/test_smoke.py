@@ -8,8 +8,8 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
 from raftnow.tools.build import ROOT
 from rigs.virtual.cluster import VirtualCluster
-from tests.broken import mutated_firmware
-from tests.waiting import WAIT_S
+from tests.harness.waiting import WAIT_S
+from tests.support.broken import mutated_firmware
 
 pytestmark = pytest.mark.needs("virtual boards")
 

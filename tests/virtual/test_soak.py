@@ -19,7 +19,7 @@ from rigs import __main__ as rigs
 from rigs.virtual.soak import soak
 from rigs.virtual.soak.clients import Notes
 from rigs.virtual.soak.nemesis import FAULTS, schedule
-from tests.broken import mutated_firmware
+from tests.support.broken import mutated_firmware
 
 POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
 

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from raftnow.tools.boards.partitions import JOURNAL
 from raftnow.tools.build import ROOT
+from raftnow.tools.image.partitions import JOURNAL
 from rigs.virtual import image, nor
 from rigs.virtual.boards import VirtualBoardError, VirtualBoards
+from tests.harness.waiting import REAL_WAIT_S, wait_until
 from tests.virtual.test_fakes import HEAP_RATIO
-from tests.waiting import REAL_WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

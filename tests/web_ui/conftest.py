@@ -3,7 +3,7 @@
 import pytest
 
 from rigs.docs import browsing
-from tests import needs
+from tests.harness import needs
 
 
 @pytest.fixture(scope="module")

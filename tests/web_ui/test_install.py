@@ -6,12 +6,13 @@ import zipfile
 import pytest
 
 from raftnow.tools import build
-from raftnow.tools.boards import firmware, images, provision, serial
+from raftnow.tools.boards import provision, serial
+from raftnow.tools.image import firmware, images
 from rigs.docs import demo_page, install_page
 from rigs.virtual.boards import VirtualBoards
-from tests import flash_bench, small_freeze
-from tests.flash_bench import Bench
-from tests.waiting import REAL_WAIT_S, wait_until
+from tests.boards import flash_bench, small_freeze
+from tests.boards.flash_bench import Bench
+from tests.harness.waiting import REAL_WAIT_S, wait_until
 from tests.web_ui.browser import served
 from tests.web_ui.web_serial import OWN_USB, WebSerial
 
@@ -39,7 +40,7 @@ def folder(tmp_path_factory):
     install_page.make(folder / "install")
     with zipfile.ZipFile(folder / "install" / "install.zip", "a") as archive:
         with pytest.warns(UserWarning, match="Duplicate name"):  # the later file is unpacked last
-            archive.write(small_freeze.__file__, "raftnow/tools/boards/freeze.py")
+            archive.write(small_freeze.__file__, "raftnow/tools/image/freeze.py")
     (folder / "install" / "images").mkdir()
     official = flash_bench.small_image(images.get(ESP32).data)
     (folder / "install" / firmware.file_name("images/official", ESP32)).write_bytes(official)

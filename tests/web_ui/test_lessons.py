@@ -10,8 +10,8 @@ import pytest
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.log_table import COMMITTED
 from raftnow.tools.demo.browser_demo import REFRESH_S, BrowserDemo
-from raftnow.tools.sim.scenario import Scenario, found
-from tests.lesson_claims import Entry, Node, Picture, disagreements
+from raftnow.tools.sim.scenario.scenario import Scenario, found
+from tests.support.lesson_claims import Entry, Node, Picture, disagreements
 
 ROW = re.compile(r"^(\d+) ([a-z-]+) +(\d+) +(\d+|-) *(?:\[(.*)\])?(.*)$", re.M)
 STEP = re.compile(r"^((?:# .*\n)*)(explain|guess|answer).*\n----\n((?:.+\n)+)", re.M)

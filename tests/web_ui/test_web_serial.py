@@ -2,10 +2,10 @@
 
 import pytest
 
-from raftnow.tools.boards import images
+from raftnow.tools.image import images
 from rigs.virtual.boards import VirtualBoards
-from tests import flash_bench
-from tests.flash_bench import Bench
+from tests.boards import flash_bench
+from tests.boards.flash_bench import Bench
 from tests.web_ui.browser import served
 from tests.web_ui.web_serial import CH340, CP2102, WebSerial
 

@@ -15,9 +15,10 @@ from esptool import loader
 from esptool.logger import log
 from esptool.util import flash_size_bytes
 
-from raftnow.tools.boards import BoardError, images, partitions
-from raftnow.tools.boards.partitions import TABLE_ADDRESS
+from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import NotRunning, gone, open_error_text
+from raftnow.tools.image import images, partitions
+from raftnow.tools.image.partitions import TABLE_ADDRESS
 
 # esptool hex-dumps every packet, even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""

@@ -29,12 +29,13 @@ from raftnow.host_ui.client.cluster_config import (
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
-from raftnow.tools.boards import BoardError, images, provision
+from raftnow.tools.app import chips, packing
+from raftnow.tools.app.budget import WARNING, Footprint, Target
+from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.chip import Chip
-from raftnow.tools.boards.firmware import app_modules, firmware_image, with_fast_flash
 from raftnow.tools.boards.serial import NotRunning, SerialBoard
-from raftnow.tools.cluster import apps, chips
-from raftnow.tools.cluster.budget import WARNING, Footprint, Target
+from raftnow.tools.image import ImageError, images
+from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_flash
 
 NODE, COLLECTOR = "node", "collector"
 SAVED = "saved"  # a folder next to the cluster file
@@ -125,10 +126,10 @@ class Flasher:
         return self._provision(port, identity).id
 
     def _try(self, do, port, *others):
-        """Return `do(port, *others)`. On BoardError, report it and return None."""
+        """Return `do(port, *others)`. Report a failure, and return None for it."""
         try:
             return do(port, *others)
-        except BoardError as error:
+        except (BoardError, ImageError) as error:
             self._reporter.info(port.name, str(error))
             self._has_failed = True
             return None
@@ -190,9 +191,9 @@ class Flasher:
         """Ask before the new app displaces frozen libraries that the pushed app runs from."""
         if not (identity.pushed_app and identity.frozen):
             return
-        used = apps.digests(provision.pushed_modules(board, identity.pushed_app))
+        used = packing.digests(provision.pushed_modules(board, identity.pushed_app))
         gone = set(identity.frozen.split())
-        gone -= set(apps.digests(provision.modules_of(self._app)).values())
+        gone -= set(packing.digests(provision.modules_of(self._app)).values())
         if names := [name for name in list(used)[1:] if used[name] in gone]:
             self._confirm_once(
                 "The pushed app %s needs %s, which will no longer be frozen. It may then run out of"

@@ -12,8 +12,9 @@ import time
 from esptool.targets import CHIP_DEFS
 
 from raftnow.host_ui.client import files
-from raftnow.tools.boards import BoardError, images, provision
+from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.image import images
 from raftnow.tools.sim import probes, timing
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")

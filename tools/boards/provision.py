@@ -1,6 +1,6 @@
 """Provisioning of a board's files: the boot files, the config and the user's app.
 
-The firmware's modules are not files: they are frozen into MicroPython (tools/boards/firmware.py).
+The firmware's modules are not files: they are frozen into MicroPython (tools/image/firmware.py).
 The app's modules are both. Its file says what to run, and what to freeze into the next image.
 """
 
@@ -15,9 +15,10 @@ from typing import Any, NamedTuple
 from raftnow.firmware.storage import app_files, nvs, settings_files
 from raftnow.firmware.storage.base import APP_FOLDER
 from raftnow.host_ui.client.apps import read_modules
-from raftnow.tools.boards import BoardError, images, partitions
+from raftnow.tools.app import chips, packing
+from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.cluster import apps, chips
+from raftnow.tools.image import images, partitions
 
 CONFIG = "/" + settings_files.FLASHED
 _APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"
@@ -181,7 +182,7 @@ def compiled_app(path):
     Raises:
         BoardError: The app is too large, or has an error. The message names the line.
     """
-    return {_APP: app_files.file_data(apps.load(path).bundle)}
+    return {_APP: app_files.file_data(packing.load(path).bundle)}
 
 
 def app_on(board):

@@ -15,6 +15,8 @@ from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.printing import echo, node_label
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import LINEARIZABLE, STALE, VOTER
+from raftnow.tools.app.budget import Footprint
+from raftnow.tools.app.packing import PackedApp, load
 from raftnow.tools.cli.common import (
     ClusterFile,
     ClusterName,
@@ -26,9 +28,7 @@ from raftnow.tools.cli.common import (
     node_ids,
     progress,
 )
-from raftnow.tools.cluster.apps import PackedApp, load
-from raftnow.tools.cluster.apps import push as send
-from raftnow.tools.cluster.budget import Footprint
+from raftnow.tools.cluster.push import send
 
 group = typer.Typer()
 commands = typer.Typer()

@@ -6,10 +6,10 @@ from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import echo
+from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import ClusterFile, Yes, fail, progress
 from raftnow.tools.cluster import settings
-from raftnow.tools.cluster.budget import WARNING
 from raftnow.tools.cluster.status import DEGRADED, EXIT_CODES
 
 group = typer.Typer()

@@ -61,9 +61,10 @@ def flash(
     and run it again. docs/tutorial/first-boards.md explains each step.
     """
     module = import_extra("raftnow.tools.boards.flash")
-    from raftnow.tools.boards import firmware, ports, provision
+    from raftnow.tools.app.budget import Footprint
+    from raftnow.tools.boards import ports, provision
     from raftnow.tools.boards.reporter import ConsoleReporter
-    from raftnow.tools.cluster.budget import Footprint
+    from raftnow.tools.image import firmware
 
     if dry_run:
         if app:

@@ -105,13 +105,13 @@ def demo(
     ] = "",
 ):
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
-    from raftnow.tools.cluster.apps import sources
-    from raftnow.tools.cluster.budget import Footprint
+    from raftnow.tools.app.budget import Footprint
+    from raftnow.tools.app.packing import sources
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
     from raftnow.tools.demo.demo import Demo
     from raftnow.tools.demo.gateway import gateway_settings_at
-    from raftnow.tools.demo.hardware import attach
     from raftnow.tools.demo.running_demo import CLUSTER_FILE, RECORDINGS
+    from raftnow.tools.sim.board.hardware import attach
 
     if example not in EXAMPLES:
         fail("there is no example '%s': choose one of %s" % (example, ", ".join(EXAMPLES)))
@@ -218,19 +218,19 @@ def _window(instead):
 def load(path, is_source):
     """Load an app file that was dropped on the viewer. Raises ValueError if it is invalid.
 
-    See tools.cluster.apps.load for `is_source`.
+    See tools.app.packing.load for `is_source`.
     """
-    from raftnow.tools.cluster import apps
+    from raftnow.tools.app import packing
 
     try:
-        return apps.load(pathlib.Path(path), is_source)
+        return packing.load(pathlib.Path(path), is_source)
     except UserError as error:
         raise ValueError(str(error)) from None
 
 
 def run_scenario(name):
     """Run a scenario for the viewer."""
-    from raftnow.tools.sim import scenario
+    from raftnow.tools.sim.scenario import scenario
 
     return scenario.run_scenario(name)
 
@@ -308,7 +308,7 @@ def lesson(
 ):
     """Show a lesson: Raft in slow motion, with a question for a class."""
     from raftnow.host_ui.model.lessons import LESSONS
-    from raftnow.tools.sim.scenario import ScenarioError
+    from raftnow.tools.sim.scenario.scenario import ScenarioError
 
     if name not in LESSONS and not os.path.isfile(name):
         echo("\n".join("%-16s %s" % pair for pair in LESSONS.items()))
@@ -335,7 +335,7 @@ def play(
 
     docs/how-to/teaching.md explains scenarios.
     """
-    from raftnow.tools.sim import scenario
+    from raftnow.tools.sim.scenario import scenario
 
     try:
         if not name:

@@ -1,15 +1,10 @@
-"""Tools that work with a running cluster, by radio.
+"""What works with a running cluster by radio, through a client's `Link`.
 
-source.py       checks and compiles a user's app
-modules.py      finds the modules that the app imports
-portability.py  finds the names in them that MicroPython lacks
-apps.py         bundles the app and pushes it to the nodes
-mpy.py          parses compiled modules
-budget.py       estimates the heap that the app takes
-chips.py        lists the heap that an app may hold on each chip
-status.py       reports cluster health, with advice
-radio.py        reports link quality between the nodes
-backup.py       backs up and restores the store
+status.py    reports cluster health, with advice
+radio.py     reports link quality between the nodes
+backup.py    backs up and restores the store
+push.py      sends an app or settings to the nodes
+settings.py  compares the nodes' settings with the cluster file, and changes them
 """
 
 from collections.abc import Iterator

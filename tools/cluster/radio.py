@@ -8,7 +8,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import node_label
 from raftnow.raft.message import STALE
 from raftnow.tools.cluster import table
-from raftnow.tools.sim.rates import MBITS, RATES
+from raftnow.tools.rates import MBITS, RATES
 
 LISTEN_S = 10
 READ_S = 3

@@ -22,8 +22,9 @@ from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.node_settings import SettingsStatus, bundle_of
 from raftnow.raft.message import COUNTER_LIMIT, LINEARIZABLE, STALE, VOTER
-from raftnow.tools.cluster import apps
-from raftnow.tools.cluster.budget import Target
+from raftnow.tools.app import packing
+from raftnow.tools.app.budget import Target
+from raftnow.tools.cluster.push import send
 
 ANSWER_S = 5
 POLL_S = 1
@@ -221,14 +222,16 @@ def push(
     revisions = [report.revision for report in found.reports.values()]
     cluster.revision = max([cluster.revision, *revisions]) + 1
     bundle = bundle_of({node: cluster.node_config(node) for node in sorted(cluster.node_ids)})
-    if len(bundle) > apps.SIZE_MAX:
-        raise UserError("the settings have over %d KB: remove entities" % (apps.SIZE_MAX // 1024))
+    if len(bundle) > packing.SIZE_MAX:
+        raise UserError(
+            "the settings have over %d KB: remove entities" % (packing.SIZE_MAX // 1024)
+        )
     # First, so that a board that is flashed from this file later ignores this push.
     assert cluster.path is not None
     latest = ClusterConfig.load(cluster.path)  # it may have been edited during the question
     latest.revision = max(latest.revision, cluster.revision)
     latest.save(cluster.path)
-    packed = apps.PackedApp("settings", bundle, number_of(hashlib.sha256(bundle).digest()))
+    packed = packing.PackedApp("settings", bundle, number_of(hashlib.sha256(bundle).digest()))
     on_progress("sending the settings to %d nodes" % len(found.members))
     _activate(link, packed, found)
     try:
@@ -237,10 +240,10 @@ def push(
         raise LinkError("%s. The nodes continue on their own: see 'raftnow status'" % error)
 
 
-def _activate(link: Link, packed: apps.PackedApp, found: Plan) -> None:
+def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
     """Send the bundle, and see it committed: a leader may fail after it has accepted a request."""
     for _ in range(TRIES):
-        apps.push(link, packed, list(found.members), "the settings")
+        send(link, packed, list(found.members), "the settings")
         try:
             admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
         except LinkError:

@@ -15,9 +15,9 @@ from raftnow.host_ui.model.examples import EXAMPLES, FIRST
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.timeline import History, Live
 from raftnow.host_ui.web_ui.presenter import Presenter
-from raftnow.tools.demo.apps import STEP_MS
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.world import LiveWorld, example_app
+from raftnow.tools.sim.board.apps import STEP_MS
 
 NODES = 5
 SEED = 7  # fixed, so that everyone in a classroom sees the same first leader
@@ -110,6 +110,6 @@ class BrowserDemo:
 def run_scenario(name: str) -> History:
     """Run the scenario of the lesson `name`, and return its history."""
     # Imported lazily, so that it does not delay the first view state.
-    from raftnow.tools.sim.scenario import run_scenario
+    from raftnow.tools.sim.scenario.scenario import run_scenario
 
     return run_scenario(name)

@@ -25,9 +25,15 @@ from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID
 from raftnow.tools.build import ROOT
-from raftnow.tools.demo.apps import STEP_MS, SimulatedPlatform
-from raftnow.tools.demo.circuit import DEEPSLEEP_RESET, HARD_RESET, PWRON_RESET, TIMER_WAKE, Circuit
-from raftnow.tools.demo.fake_chip import RTC_BYTES
+from raftnow.tools.sim.board.apps import STEP_MS, SimulatedPlatform
+from raftnow.tools.sim.board.circuit import (
+    DEEPSLEEP_RESET,
+    HARD_RESET,
+    PWRON_RESET,
+    TIMER_WAKE,
+    Circuit,
+)
+from raftnow.tools.sim.board.fake_chip import RTC_BYTES
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, OUTSIDER, World
 
@@ -168,7 +174,7 @@ class LiveNode(SimulatedNode):
 
 
 class Unchecked:
-    """A no-op replacement for `tools.sim.checks.Checks`, whose memory use grows without bound.
+    """A no-op replacement for `Checks`, whose memory use grows without bound.
 
     In the demo, the viewer's trace checker checks the invariants instead.
     """

@@ -18,9 +18,10 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.time_of_day import host_zone_name
 from raftnow.tools import build
-from raftnow.tools.boards import BoardError, firmware, flash, images
+from raftnow.tools.app.budget import WARNING
+from raftnow.tools.boards import BoardError, flash
 from raftnow.tools.boards.ports import Port
-from raftnow.tools.cluster.budget import WARNING
+from raftnow.tools.image import firmware, images
 from raftnow.tools.install import webserial
 
 FILE, APP_FILE = Path("cluster.toml"), Path("app.py")

@@ -22,11 +22,11 @@ from raftnow.raft import membership
 from raftnow.raft.core import Busy
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID, LINEARIZABLE, STALE, Message
 from raftnow.tools.sim.air import Air
-from raftnow.tools.sim.checks import Checks
+from raftnow.tools.sim.checks.holders import Holder
+from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.client import SimulatedClient
-from raftnow.tools.sim.holders import Holder
+from raftnow.tools.sim.forms import form, read_settings, spelled
 from raftnow.tools.sim.node import RXBUF_BYTES, SimulatedNode
-from raftnow.tools.sim.scenario_parser import form, read_settings, spelled
 
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
 _AGAIN_US = 100_000  # retry interval of the admin request to run an app
@@ -328,7 +328,7 @@ class Actions:
         self.push(b"app 500\n" + b"%500d" % number)
 
     def push(self, bundle: bytes, operation: int = ADMIN_RUN):
-        """Deploy `bundle` (see tools.cluster.apps) as `raftnow app push` does.
+        """Deploy `bundle` (see tools.app.packing) as `raftnow app push` does.
 
         Send it to all running nodes, then ask the leader to activate it. Retry for a few seconds.
         The `operation` for a bundle of settings is ADMIN_CONFIGURE.

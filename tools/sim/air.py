@@ -24,8 +24,8 @@ from math import dist, log10
 from random import Random
 from typing import Any, NamedTuple
 
+from raftnow.tools.rates import RATES, airtime_us
 from raftnow.tools.sim.links import Links, check_probability
-from raftnow.tools.sim.rates import RATES, airtime_us
 
 QUEUE_MAX = 32  # frames in a transmit queue; a full queue drops the newest
 SLOT_US = 9  # backoff slot time (802.11g)

@@ -25,11 +25,11 @@ from raftnow.host_ui.client.client import original_of
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import LEADER
+from raftnow.tools.rates import MBITS
 from raftnow.tools.sim.actions import Actions
 from raftnow.tools.sim.air import Air
-from raftnow.tools.sim.checks import Checks, Violation
+from raftnow.tools.sim.checks.invariants import Checks, Violation
 from raftnow.tools.sim.node import PowerCut, SimulatedNode, chip_of, reader
-from raftnow.tools.sim.rates import MBITS
 from raftnow.tools.sim.timing import Timing
 
 CLUSTER = "simulated"
@@ -43,7 +43,7 @@ _AGAIN_US = 100  # the shortest time between two steps of a node
 class World(Actions):
     """A discrete-event simulation of one cluster.
 
-    Every call that advances time may raise `tools.sim.checks.Violation`.
+    Every call that advances time may raise `tools.sim.checks.invariants.Violation`.
 
     Args:
         seed: Determines all random choices.
@@ -86,13 +86,13 @@ class World(Actions):
         self.replay = replay or "World(seed=%d, nodes=%d), driven as in the test" % (seed, nodes)
         self.events = 0
         self._listeners = []
-        self.proposals = []  # every Proposal, for tools.sim.histories
-        self.readings = []  # every SimulatedRead, for tools.sim.histories
+        self.proposals = []  # every Proposal, for tools.sim.checks.histories
+        self.readings = []  # every SimulatedRead, for tools.sim.checks.histories
         # None, or a list that receives every action as (time_us, scenario line).
         self.transcript: list[tuple[int, str]] | None = None
         self.clients = []
         self.holders = []  # the apps that compete for a lock
-        self.retention = None  # set by tools.sim.holders.require_lock_retention
+        self.retention = None  # set by tools.sim.checks.holders.require_lock_retention
         self.sent = deque(maxlen=_REMEMBERED)  # the frames of all stations, the newest last
         self.skipped_us = 0  # total time by which skip() has advanced all clocks
         self.held = {}  # node id -> (end of the interception, intercepted frames)

@@ -11,7 +11,7 @@ from raftnow.host_ui.client.link import clock_ms
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED, Reading
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
-from raftnow.tools.sim.linearizability import Applied, OperationHistory, Read, Write
+from raftnow.tools.sim.checks.linearizability import Applied, OperationHistory, Read, Write
 
 KEYS = "012345abcdef"
 THINK_S = 0.15  # mean think time between a response and the next request

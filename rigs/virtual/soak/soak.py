@@ -11,7 +11,7 @@ from raftnow.host_ui.client.link import Link, LinkError, clock_ms
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import APPEND, COMMITTED, LEASE, LINEARIZABLE, STALE, VOTER
 from raftnow.tools.build import DATA, ROOT
-from raftnow.tools.sim.linearizability import NotLinearizable, check
+from raftnow.tools.sim.checks.linearizability import NotLinearizable, check
 from rigs.virtual.cluster import VirtualCluster
 from rigs.virtual.soak.clients import Notes, SoakClient, now_us
 from rigs.virtual.soak.nemesis import Nemesis, schedule

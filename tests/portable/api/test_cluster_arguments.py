@@ -1,7 +1,7 @@
 """Invalid arguments to the `cluster` object raise in the app, never in the node's loop.
 
 These fixed values also run on MicroPython, where bool is not an int and `struct` truncates
-silently. tests/test_cluster_arguments.py draws random ones on CPython.
+silently. tests/firmware/test_cluster_arguments.py draws random ones on CPython.
 """
 
 from raftnow import Cluster, Error

@@ -1,0 +1,374 @@
+"""Run the official MicroPython image for the ESP32-C3 on an emulated CPU.
+
+The image's own machine code runs, so the interpreter, the garbage collector and all object layouts
+are those of a board. Python functions replace the chip's ROM, clock, random numbers, SHA-256 and
+AES. A script that needs Wi-Fi, pins or flash must provide fakes.
+
+    with OfficialInterpreter(with_firmware({"my_test.py": source})) as python:
+        print(python.run("my_test"))
+"""
+
+import functools
+import hashlib
+import itertools
+import pathlib
+import random
+import struct
+import threading
+import time
+from collections.abc import Callable
+from typing import Self
+
+import unicorn
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from unicorn import riscv_const as riscv
+from unicorn.unicorn import Uc, UcError
+
+from raftnow.tools import build
+from raftnow.tools.image import ImageError, images
+from raftnow.tools.image.application import Application
+from raftnow.tools.image.freeze import freeze
+from rigs.chip import functions
+from rigs.chip.rom import ARITHMETIC, LIBRARY, PATHS, SPEED, TYPES
+
+STUB_HARDWARE = pathlib.Path(__file__).with_name("stub_hardware.py")
+
+# Addresses that the image does not use.
+_TASK = 0  # without a FreeRTOS task, the current task's data is read from address 0
+_STACK, _STACK_SIZE = 0x10010000, 0x4000
+_STACK_RESERVE = 0x400  # for MicroPython's own functions
+_PATH = 0x10010000
+_HEAP = 0x10011000
+_AREAS = 0x10200000  # further areas of the heap follow here, one in each _BLOCK
+_RETURN = 0x40080000  # Functions that we call return to this address.
+_COLLECTED = 0x40080100  # A garbage collection that we watch returns to this one.
+_PERIPHERALS = 0x60000000  # This is ordinary memory here.
+_BLOCK = 0x100000  # Memory is mapped in blocks of this size.
+_CODE = 0x40000000  # code lies above this address; writes below it are much faster
+
+_READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
+
+_CLOCK_READ_US = 10  # each read of the clock advances it by this much
+_TICK_US = 10_000  # of FreeRTOS
+
+_HEAP_BLOCK = 16  # bytes
+# The allocation table has two bits for each block of the heap, which are 0 if it is free.
+_BLOCK_STATES = ["".join(".#"[byte >> at & 3 > 0] for at in (0, 2, 4, 6)) for byte in range(256)]
+
+_RET = b"\x82\x80"
+
+
+class ProgramError(Exception):
+    """A script failed. The message is its output, followed by the traceback or the reason why the
+    emulator stopped.
+    """
+
+
+class OfficialInterpreter:
+    """An emulated ESP32-C3 that runs the official `application`, optionally with our frozen
+    modules.
+
+    Runs are deterministic: the random numbers are fixed, and the clock starts at `clock_ms` and
+    advances only when a script sleeps or reads it.
+
+    Raises:
+        ImageError: The application is not the supported MicroPython release.
+    """
+
+    def __init__(self, application: bytes, heap_bytes: int = 160 * 1024, clock_ms: int = 0) -> None:
+        if functions.RELEASE not in application:
+            raise ImageError("this is not MicroPython %s" % functions.RELEASE.decode())
+        self._cpu = Uc(unicorn.UC_ARCH_RISCV, unicorn.UC_MODE_RISCV32)
+        self._cpu.ctl_set_tlb_mode(unicorn.UC_TLB_VIRTUAL)
+        self._cpu.hook_add(unicorn.UC_HOOK_TLB_FILL, _on_new_page)
+        self._blocks: set[int] = set()
+        self._printed = bytearray()
+        self._clock_us = 1000 * clock_ms
+        self._hashes: dict[int, hashlib._Hash] = {}
+        for address, data in Application(application).segments.items():
+            self._write(address, data)
+        for address, size in ((_TASK, 1), (_HEAP, heap_bytes), (_PERIPHERALS, 1)):
+            self._map(address, size)
+        self._stand_in()
+        self._start(heap_bytes)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        del self._cpu
+
+    def run(self, module: str, limit_s: float = 60) -> str:
+        """Run a frozen module as the main script, and return its output.
+
+        The heap is kept, so the next script finds the modules already imported.
+
+        Raises:
+            ProgramError: The script raised, or used more than `limit_s` seconds of CPU time.
+        """
+        self._write(_PATH, module.replace(".", "/").encode() + b".py\0")
+        self._printed.clear()
+        if not self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s):
+            raise ProgramError(self.output())
+        return self.output()
+
+    def offer_memory(
+        self, largest_block: Callable[[], int], on_change: Callable[[int], object]
+    ) -> None:
+        """Let MicroPython add areas to its heap, as ESP-IDF would.
+
+        It does so when an allocation fails after a garbage collection, and returns an empty area.
+
+        Args:
+            largest_block: Returns how many bytes it can get.
+            on_change: Called with the bytes that it has taken, or with minus those it has returned.
+        """
+        sizes: dict[int, int] = {}
+
+        def allocate(size: int) -> int:
+            address = next(at for at in itertools.count(_AREAS, _BLOCK) if at not in sizes)
+            self._map(address, size)
+            sizes[address] = size
+            on_change(size)
+            return address
+
+        def free(address: int) -> int:
+            on_change(-sizes.pop(address))
+            return 0
+
+        self._replace(functions.LARGEST_FREE_BLOCK, "I>I", lambda capabilities: largest_block())
+        self._replace(functions.MALLOC, "I>I", allocate)
+        self._replace(functions.FREE, "I>I", free)
+
+    def watch_heap(self, on_collection: Callable[[int, int], object]) -> None:
+        """Call `on_collection(free bytes, bytes of the largest free block)` after every garbage
+        collection. A script cannot find that out without changing its heap.
+        """
+        callers = []
+
+        def on_begin(cpu, *_):
+            callers.append(cpu.reg_read(riscv.UC_RISCV_REG_RA))
+            cpu.reg_write(riscv.UC_RISCV_REG_RA, _COLLECTED)
+
+        def on_end(cpu, *_):
+            cpu.reg_write(riscv.UC_RISCV_REG_RA, callers.pop())
+            sizes = [_HEAP_BLOCK * len(free) for free in self._heap_map().split("#")]
+            on_collection(sum(sizes), max(sizes))
+
+        self._write(_COLLECTED, _RET)
+        for address, hook in ((functions.COLLECT, on_begin), (_COLLECTED, on_end)):
+            self._cpu.hook_add(unicorn.UC_HOOK_CODE, hook, begin=address, end=address)
+
+    def watch_allocations(self, on_allocation: Callable[[int], object]) -> None:
+        """Call `on_allocation(bytes)` for every allocation on the heap."""
+
+        def on_write(cpu, access, address, size, blocks, _):
+            added = blocks - int.from_bytes(cpu.mem_read(address, size), "little")
+            if added > 0:  # a collection resets the count
+                on_allocation(_HEAP_BLOCK * added)
+
+        at = functions.ALLOCATED_BLOCKS
+        self._cpu.hook_add(unicorn.UC_HOOK_MEM_WRITE, on_write, begin=at, end=at)
+
+    def spare_stack_bytes(self) -> int:
+        """Return how much of the stack has never been used, down to MicroPython's limit."""
+        stack = bytes(self._cpu.mem_read(_STACK - _STACK_SIZE, _STACK_SIZE))
+        return len(stack) - len(stack.lstrip(b"\0")) - _STACK_RESERVE
+
+    def _heap_map(self) -> str:
+        """Return "." for each free block of the heap, and "#" for a used one or an area's end."""
+        blocks, area = "", functions.FIRST_AREA
+        while area:
+            area, table, size = struct.unpack("<3I", self._cpu.mem_read(area, 12))
+            blocks += "".join(map(_BLOCK_STATES.__getitem__, self._cpu.mem_read(table, size))) + "#"
+        return blocks
+
+    def put(self, at: int, data: bytes | bytearray) -> None:
+        """Write data outside the heap, at an address from 0x20000000 to 0x3BFFFFFF. Scripts read it
+        with `uctypes.bytearray_at`.
+        """
+        self._write(at, data)
+
+    def output(self) -> str:
+        """Return what the last script has printed so far."""
+        return self._printed.decode(errors="replace")
+
+    def _start(self, heap_bytes: int) -> None:
+        """Initialize the interpreter, as MicroPython's own start-up code does."""
+        self._cpu.reg_write(riscv.UC_RISCV_REG_GP, functions.GLOBAL_POINTER)
+        self._call(functions.START_THREADS, _STACK - _STACK_SIZE, _STACK_SIZE // 4)
+        thread = self._call(functions.THIS_THREAD)
+        self._write(thread, struct.pack("<2I", _STACK, _STACK_SIZE - _STACK_RESERVE))
+        self._call(functions.START_HEAP, _HEAP, _HEAP + heap_bytes)
+        self._call(functions.START_PYTHON)
+
+    def _call(self, function: int, *arguments: int, limit_s: float = 60) -> int:
+        """Call a function of the image, and return its result."""
+        cpu = self._cpu
+        for register, argument in enumerate(arguments, riscv.UC_RISCV_REG_A0):
+            cpu.reg_write(register, argument)
+        cpu.reg_write(riscv.UC_RISCV_REG_SP, _STACK)
+        cpu.reg_write(riscv.UC_RISCV_REG_RA, _RETURN)
+        returned = threading.Event()
+        threading.Thread(target=_stop_after, args=(limit_s, cpu, returned)).start()
+        why = "it took more than %g s of CPU time" % limit_s
+        try:
+            cpu.emu_start(function, _RETURN)
+        except UcError:
+            why = "it needs something that only a chip has"
+        finally:
+            returned.set()
+        at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
+        if at != _RETURN:
+            raise ProgramError("%sMicroPython stopped at 0x%08x: %s" % (self.output(), at, why))
+        return cpu.reg_read(riscv.UC_RISCV_REG_A0)
+
+    def _map(self, address: int, size: int) -> None:
+        """Map memory at this address."""
+        blocks = set(range(address // _BLOCK, (address + size - 1) // _BLOCK + 1))
+        for block in blocks - self._blocks:
+            self._cpu.mem_map(block * _BLOCK, _BLOCK)
+        self._blocks |= blocks
+
+    def _write(self, address: int, data: bytes | bytearray) -> None:
+        self._map(address, len(data))
+        self._cpu.mem_write(address, bytes(data))
+
+    def _stand_in(self) -> None:
+        """Replace the functions that need the chip."""
+        for number, (at, code) in enumerate(LIBRARY.items(), 1):
+            distance = number << 12  # the ROM's jump table has space for one jump per entry
+            self._write(at, _jump(distance))
+            self._write(at + distance, bytes.fromhex(code))
+        for at, (form, function) in ARITHMETIC.items():
+            self._replace(at, form, function)
+        for at, is_in in PATHS.items():
+            self._replace(at, "II>I", functools.partial(self._span, is_in))
+        randomness = random.Random(0)
+        self._replace(SPEED, ">I", lambda: 160)
+        self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
+        at = functions.PRINT
+        self._cpu.hook_add(unicorn.UC_HOOK_CODE, self._on_print, begin=at, end=at)
+        self._write(functions.WRITE, _jump(functions.DUPLICATE - functions.WRITE))
+        self._replace(functions.CLOCK, ">Q", self._now_us)
+        self._replace(functions.SLEEP, "I>I", self._sleep)
+        self._replace(functions.WAIT, "8xI>I", self._wait)
+        self._replace(functions.HASH_START, "I>I", self._start_hash)
+        self._replace(functions.HASH_UPDATE, "III>I", self._update_hash)
+        self._replace(functions.HASH_FINISH, "II>I", self._finish_hash)
+        self._replace(functions.CIPHER_START, "I>I", lambda context: 0)
+        self._replace(functions.CIPHER_BLOCKS, "IIII>I", self._cipher_block)
+        self._replace(functions.CIPHER_CHAIN, "IIIIII>I", self._cipher_chain)
+
+    def _replace(self, address: int, form: str, function: Callable) -> None:
+        """Hook the function at `address` with a Python function. `form` gives its argument and
+        result types as struct format characters.
+        """
+        arguments, answer = form.split(">")
+        arguments = struct.Struct("<" + arguments)
+        registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
+
+        def on_call(cpu, *_):
+            words = struct.pack("<%dI" % len(registers), *map(cpu.reg_read, registers))
+            data = bytes(TYPES[answer](function(*arguments.unpack(words))))
+            for register, (word,) in enumerate(
+                struct.iter_unpack("<I", data), riscv.UC_RISCV_REG_A0
+            ):
+                cpu.reg_write(register, word)
+
+        self._write(address, _RET)
+        self._cpu.hook_add(unicorn.UC_HOOK_CODE, on_call, begin=address, end=address)
+
+    def _span(self, is_in: bool, text: int, characters: int) -> int:
+        """Implement strspn (if `is_in`) or strcspn on the emulated memory."""
+        wanted = self._string(characters)
+        spanned = itertools.takewhile(lambda byte: (byte in wanted) == is_in, self._string(text))
+        return sum(1 for _ in spanned)
+
+    def _string(self, at: int) -> bytes:
+        """Read a NUL-terminated string from the emulated memory."""
+        end = at
+        while self._cpu.mem_read(end, 1) != b"\0":
+            end += 1
+        return bytes(self._cpu.mem_read(at, end - at))
+
+    def _on_print(self, cpu: Uc, *_: object) -> None:
+        text, size = map(cpu.reg_read, (riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A1))
+        self._printed += cpu.mem_read(text, size)
+
+    def _now_us(self) -> int:
+        return self._pass(_CLOCK_READ_US)
+
+    def _sleep(self, argument: int) -> int:
+        return self._pass(1000 * argument)
+
+    def _wait(self, ticks: int) -> int:
+        return self._pass(_TICK_US * ticks)
+
+    def _pass(self, time_us: float) -> int:
+        self._clock_us += time_us
+        return round(self._clock_us)
+
+    def _start_hash(self, context: int) -> int:
+        self._hashes[context] = hashlib.sha256()
+        return 0
+
+    def _update_hash(self, context: int, data: int, size: int) -> int:
+        self._hashes[context].update(self._cpu.mem_read(data, size))
+        return 0
+
+    def _finish_hash(self, context: int, digest: int) -> int:
+        self._write(digest, self._hashes.pop(context).digest())
+        return 0
+
+    def _cipher_block(self, context: int, encrypts: int, data: int, out: int) -> int:
+        self._write(out, self._ciphered(context, encrypts, modes.ECB(), data, 16))
+        return 0
+
+    def _cipher_chain(
+        self, context: int, encrypts: int, size: int, last: int, data: int, out: int
+    ) -> int:
+        before = bytes(self._cpu.mem_read(last, 16))
+        encrypted = bytes(self._cpu.mem_read(data, size))
+        result = self._ciphered(context, encrypts, modes.CBC(before), data, size)
+        self._write(last, (result if encrypts else encrypted)[-16:])
+        self._write(out, result)
+        return 0
+
+    def _ciphered(self, context: int, encrypts: int, mode, data: int, size: int) -> bytes:
+        """Encrypt or decrypt with AES. The context starts with the key size, a flag and the key."""
+        key = self._cpu.mem_read(context + 2, *self._cpu.mem_read(context, 1))
+        cipher = Cipher(algorithms.AES(bytes(key)), mode)
+        there = cipher.encryptor() if encrypts else cipher.decryptor()
+        return there.update(bytes(self._cpu.mem_read(data, size)))
+
+
+def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None = None) -> bytes:
+    """Return the official ESP32-C3 application with our firmware, `sources` ({name: source}) and
+    `compiled` ({name: .mpy data}) frozen in.
+    """
+    more = {name: build.compiled(name, source) for name, source in sources.items()}
+    official = images.get(images.KINDS["ESP32-C3"]).application[1]
+    return freeze(official, build.modules() | more | (compiled or {}))
+
+
+def _jump(distance: int) -> bytes:
+    """Return the instruction that jumps forward by `distance` bytes, which is below 1 MB."""
+    scattered = (distance & 0x7FE) << 20 | (distance & 0x800) << 9 | distance & 0xFF000
+    return struct.pack("<I", scattered | 0x6F)
+
+
+def _stop_after(limit_s: float, cpu: Uc, returned: threading.Event) -> None:
+    """Stop an endless loop. The limit is CPU time, which a busy host does not use up; counting
+    instructions would slow the emulator down."""
+    end_s = time.process_time() + limit_s
+    while not returned.wait(0.2):
+        if time.process_time() > end_s:
+            cpu.emu_stop()
+
+
+def _on_new_page(cpu, address: int, access: int, page, _) -> bool:
+    """Grant access rights for a memory page. The emulator calls this on a TLB miss."""
+    page.paddr = address
+    page.perms = unicorn.UC_PROT_ALL if address >= _CODE else _READ_WRITE
+    return True

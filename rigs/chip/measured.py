@@ -1,0 +1,346 @@
+"""An emulated chip that runs one node, and measures each kind of work (tools.sim.probes).
+
+Its clock follows the instructions and cache misses that it has executed, so the node meets its
+frames, timers and garbage collections as it would on a board.
+"""
+
+import ctypes
+import functools
+import json
+import pathlib
+import subprocess
+import tempfile
+from collections import defaultdict, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from statistics import median
+
+import unicorn
+from unicorn.unicorn import Uc
+from unicorn.unicorn_py3.unicorn import uclib
+
+from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.sim import probes, timing
+from raftnow.tools.sim.memory_flash import ERASED, SECTOR
+from raftnow.tools.sim.node import RXBUF_BYTES, RXBUF_OVERHEAD, SimulatedNode
+from rigs.chip import functions
+from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
+
+_COUNTER = pathlib.Path(__file__).with_name("counter.c")
+_ON_CHIP = pathlib.Path(__file__).with_name("on_chip.py")
+_BLOCK_BYTES = 16
+_FLASH_DATA = 0x3C000000, 0x3C7FFFFF
+_LIMIT_S = 900  # of CPU time
+
+# As in on_chip.py.
+_TRAP = 1 << 29
+_SHARED_AT = 0x20000000
+_WAITING, _LENGTH, _WRITERS, _IS_STEPPING, _MAC = range(_SHARED_AT, _SHARED_AT + 5)
+_WANTS_LOCK, _IS_INSIDE = _SHARED_AT + 16, _SHARED_AT + 17
+_INBOX, _OUTBOX, _CONFIG, _ERASED = (_SHARED_AT + at for at in (256, 512, 1024, SECTOR))
+_KINDS = [None, *sorted(probes.KINDS)]
+assert len(_KINDS) <= 32, "a mark has 5 bits for the kind"
+
+
+class Finished(Exception):
+    """Raised by `on_time` to stop the chip."""
+
+
+class _Counter(ctypes.Structure):
+    _fields_ = [
+        ("read", ctypes.c_void_p),
+        ("collect_at", ctypes.c_uint64),
+        ("allocated_at", ctypes.c_uint64),
+        ("work", ctypes.c_uint64 * 2),
+        ("collecting", ctypes.c_uint64 * 2),
+        ("collections", ctypes.c_uint64),
+        ("collected_blocks", ctypes.c_uint64),
+        ("collect_caller", ctypes.c_uint64),
+    ]
+
+
+@dataclass
+class _Work:
+    """Unfinished work. `cost` is its [instructions, cache misses, allocated bytes] so far."""
+
+    name: str | None
+    size: int = 0
+    cost: list[float] = field(default_factory=lambda: [0, 0, 0])
+
+
+class MeasuredChip(OfficialInterpreter):
+    """A chip that takes the place of the simulated `node`, which must not be running.
+
+    Args:
+        node: Provides the config and the MAC address.
+        mhz: The processor's frequency.
+        heap_bytes: The size of the heap, which cannot grow.
+        on_time: `on_time(now_us)` is called whenever the firmware could notice that time passed.
+        on_send: `on_send(frame)` is called for each frame that it sends.
+
+    Attributes:
+        samples: {name in the cost table: [(size, instructions, misses, allocated bytes)]}.
+        busy_us: The time that was not spent waiting.
+    """
+
+    scripts: tuple[pathlib.Path, ...] = (_ON_CHIP,)  # these are frozen in, and the last one is run
+
+    def __init__(
+        self,
+        node: SimulatedNode,
+        mhz: int,
+        heap_bytes: int,
+        on_time: Callable[[int], object],
+        on_send: Callable[[bytes], object],
+    ) -> None:
+        self.samples: dict[str, list[tuple]] = defaultdict(list)
+        self.busy_us = 0.0
+        self._mhz, self._on_time, self._on_send = mhz, on_time, on_send
+        self._frames: deque[bytes] = deque()
+        self._stack = [_Work(None)]
+        self._counted = (0, 0, 0)
+        self._collecting = (0, 0, 0)
+        self._marks = 0
+        self._mark_instructions: float | None = None  # what the marks cost per interval
+        self._writers = self._results = self._waits = 0
+        self._return_waits = []
+        self._is_leader = False
+        self._counter = _Counter()  # the interpreter may read the clock while it starts
+        self._operations = (
+            *[self._mark] * 4,
+            *(self._receive, self._send, self._poll, self._watch, self._program, self._erase),
+            *(self._answered, self._returned, self._calibrated),
+        )
+        super().__init__(self._application(), heap_bytes)
+        self._hooks, self._counter = count_instructions(self._cpu)
+        journal = timing.erased_partition()
+        node.initialize_journal(RingStorage(journal))
+        self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * timing.SECTORS)
+        self.put(_MAC, node.mac)
+        self.put(_CONFIG, json.dumps(node.world.config_of(node.id)).encode().ljust(1024))
+        self.put(_ERASED, ERASED)
+
+    def sources(self) -> dict[str, bytes]:
+        """Return {name: source} of what runs on the chip besides the firmware."""
+        paths = *self.scripts, STUB_HARDWARE, pathlib.Path(probes.__file__)
+        return {path.name: path.read_bytes() for path in paths}
+
+    def _application(self) -> bytes:
+        return _with_sources(tuple(self.sources().items()))
+
+    def boot(self) -> None:
+        """Run the firmware until `on_time` raises Finished. Raises ProgramError if it fails."""
+        try:
+            self.run(self.scripts[-1].stem, _LIMIT_S)
+        except Finished:
+            pass
+
+    def forget(self) -> None:
+        """Discard the measurements so far."""
+        for measured in (self.samples, self._return_waits):
+            measured.clear()
+
+    def set_writers(self, count: int) -> None:
+        """Make the app write in batches of `count` concurrent calls."""
+        self.put(_WRITERS, bytes([count]))
+
+    def set_locking(self, wants_lock: bool) -> None:
+        """Make the app enter a lock and stay inside, or leave it."""
+        self.put(_WANTS_LOCK, bytes([wants_lock]))
+
+    def enqueue_frame(self, frame: bytes) -> None:
+        """Add a frame to the receive buffer, or drop it if the buffer is full."""
+        if sum(len(each) + RXBUF_OVERHEAD for each in (frame, *self._frames)) <= RXBUF_BYTES:
+            self._frames.append(frame)
+            self.put(_WAITING, bytes([len(self._frames)]))
+
+    def policy(self) -> dict:
+        """Return what the firmware was seen to do; see tools.sim.timing.Costs."""
+        return {"return_waits": round(median(self._return_waits))}
+
+    # Time
+
+    def _account(self, is_mark: bool = False) -> None:
+        """Add what was executed since the last call to the innermost work, and to the clock."""
+        counter = self._counter
+        blocks = int.from_bytes(self._cpu.mem_read(functions.ALLOCATED_BLOCKS, 4), "little")
+        counted = (*counter.work, _BLOCK_BYTES * (counter.collected_blocks + blocks))
+        cost = [now - before for now, before in zip(counted, self._counted, strict=True)]
+        self._counted = counted
+        if is_mark:
+            cost[0] -= self._mark_instructions or 0
+        work = self._stack[-1]
+        work.cost = [sum(pair) for pair in zip(work.cost, cost, strict=True)]
+        self._spend(timing.duration_us(cost[0], cost[1], self._mhz))
+        if counter.collections != self._collecting[0]:
+            self._account_collections()
+
+    def _account_collections(self) -> None:
+        counter = self._counter
+        totals = (counter.collections, *counter.collecting)
+        count, instructions, misses = (
+            now - before for now, before in zip(totals, self._collecting, strict=True)
+        )
+        self._collecting = totals
+        self._spend(timing.duration_us(instructions, misses, self._mhz))
+        if self._mark_instructions is not None:
+            self.samples["collect"].append((0, instructions / count, misses / count, 0))
+
+    def _spend(self, time_us: float) -> None:
+        self.busy_us += time_us
+        self._pass(time_us)
+
+    def _now_us(self) -> int:
+        self._account()
+        self._on_time(round(self._clock_us))
+        return round(self._clock_us)
+
+    def _sleep(self, argument: int) -> int:
+        if argument < _TRAP:
+            self._begin_wait()
+            self._pass(1000 * argument)
+        else:
+            self._operations[argument >> 25 & 15](argument)
+        return 0
+
+    def _wait(self, ticks: int) -> int:
+        self._pass(ticks * timing.TICK_US - self._clock_us % timing.TICK_US)
+        return self._now_us()
+
+    def _poll(self, argument: int) -> None:
+        """Wait as `ipoll` does, which looks for frames and at the time only after each tick."""
+        self._begin_wait()
+        end_us = self._now_us() + 1000 * _size(argument)
+        while not self._frames and self._clock_us < end_us:
+            self._wait(1)
+
+    def _watch(self, _: int) -> None:
+        """The loop polls the radio while it stays awake."""
+        self._begin_wait()
+        self._now_us()
+
+    # Kinds of work
+
+    def _name(self, kind: str | None, frame_type: int = 0) -> str | None:
+        return kind and timing.cost_name(kind, frame_type, self._is_leader)
+
+    def _mark(self, argument: int) -> None:
+        self._account(is_mark=True)
+        self._marks += 1
+        if self._marks == 1:
+            self._first_mark_instructions = self._counted[0]
+        self._is_leader = bool(argument >> 14 & 1)
+        move, kind = argument >> 25 & 3, _KINDS[argument >> 20 & 31]
+        work = _Work(self._name(kind, argument >> 15 & 31), _size(argument))
+        if kind == "step":
+            self.put(_IS_STEPPING, b"\1")
+            self._continue_loop(None)
+        elif kind == "call":
+            self._writers = work.size
+        if move == probes.ENTER:
+            self._stack.append(work)
+        elif move == probes.SWITCH:
+            self._switch(work)
+        elif move == probes.LABEL:
+            self._stack[-1].name, self._stack[-1].size = work.name, work.size
+        else:
+            self._finish(self._stack.pop())
+            if len(self._stack) == 1 and self._cpu.mem_read(_IS_STEPPING, 1)[0]:
+                self.put(_IS_STEPPING, b"\0")
+                self._continue_loop("holding" if self._cpu.mem_read(_IS_INSIDE, 1)[0] else "loop")
+
+    def _switch(self, work: _Work) -> None:
+        self._finish(self._stack[-1])
+        self._stack[-1] = work
+
+    def _finish(self, work: _Work) -> None:
+        if work.name is not None:
+            self.samples[work.name].append((work.size, *work.cost))
+
+    def _continue_loop(self, kind: str | None) -> None:
+        """Begin other work outside the driver. While the app has a result due, it is "return"."""
+        if not self._results:
+            self._switch(_Work(self._name(kind)))
+        elif self._stack[0].name != "return":
+            self._switch(_Work("return", self._writers))
+
+    def _begin_wait(self) -> None:
+        self._account()
+        self._waits += 1
+        work = self._stack[-1]
+        if work.name == self._name("wake"):  # since the last wait, it has only been polling
+            self.busy_us -= timing.duration_us(work.cost[0], work.cost[1], self._mhz)
+            work.cost = [0, 0, 0]
+        elif len(self._stack) == 1:
+            self._continue_loop("wake")
+
+    def _answered(self, _: int) -> None:
+        self._results += 1
+        self._waits = 0
+
+    def _returned(self, _: int) -> None:
+        self._account()
+        self._results = max(0, self._results - 1)
+        self._switch(_Work("return" if self._results else None, self._writers))
+        if self._writers == 1:
+            self._return_waits.append(self._waits)
+
+    def _calibrated(self, _: int) -> None:
+        instructions = self._counted[0] - self._first_mark_instructions
+        self._mark_instructions = instructions / (self._marks - 1)
+
+    # Radio and flash
+
+    def _receive(self, _: int) -> None:
+        frame = self._frames.popleft()
+        self.put(_INBOX, frame)
+        self.put(_WAITING, bytes([len(self._frames), len(frame)]))
+
+    def _send(self, argument: int) -> None:
+        self._now_us()
+        self._on_send(bytes(self._cpu.mem_read(_OUTBOX, _size(argument))))
+
+    def _program(self, argument: int) -> None:
+        self._spend(timing.program_us(_size(argument)))
+
+    def _erase(self, _: int) -> None:
+        self._spend(timing.ERASE_US)
+
+
+def _size(argument: int) -> int:
+    return argument & 0x3FFF
+
+
+@functools.cache
+def _with_sources(sources: tuple[tuple[str, bytes], ...]) -> bytes:
+    return with_firmware(dict(sources))
+
+
+def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:
+    """Install the hooks of counter.c. Return its library, which must be kept, and its counter."""
+    hooks = _compiled_counter()
+    counter = _Counter.in_dll(hooks, "counter")
+    counter.read = ctypes.cast(uclib.uc_mem_read, ctypes.c_void_p)
+    counter.collect_at, counter.allocated_at = functions.COLLECT, functions.ALLOCATED_BLOCKS
+    for kind, hook, addresses in (
+        (unicorn.UC_HOOK_BLOCK, hooks.on_block, (1, 0)),  # an empty range means everywhere
+        (unicorn.UC_HOOK_MEM_READ, hooks.on_read, _FLASH_DATA),
+    ):
+        handle = ctypes.byref(ctypes.c_size_t())
+        limits = map(ctypes.c_uint64, addresses)
+        assert not uclib.uc_hook_add(cpu._uch, handle, kind, hook, None, *limits)
+    cpu.ctl_flush_tb()
+    cpu.ctl(unicorn.UC_CTL_TLB_FLUSH, unicorn.UC_CTL_IO_WRITE)
+    return hooks, counter
+
+
+def _compiled_counter() -> ctypes.CDLL:
+    """Compile and load a new copy of counter.c, whose state is global."""
+    with tempfile.TemporaryDirectory() as folder:
+        library = pathlib.Path(folder, "counter.so")
+        try:
+            subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, _COUNTER], check=True)
+        except FileNotFoundError:
+            raise UserError("this needs a C compiler named 'cc': install gcc or clang") from None
+        return ctypes.CDLL(str(library))

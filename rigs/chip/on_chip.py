@@ -1,0 +1,191 @@
+"""Boot the firmware with an app on the official image. Its hardware is in measured.py.
+
+The two sides share the memory at SHARED_AT. This side calls the other with `time.sleep_ms(n)`,
+where n has the bits TRAP, 4 of the operation, 5 of the kind, 5 of the frame type, 1 that is set on
+the leader, and 14 of the size. Unlike a Python function, that costs almost nothing.
+"""
+
+import asyncio  # before the fake `select`
+import sys
+from time import sleep_ms as trap
+
+import probes  # of tools/sim
+import uctypes
+from micropython import const
+from stub_hardware import Fake, StubESPNow, put_files, put_modules
+
+TRAP = const(1 << 29)
+# The operations that follow those of `probes`.
+_RECEIVE = const(TRAP | 4 << 25)
+_SEND = const(TRAP | 5 << 25)
+_POLL = const(TRAP | 6 << 25)
+_WATCH = const(TRAP | 7 << 25)
+_PROGRAM = const(TRAP | 8 << 25)
+_ERASE = const(TRAP | 9 << 25)
+_ANSWERED = const(TRAP | 10 << 25)
+_RETURNED = const(TRAP | 11 << 25)
+_CALIBRATED = const(TRAP | 12 << 25)
+
+SHARED_AT = 0x20000000
+_SECTOR = const(4096)
+_SECTORS = const(64)
+_FRAME = const(250)
+_LEADER = const(2)
+# Bytes of `shared`.
+_WAITING = const(0)  # the number of frames in the receive buffer
+_LENGTH = const(1)  # of the frame in `inbox`
+_WRITERS = const(2)  # how many concurrent writes the app makes
+_IS_STEPPING = const(3)
+
+shared = uctypes.bytearray_at(SHARED_AT, 4)
+mac = uctypes.bytes_at(SHARED_AT + 4, 6)
+locking = uctypes.bytearray_at(SHARED_AT + 16, 2)  # whether the app is to be inside, and is
+inbox = uctypes.bytearray_at(SHARED_AT + 256, _FRAME)
+outbox = uctypes.bytearray_at(SHARED_AT + 512, _FRAME)
+config = uctypes.bytearray_at(SHARED_AT + 1024, 1024)
+erased = uctypes.bytearray_at(SHARED_AT + _SECTOR, _SECTOR)
+kinds = {kind: number << 20 for number, kind in enumerate([None] + sorted(probes.KINDS))}
+raft = None
+
+
+class Partition:
+    def __init__(self, number):
+        self._at = SHARED_AT + (number + 1) * _SECTOR * _SECTORS
+
+    def _bytes(self, sector, offset, size):
+        """Return just these bytes: assigning to a slice would also move all bytes after it."""
+        return uctypes.bytearray_at(self._at + sector * _SECTOR + offset, size)
+
+    def readblocks(self, sector, buffer, offset):
+        buffer[:] = self._bytes(sector, offset, len(buffer))
+
+    def writeblocks(self, sector, data, offset):
+        self._bytes(sector, offset, len(data))[:] = data
+        trap(_PROGRAM | len(data))
+
+    def ioctl(self, operation, sector):
+        if operation == 6:
+            self._bytes(sector, 0, _SECTOR)[:] = erased
+            trap(_ERASE)
+        return _SECTORS if operation == 4 else _SECTOR if operation == 5 else 0
+
+
+class ESPNow(StubESPNow):
+    sent = received = 0
+
+    def active(self, on):
+        super().active(on)
+        while shared[_WAITING]:
+            trap(_RECEIVE)
+
+    def any(self):
+        if not shared[_IS_STEPPING]:
+            trap(_WATCH)
+        return shared[_WAITING]
+
+    def recvinto(self, slot, timeout_ms):
+        trap(_RECEIVE)
+        slot[1][:] = inbox
+        slot[2] = -60
+        self.received += 1
+        return shared[_LENGTH]
+
+    def send(self, mac, frame, sync):
+        outbox[: len(frame)] = frame
+        self.sent += 1
+        trap(_SEND | len(frame))
+
+    def stats(self):
+        return self.sent, self.sent, 0, self.received + shared[_WAITING], 0
+
+
+def ipoll(ms):
+    trap(_POLL | ms)
+
+
+def mark(move, kind, frame_type, size):
+    is_leader = raft.role == _LEADER
+    trap(TRAP | move << 25 | kinds[kind] | frame_type << 15 | is_leader << 14 | size)
+
+
+async def main(cluster):
+    """Make a batch of concurrent writes now and then, out of step with the heartbeats."""
+    starts = []
+    while True:
+        await asyncio.sleep_ms(173)
+        if locking[0]:
+            await hold(cluster)
+        while len(starts) < shared[_WRITERS]:
+            starts.append(asyncio.Event())
+            asyncio.create_task(write(cluster, starts[-1]))
+        for number in range(shared[_WRITERS]):
+            starts[number].set()
+
+
+async def hold(cluster):
+    async with cluster.lock("pump"):
+        locking[1] = 1
+        while locking[0]:
+            await asyncio.sleep_ms(173)
+        locking[1] = 0
+
+
+async def write(cluster, start):
+    value = 0
+    while True:
+        await start.wait()
+        value += 1
+        mark(probes.SWITCH, "call", 0, shared[_WRITERS])
+        try:
+            await cluster.set("written", value)
+        except Exception as error:  # such as a timeout while the workload cuts this node off
+            print(repr(error))
+        trap(_RETURNED)
+        start.clear()
+
+
+def attach(driver):
+    """Measure what the marks themselves cost, and attach them."""
+    global raft
+    raft = driver.raft
+
+    def marked_nothing():
+        mark(probes.ENTER, None, 0, 0)
+        mark(probes.LEAVE, None, 0, 0)
+
+    for _ in range(100):
+        marked_nothing()
+    trap(_CALIBRATED)
+    probes.attach(driver, mark)
+    propose = driver.replica.propose
+
+    def propose_and_note(command, answer, fence=b""):
+        def noted(*result):
+            trap(_ANSWERED)
+            answer(*result)
+
+        # No call of the app returns when the write of a lease is answered.
+        return propose(command, answer if locking[0] else noted, fence)
+
+    driver.replica.propose = propose_and_note
+
+
+def boot():
+    put_files(
+        Partition(1), {"raftnow-config.json": config, "app.py": "from measured_app import main"}
+    )
+    put_modules(mac, Partition(0), ESPNow, ipoll)
+    sys.modules["measured_app"] = Fake(main=main)
+
+    from raftnow.firmware import start
+    from raftnow.firmware.node import driver
+
+    start_driver = driver.Driver.start
+    driver.Driver.start = lambda self: (attach(self), start_driver(self))
+    run, problem = start.start(None)
+    assert run, problem
+    run()
+
+
+if __name__ == "__main__":  # rigs/ram imports the hardware
+    boot()

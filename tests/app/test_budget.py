@@ -1,0 +1,89 @@
+"""What the tools say about the heap that an app's code takes."""
+
+import re
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.testing import Simulation
+from raftnow.tools.app import chips, packing
+from raftnow.tools.app.budget import Footprint, Target
+from raftnow.tools.boards import provision
+from raftnow.tools.cli.main import app as cli
+from tests.support.app_folder import write
+
+MAIN = "async def main(cluster):\n    pass\n"
+ESP32 = chips.MODELS[chips.ESP32]
+MOST_KB = ESP32.app_kb() + chips.FEW_TASKS_KB
+FONT = "DATA = b'%s'" % ("x" * 1024 * ESP32.app_kb())  # it takes no heap if it is frozen
+FUNCTIONS = "".join("def f%d(): pass\n" % number for number in range(30 * MOST_KB))
+
+
+def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path):
+    write(tmp_path, {"lamp.py": "import font\n" + MAIN, "lib/font.py": FONT})
+    frozen = " ".join(
+        packing.digests(provision.modules_of(provision.compiled_app(tmp_path))).values()
+    )
+    boards = [
+        BoardEntry("1", "node", 1, model="ESP32", frozen=frozen),
+        BoardEntry("2", "node", 2, model="ESP32", frozen=frozen),
+        BoardEntry("3", "node", 3),
+        BoardEntry("4", "node", 4, model="ESP32-C6"),
+        BoardEntry("5", "node", 5, model="ESP32", frozen=frozen),
+    ]
+    cluster = ClusterConfig.create("garden", [1], boards=boards, gateway={"nodes": [5]})
+    write(tmp_path, {"lamp.py": "import font\n" + MAIN + "    print(1)\n"})
+    flashed, plain, warning, large, gateway = Footprint(tmp_path).describe_nodes(
+        cluster, range(1, 6)
+    )
+    assert flashed.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
+    assert plain.startswith("node 3: ") and "hold %d KB on an ESP32" % ESP32.app_kb() in plain
+    assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
+    assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
+    assert "hold %d KB on an ESP32-C6" % chips.MODELS["ESP32-C6"].app_kb() in large
+    assert "%d KB on an ESP32 that may be the gateway" % ESP32.app_kb(True) in gateway
+
+
+def test_code_that_fits_only_beside_few_tasks_is_no_warning(tmp_path):
+    size = (ESP32.app_kb(True) + 1) * 1024 * 2 // 3  # loaded, it takes 1 KB too much
+    write(tmp_path, {"lamp.py": "DATA = b'%s'\n" % ("x" * size) + MAIN})
+    _, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
+    assert "only a few tasks" in note and "warning" not in note
+
+
+@pytest.mark.parametrize("command", ["demo --plain --seconds 0.1 --port 0", "flash --dry-run"])
+def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
+    tmp_path, monkeypatch, simulated_time, command
+):
+    monkeypatch.setattr("raftnow.tools.image.firmware.KINDS", {})
+    write(tmp_path, {"lamp.py": "import many\n" + MAIN, "many.py": FUNCTIONS})
+    done = CliRunner().invoke(cli, [*command.split(), "--app", str(tmp_path)])
+    assert "KB of heap if it is flashed, and up to" in done.output
+    assert re.search(r"warning: .* because of many.py .*: use fewer modules", done.output)
+
+
+@pytest.mark.filterwarnings("error")
+def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
+    Simulation(write(tmp_path, {"lamp.py": "import big\n" + MAIN, "big.py": FONT}))
+    estimate, advice = capsys.readouterr().out.splitlines()
+    assert "takes about 0.2 KB of heap if it is flashed" in estimate and "flash --app" in advice
+    with pytest.warns(UserWarning, match="too large for an ESP32, mostly because of big.py"):
+        Simulation(write(tmp_path, {"big.py": FUNCTIONS}))
+
+
+@pytest.mark.parametrize(
+    "main, library, where",
+    [
+        ("\nimport ssl\n", "", "lamp.py, line 2"),
+        ("def f():\n    from tls import SSLContext\n", "", "lamp.py, line 2"),
+        ("import web\n", "import ssl\n", "web.py, line 1"),
+        ("import web\n", "def https():\n    import ssl\n", None),
+    ],
+)
+def test_app_that_imports_ssl_is_told_where_that_cannot_work(tmp_path, main, library, where):
+    footprint = Footprint(write(tmp_path, {"lamp.py": main + MAIN, "lib/web.py": library}))
+    _, *warnings = footprint.describe(Target("ESP32-C3"))
+    told = "%s: an ESP32-C3 has too little memory for TLS: use an ESP32-S3" % where
+    assert [told in warning for warning in warnings] == [True] * bool(where)
+    assert len([*footprint.describe(Target("ESP32-S2 with PSRAM"))]) == 1

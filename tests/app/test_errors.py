@@ -1,0 +1,151 @@
+"""Errors in an app are reported on the host, with file and line."""
+
+import re
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.app import subset
+from raftnow.tools.app.packing import load
+from raftnow.tools.boards import provision
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli import main as cli
+
+MAIN = "async def main(cluster):\n    pass\n"
+CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for key in 'ab'])\n"
+
+
+@pytest.mark.parametrize(
+    "source, why",
+    [
+        ("x = = 1\n", "lamp.py, line 1: SyntaxError"),
+        (CPYTHON_ONLY, "lamp.py, line 2: SyntaxError"),
+        ("def main(cluster):\n    pass\n", "lamp.py has no 'async def main(cluster)'"),
+        ("import os, numpy\n" + MAIN, "lamp.py, line 1: boards have no module numpy"),
+        (
+            "\nfrom raftnow.firmware.nothing import x\n" + MAIN,
+            "line 2: boards have no module raftnow.firmware.noth",
+        ),
+        (
+            "x = %r\n" % ("long" * 14000) + MAIN,
+            r"lamp.py: it has 5\d\.\d KB when compiled, and boards accept 52 KB: shorten",
+        ),
+    ],
+)
+@pytest.mark.parametrize("is_source", [False, True])
+def test_an_app_that_boards_could_not_run_is_rejected(tmp_path, source, why, is_source):
+    (tmp_path / "lamp.py").write_text(source)
+    with pytest.raises(UserError, match=re.escape(why) if "\\" not in why else why):
+        load(tmp_path / "lamp.py", is_source)
+
+
+@pytest.mark.parametrize(
+    "line, why",
+    [
+        ("if cluster.node.id == 1", "SyntaxError: expected ':'"),
+        ("cluster.set(1, 1)", "`cluster.set(...)` needs `await`"),
+        ("if cluster.cas(0, 0, 1): pass", "`cluster.cas(...)` needs `await`"),
+        ("while cluster.get(0) == 1: pass", "`cluster.get(...)` needs `await`"),
+        ("r = cluster.set(1, 1)", "`cluster.set(...)` needs `await`"),
+        ("r = cluster.get(1); print(r + 1, r)", "`cluster.get(...)` needs `await`"),
+        ("lamp.value(cluster.get(1))", "`cluster.get(...)` needs `await`"),
+        ("await cluster.watch(1)", "`cluster.watch(...)` needs `async for key, value in`"),
+        ("with cluster.lock('a'): pass", "`cluster.lock(...)` needs `async with`"),
+        ("await cluster.lock('a')", "`cluster.lock(...)` needs `async with`"),
+        ("await cluster.lock('a').acquire()", "`cluster.lock(...)` needs `async with`"),
+        ("cluster.lock('a')", "`cluster.lock(...)` needs `async with`"),
+        ("print(cluster.me)", "there is no `cluster.me`: use `cluster.node.id`"),
+        ("cluster.on_change(print)", "there is no `cluster.on_change`: use `async for"),
+        ("print(cluster.term)", "there is no `cluster.term`: use one of add, cas,"),
+        ("from raftnow.raft.message import STALE", "`STALE` is not part of the API: use"),
+        (
+            "def pressed(pin): cluster.add(0, 1)",
+            "`cluster.add(...)` does nothing here: use `asyncio.create_task(cluster.add(...))`",
+        ),
+    ],
+)
+def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(tmp_path, line, why):
+    (tmp_path / "lamp.py").write_text("async def main(cluster):\n    %s\n    pass\n" % line)
+    for check in (load, provision.compiled_app):
+        with pytest.raises(UserError, match=re.escape("lamp.py, line 2: " + why)):
+            check(tmp_path / "lamp.py")
+
+
+def test_other_ways_to_await_are_accepted(tmp_path):
+    source = """
+import asyncio
+
+class Other:
+    def set(self, key, value):
+        pass
+
+async def lamp(cluster):
+    return cluster.set(0, 1)
+
+def other(c):
+    c.set(0, 1)
+
+async def main(c):
+    waiting = c.set(0, 1)
+    await waiting
+    await asyncio.gather(c.set(1, 1), c.set(2, 1))
+    asyncio.create_task(c.add(1, 1))
+    later = lambda: c.set(1, 2)
+    await later()
+    await (c.set(1, 2) if c.has_quorum else c.set(2, 1))
+    c.mine = c.watch()
+    async for pair in c.mine:
+        pass
+    other(Other())
+
+    def inner(c):
+        c.set(0, 1)
+
+    inner(Other())
+
+async def more(cluster):
+    cluster = Other()
+    cluster.set(0, 1)
+"""
+    (tmp_path / "lamp.py").write_text(source)
+    assert load(tmp_path / "lamp.py").name == "lamp.py"
+
+
+@pytest.mark.parametrize("name", ["my lamp.py", "lamp.v2.py", "lamp.txt", "time.py", "raftnow.py"])
+def test_a_name_that_boards_could_not_import_is_rejected(tmp_path, name):
+    (tmp_path / name).write_text(MAIN)
+    with pytest.raises(UserError, match="rename"):
+        load(tmp_path / name)
+
+
+def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
+    (tmp_path / "rooms.py").write_text("try:\n    import numpy\nexcept ImportError:\n    pass\n")
+    (tmp_path / "house.py").write_text("import rooms\nfrom raftnow import Cluster\n" + MAIN)
+    app = load(tmp_path)
+    assert app.name == "house.py" and app.bundle.startswith(b"house ")
+    assert app == load(tmp_path), "bundling is deterministic"
+    (tmp_path / "other.py").write_text(MAIN)
+    with pytest.raises(UserError, match="more than one"):
+        load(tmp_path)
+
+
+def test_module_list_includes_the_modules_of_the_official_build():
+    """The transcript was recorded on an official build."""
+    golden = (ROOT / "tests" / "golden" / "language.txt").read_text()
+    imported = re.findall(r"^>>> import ((?:\w+(?:\.\w+)?, ){5,}.*)$", golden, re.M)
+    names = {name.split(".")[0] for line in imported for name in line.split(", ")}
+    assert len(names) > 20 and all(map(subset.module_named, names))
+
+
+def test_examples_can_be_pushed():
+    for path in (ROOT / "examples").glob("*.py"):
+        if "async def main" in path.read_text():
+            assert len(load(path).bundle) < 4096
+
+
+@pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
+def test_commands_reject_an_app_that_only_cpython_compiles(tmp_path, command):
+    (tmp_path / "lamp.py").write_text(CPYTHON_ONLY)
+    done = CliRunner().invoke(cli.app, [*command.split(), "--app", str(tmp_path / "lamp.py")])
+    assert done.exit_code == 1 and "lamp.py, line 2: SyntaxError" in str(done.exception)

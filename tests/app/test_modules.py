@@ -1,0 +1,129 @@
+"""An app may be a folder with packages and libraries, for all commands and in simulations."""
+
+import re
+import sys
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.firmware.board.files import Files
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.firmware.storage.app_files import AppFileSystem
+from raftnow.firmware.storage.app_files import load as open_app
+from raftnow.host_ui.client.errors import UserError
+from raftnow.testing import Simulation, SimulationFailure
+from raftnow.tools.app import modules
+from raftnow.tools.app.packing import load
+from raftnow.tools.boards import provision
+from raftnow.tools.cli import main as cli
+from tests.support.app_folder import FILES, PRINTS, write
+
+MAIN = "async def main(cluster):\n    pass\n"
+USED = """main crc drivers/bus drivers/sensor rooms/names web/__init__ web/defaults
+    web/util/__init__ web/util/numbers web/web web/wsgi""".split()
+
+
+@pytest.mark.parametrize("compiled", [(), "lib/"])
+def test_only_imported_modules_are_bundled(tmp_path, compiled):
+    assert [module.name for module in modules.find(write(tmp_path, FILES, compiled))] == USED
+
+
+def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
+    with Simulation(write(tmp_path)) as sim:
+        sim.run(seconds=1)
+        assert [node.output for node in sim.nodes] == 3 * [[PRINTS]]
+    assert "web" not in sys.modules and "/lib" not in sys.path
+
+
+def test_library_that_blocks_a_simulated_node_is_stopped(tmp_path):
+    files = {"a.py": "import p.spin\n" + MAIN, "lib/p/spin.py": "while True:\n    pass\n"}
+    with pytest.raises(SimulationFailure), Simulation(write(tmp_path, files), nodes=1) as sim:
+        sim.run(seconds=1)
+
+
+def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
+    long = "x" * APP_CHUNK_MAX  # the header spans several chunks
+    app = write(tmp_path, {"a.py": "import p.%s\n" % long + MAIN, "lib/p/%s.py" % long: "x = 1"})
+    ((path, data),) = provision.compiled_app(app).items()
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / path[1:]).write_bytes(data)
+    folder = AppFileSystem(open_app(Files(), 0))
+    assert folder.names == ["a", "p/" + long] and folder.stat("/p")[0] == 0x4000
+    for module in modules.find(app):
+        buffer = bytearray(1000)
+        size = folder.open("/%s.mpy" % module.name, "rb").readinto(buffer)
+        assert buffer[:size] == module.compiled()
+    folder.umount()
+
+
+@pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
+def test_commands_check_all_modules_of_a_folder(tmp_path, command):
+    write(tmp_path, FILES | {"lib/crc.py": "\nimport zlib\n"})
+    done = CliRunner().invoke(cli.app, [*command.split(), "--app", str(tmp_path)])
+    assert "crc.py, line 2: boards have no module zlib" in str(done.exception)
+
+
+def test_simulated_nodes_reject_an_mpy_file_unless_it_has_its_source(tmp_path):
+    write(tmp_path, FILES, compiled="lib/crc")
+    assert load(tmp_path).name == "main.py"
+    with pytest.raises(UserError, match=r"crc\.mpy: simulated nodes .* --no-mpy"):
+        Simulation(tmp_path)
+    assert load(write(tmp_path), is_source=True).name == "main.py"
+
+
+@pytest.mark.parametrize(
+    "header, why",
+    [
+        (b"M\x06\x2b\x1f", None),  # xtensawin
+        (b"M\x06\x2f\x1f", None),  # rv32imc
+        (b"M\x06\x01\x1f", None),  # bytecode does not depend on the sub-version
+        (b"M\x05\x02\x1f", "it has .mpy version 5.2, and boards need 6.3"),
+        (b"M\x06\x2a\x1f", "it has .mpy version 6.2, and boards need 6.3"),
+        (b"M\x06\x13\x1f", "it was compiled for another processor"),  # armv6m
+        (b"M\x06\x00\x3f", "it was compiled for another processor"),
+        (b"<html>", "it is not an .mpy file"),
+        (b"", "it is not an .mpy file"),
+    ],
+)
+def test_header_of_an_mpy_file_is_checked(tmp_path, header, why):
+    write(tmp_path, {"a.py": "import driver\n" + MAIN})
+    (tmp_path / "driver.mpy").write_bytes(header)
+    if why is None:
+        assert load(tmp_path).bundle.endswith(header)
+    else:
+        with pytest.raises(UserError, match=re.escape("driver.mpy: " + why)):
+            load(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "main, library, why",
+    [
+        (
+            "import asyncio\nasync def main():\n    pass\nasyncio.run(main())\n",
+            "",
+            r"main.py, line 4: remove `asyncio.run\(main\(\)\)`",
+        ),
+        (MAIN + "try:\n    loop.run_forever()\nfinally:\n    pass\n", "", "line 4: remove `loop"),
+        ("async def main():\n    pass\n", "", r"line 1: write `async def main\(cluster\):`"),
+        (MAIN + "    from _thread import start_new_thread\n", "", "main.py, line 3: a thread"),
+        (MAIN + "import p.x\n", "import _thread\n", "x.py, line 1: a thread"),
+        (MAIN + "import p.y\n", "", "line 3: boards have no module p.y"),
+        (MAIN + "from p import x\n", "import numpy\n", "x.py, line 1: boards have no module numpy"),
+        (MAIN + "from . import p\n", "", "line 3: a relative import"),
+        (MAIN + "import p.x\n", "@micropython.viper\ndef f():\n    pass\n", "x.py.*-march"),
+        (
+            MAIN + "import p.x\n",
+            "FONT = %r\n" % ("long" * 14000),
+            r"boards accept 52 KB: .* largest modules are \S*x.py \(5\d\.\d KB\)",
+        ),
+    ],
+    ids=lambda value: value[-30:],
+)
+def test_what_cannot_work_is_explained_on_the_host(tmp_path, main, library, why):
+    with pytest.raises(UserError, match=why):
+        load(write(tmp_path, {"main.py": main, "lib/p/x.py": library}))
+
+
+def test_main_file_that_a_package_would_hide_is_rejected(tmp_path):
+    with pytest.raises(UserError, match="lamp.py: the package of the same name"):
+        load(write(tmp_path, {"lamp.py": MAIN, "lamp/parts.py": ""}))

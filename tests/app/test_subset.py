@@ -1,0 +1,260 @@
+"""What passes on a simulated node runs on a board: the same snippets run on both."""
+
+import io
+import warnings
+from unittest import mock
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.testing import Simulation, SimulationFailure
+from raftnow.tools.app import modules, packing, subset
+from raftnow.tools.cli import main as cli
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.fake_chip import FAKES, FakeChip, Modules
+from rigs import libraries, snippets, subset_table
+from tests.support.app_folder import write
+
+SECTIONS = snippets.load()
+ALL = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
+MAIN = "async def main(cluster):\n    pass\n"
+# The check only warns of a module that is imported like this, so all its snippets get to run.
+OPTIONAL = "try:\n    import cases\nexcept ImportError:\n    pass\n"
+OPTIONAL += "async def main(cluster):\n    await cases.main(cluster)\n"
+
+
+@pytest.fixture(scope="module")
+def on_board():
+    """{snippet: its outcome on the official image}"""
+    printed = subset_table.Emulator().run(snippets.module(ALL) + "asyncio.run(main(None))")
+    return dict(zip(ALL, snippets.outcomes(printed.splitlines()), strict=True))
+
+
+@pytest.fixture(scope="module")
+def simulated(tmp_path_factory):
+    """{snippet: its outcome on a simulated node}"""
+    app = write(
+        tmp_path_factory.mktemp("app"), {"a.py": OPTIONAL, "lib/cases.py": snippets.module(ALL)}
+    )
+    with warnings.catch_warnings(action="ignore"), Simulation(app, nodes=1) as sim:
+        sim.run(seconds=5)
+    return dict(zip(ALL, snippets.outcomes(sim.nodes[0].output), strict=True))
+
+
+def verdict(folder, files):
+    """Return the check's error or its warnings, as one text."""
+    try:
+        return "".join("warning: " + text for text in modules.checked(write(folder, files))[1])
+    except UserError as error:
+        return "error: %s" % error
+
+
+@pytest.mark.needs("images")
+@pytest.mark.xdist_group("snippets")
+class TestOnBoth:
+    def test_snippets_have_the_same_outcome(self, on_board, simulated):
+        compared = [text for name in SECTIONS.keys() - {"rejected"} for text in SECTIONS[name]]
+        assert len(compared) >= 100
+        pairs = {text: (on_board[text], simulated[text]) for text in compared}
+        assert {text: pair for text, pair in pairs.items() if pair[0] != pair[1]} == {}
+
+    @pytest.mark.parametrize("section", SECTIONS)
+    def test_only_the_snippets_that_work_raise_nothing(self, section, on_board):
+        outcomes = {text: on_board[text] for text in SECTIONS[section]}
+        raising = {text: out for text, out in outcomes.items() if out.endswith(("Error", "ption"))}
+        assert raising == ({} if section == "works" else outcomes)
+
+    def test_known_differences_are_as_documented(self, on_board, simulated):
+        found = [
+            each._replace(board=on_board[each.snippet], simulated=simulated[each.snippet])
+            for each in snippets.DIFFERENCES
+        ]
+        assert found == snippets.DIFFERENCES
+        assert all(each.board != each.simulated for each in found)
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+def test_check_of_each_snippet(section, tmp_path):
+    expected = {"error": "error", "rejected": "error", "warning": "warning"}.get(section, "")
+    found = {
+        text: verdict(tmp_path, {"a.py": snippets.module([text])}) for text in SECTIONS[section]
+    }
+    assert {text: why for text, why in found.items() if why.partition(":")[0] != expected} == {}
+
+
+@pytest.mark.slow
+@pytest.mark.needs("images")
+def test_table_is_that_of_the_official_images():
+    assert subset.TABLE.read_text() == subset_table.text(), "run `make regen`"
+
+
+def test_fakes_have_no_function_class_or_method_that_boards_lack():
+    chip = FakeChip(bytes(6), Circuit(), io.BytesIO(), lambda: 0, lambda ms, call: None)
+    load, found = Modules(chip, {}, print).load, set()
+    for name in (file.stem for file in FAKES.glob("[!_]*.py")):
+        module = load(name)
+        defined = {key for key, v in vars(module).items() if getattr(v, "__module__", "") == name}
+        found |= {(name, key) for key in defined}
+        for key in subset.names_in(name):
+            if isinstance(kind := getattr(module, key, None), type):
+                found |= {("%s.%s" % (name, key), method) for method in dir(kind)}
+    assert len(found) > 100
+    assert {pair for pair in found if subset.lacks(*pair) and pair[1][0] != "_"} == set()
+
+
+def test_replacements_are_for_what_boards_lack():
+    for path in " ".join(subset.REPLACEMENTS).split():
+        owner, _, name = path.rpartition(".")
+        assert not subset.module_named(path), path
+        assert name not in subset.names_in(owner or subset.BUILTINS), path
+        assert not owner or subset.lacks(owner, name), path
+
+
+@pytest.mark.parametrize(
+    "line, why",
+    [
+        ("import asyncio; asyncio.Queue()", "no `asyncio.Queue`: use a `collections.deque"),
+        ("from collections import deque; deque()", r"`deque\(\(\), 20\)`"),
+        ("'7'.zfill(2)", 'no `str.zfill`: use `"%02d" % number`'),
+        ("from machine import Pin; Pin.IRQ_LOW_LEVEL", "no `machine.Pin.IRQ_LOW_LEVEL`"),
+        ("import machine; machine.CAN", "no `machine.CAN`"),
+        ("import enum", "no module enum: use constants, or make the app a folder"),
+    ],
+)
+def test_simulation_and_flash_reject_with_file_line_and_replacement(tmp_path, line, why):
+    app = write(tmp_path, {"a.py": MAIN + "    %s\n" % line})
+    with pytest.raises(UserError, match=r"a\.py, line 3: .*" + why) as raised:
+        Simulation(app)
+    done = CliRunner().invoke(cli.app, ["flash", "--dry-run", "--app", str(app)])
+    assert str(done.exception) == str(raised.value)
+
+
+def test_push_rejects_a_missing_module_or_name_and_warns_of_a_suspected_one(
+    tmp_path, simulated_time
+):
+    with Demo(1, file=tmp_path / "cluster.toml") as demo:
+
+        def push(line):
+            app = write(tmp_path, {"a.py": MAIN + "    %s\n" % line})
+            return CliRunner().invoke(
+                cli.app, ["app", "push", str(app), "--cluster", str(demo.cluster.path)]
+            )
+
+        assert "a.py, line 3: boards have no module enum" in str(push("import enum").exception)
+        assert "a.py, line 3: MicroPython has no `format`" in str(push("format(1)").exception)
+        done = push("lambda text: text.zfill(2)")
+        assert done.exit_code == 0 and "line 3: `.zfill()` will probably fail" in done.output
+
+
+# CPython cannot compile these.
+ONLY_ON_BOARDS = [
+    "class Barrier:\n    def __await__(self):\n        await self.event.wait()\n",
+    "def wait(event):\n    yield\n    await event.wait()\n",
+    "async def receive(queue):\n    yield queue\n    return 1\n",
+]
+
+
+@pytest.mark.parametrize("file", ["b.py", "lib/b.py"])
+@pytest.mark.parametrize("text", ONLY_ON_BOARDS)
+def test_coroutines_and_generators_are_the_same_on_a_board(tmp_path, file, text):
+    app = write(tmp_path, {"a.py": "import b\n" + MAIN, file: text})
+    assert packing.load(app).name == "a.py"
+    with pytest.raises(SimulationFailure, match="only boards can run"), Simulation(app, 1) as sim:
+        sim.run(seconds=0.5)
+
+
+def test_await_in_a_plain_function_of_the_app_is_still_an_error(tmp_path):
+    handler = MAIN + "    def handler(pin):\n        await cluster.set('a', 1)\n"
+    assert "a.py, line 4: " in verdict(tmp_path, {"a.py": handler})
+
+
+LAZY_PACKAGE = """
+_attrs = {"Switch": "switch", "Queue": "queue"}
+def __getattr__(attr):
+    if attr not in _attrs:
+        raise AttributeError(attr)
+    return getattr(__import__(_attrs[attr], None, None, True, 1), attr)
+"""
+
+
+@pytest.mark.parametrize("use", ["from parts import Switch", "import parts; parts.Switch"])
+def test_module_that_a_package_loads_lazily_is_part_of_the_app(tmp_path, use):
+    files = {"a.py": MAIN + "    %s\n" % use, "lib/parts/__init__.py": LAZY_PACKAGE}
+    files |= {"lib/parts/switch.py": "Switch = print('loaded')", "lib/parts/queue.py": ""}
+    app = write(tmp_path, files)
+    assert [module.name for module in modules.find(app)] == ["a", "parts/__init__", "parts/switch"]
+    with Simulation(app, nodes=1) as sim:
+        sim.run(seconds=0.5)
+    assert sim.nodes[0].output == ["loaded"]
+
+
+def test_suspected_method_is_a_warning_until_it_fails(tmp_path):
+    app = write(tmp_path, {"a.py": MAIN + "    cluster.node.name.zfill(9)\n"})
+    warning = "a.py, line 3: `.zfill()` will probably fail: MicroPython has no `str.zfill`"
+    with pytest.warns(UserWarning) as issued:
+        sim = Simulation(app, nodes=["hall"])
+    assert warning in str(issued[0].message)
+    with pytest.raises(SimulationFailure, match="no `str.zfill`"), sim:
+        sim.run(seconds=1)
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"a.py": "from machine import DAC, Encoder, TouchPad, USBDevice\nfrom esp32 import ULP\n"},
+        {"a.py": "import esp32, network\nesp32.mcu_temperature, network.LAN, network.WLAN.IF_AP\n"},
+        {"a.py": "from umqtt.simple import MQTTClient\nfrom umqtt import robust\n"},
+        {
+            "a.py": "import asyncio, b\nasyncio.Queue()\n",
+            "b.py": "import asyncio\nasyncio.Queue = 1",
+        },
+        {"a.py": "import b\nb.Text().title()\n", "b.py": "class Text:\n    def title(s): pass"},
+        {"a.py": "import time\ndef f(time):\n    time.hour\n"},
+        {"a.py": "from b import *\nTimeoutError\n", "b.py": "TimeoutError = OSError"},
+        {"a.py": "try:\n    import orjson as json\nexcept ImportError:\n    import json\njson.X\n"},
+    ],
+    ids=lambda files: files["a.py"][-30:],
+)
+def test_correct_program_passes_without_a_warning(tmp_path, files):
+    assert verdict(tmp_path, files | {"a.py": files["a.py"] + MAIN}) == ""
+
+
+def test_function_of_a_library_is_not_an_error_because_it_may_never_be_called(tmp_path):
+    files = {"a.py": "import b\n" + MAIN, "lib/b.py": "import time\ndef f():\n    time.monotonic()"}
+    assert verdict(tmp_path, files).startswith("warning: ")
+    conditional = {"lib/b.py": "import time\nif time.time():\n    time.monotonic()"}
+    assert verdict(tmp_path, files | conditional).startswith("warning: ")
+    assert verdict(tmp_path, files | {"lib/b.py": "from time import clock"}).startswith("error: ")
+
+
+@pytest.mark.needs("libraries")
+def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
+    app = libraries.install(tmp_path)
+    assert verdict(app, {"a.py": "import bme280, microdot, ssd1306\n" + MAIN}) == ""
+    with warnings.catch_warnings(action="ignore"), Simulation(app, nodes=1) as sim:  # of the heap
+        sim.run(seconds=0.5)
+
+
+@pytest.mark.parametrize(
+    "line, path, supplied",
+    [
+        ("import requests", "requests", "requests"),
+        ("from machine import TouchPad", "machine.TouchPad", "machine.TouchPad"),
+        ("import machine; machine.DAC", "machine.DAC", "machine.DAC"),
+        ("import asyncio; asyncio.start_server", "asyncio.start_server", "asyncio.start_server"),
+        ("import machine; machine.UART(1).irq", "machine.UART.irq", "machine.UART"),
+        ("open('log')", "open", "builtins.open"),
+    ],
+)
+def test_what_is_not_simulated_says_how_to_supply_it(tmp_path, line, path, supplied):
+    app = write(tmp_path, {"a.py": MAIN + "    %s\n    print('ran')\n" % line})
+    with pytest.raises(SimulationFailure) as raised, Simulation(app, nodes=1) as sim:
+        sim.run(seconds=1)
+    text = 'boards have `%s`, but it is not simulated: supply `board.modules["%s"]`'
+    assert text % (path, supplied) in str(raised.value)
+    with Simulation(app, nodes=1) as sim:
+        sim.nodes[0].board.modules[supplied] = mock.Mock()
+        sim.run(seconds=1)
+    assert sim.nodes[0].output == ["ran"]

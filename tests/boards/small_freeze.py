@@ -1,0 +1,35 @@
+"""A fake of tools.image.freeze for images that are short, and so quick to write, but do not boot.
+
+The install page's tests put this file in its place, so it imports nothing of the tests.
+"""
+
+import ast
+import hashlib
+import re
+
+_SIZE = 0x11000
+_HEADER_SIZE = 32
+_NAMES_SIZE = 100
+
+
+def application(held: bytes) -> bytes:
+    """Return an application image with one segment that starts with `held`."""
+    held = held.ljust(_SIZE - _HEADER_SIZE, b"\0")
+    data = b"\xe9\1" + bytes(21) + b"\1" + bytes(4) + len(held).to_bytes(4, "little") + held
+    data += bytes(-(len(data) + 1) % 16 + 1)
+    return data + hashlib.sha256(data).digest()
+
+
+def freeze(official: bytes, modules: dict[str, bytes]) -> bytes:
+    """Return an application with a digest of raftnow's `modules`, and the text of an app's."""
+    ours = [data for path, data in sorted(modules.items()) if path.startswith("raftnow/")]
+    digest = hashlib.sha256(b"".join(ours)).digest()
+    app = {path: data for path, data in modules.items() if path.startswith("raftnow_app/")}
+    names = official[_HEADER_SIZE:][:_NAMES_SIZE]
+    return application(names + digest + b"app: %r\0" % app)
+
+
+def frozen_app(data: bytes) -> dict[str, bytes]:
+    """Return the modules of the app that `freeze` has put into the application `data`."""
+    found = re.search(rb"app: ({[ -~]*})\0", data)
+    return ast.literal_eval(found[1].decode()) if found else {}

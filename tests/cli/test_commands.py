@@ -1,0 +1,521 @@
+"""The command line, for users who have not read the docs."""
+
+import contextlib
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+import time
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+import typer
+from typer.testing import CliRunner
+
+from raftnow.collector import protocol
+from raftnow.firmware.frame_types import ADMIN_REQUEST
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client import link
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli import apps, faults, store, view
+from raftnow.tools.cli import common as commands
+from raftnow.tools.cli import main as cli
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.image import images
+from tests.support.demo_cluster import DemoCluster, is_forward
+
+
+@pytest.fixture
+def garden(tmp_path, monkeypatch):
+    """A demo cluster whose cluster.toml is in the working directory."""
+    with DemoCluster(nodes=3) as one:
+        one.cluster.save(tmp_path / "cluster.toml")
+        monkeypatch.chdir(tmp_path)
+        yield one
+
+
+def raftnow(*words):
+    """Run a command, and return (exit code, output)."""
+    done = CliRunner().invoke(cli.app, words)
+    if isinstance(done.exception, UserError):
+        return 1, done.output + str(done.exception)
+    return done.exit_code, done.output
+
+
+def test_no_arguments_prints_a_few_valid_examples():
+    code, output = raftnow()
+    examples = re.findall(r"^raftnow (\w+)", output, re.M)
+    assert code == 0 and 5 <= len(examples) <= 7
+    for name in examples:
+        assert raftnow(name, "--help")[0] == 0
+
+
+def test_bare_fault_name_suggests_the_fault_command():
+    code, output = raftnow("kill", "leader")
+    assert code == 2 and "raftnow fault kill leader" in output
+
+
+@pytest.mark.parametrize(
+    "typed,meant",
+    [
+        ("push app.py", "app push app.py"),
+        ("deploy app.py", "app push app.py"),
+        ("app app.py", "app push app.py"),
+        ("move 6", "cluster move 6"),
+        ("remove 3", "cluster remove 3"),
+        ("list", "get"),
+        ("put goal 21", "set goal 21"),
+        ("demo app.py", "demo --app app.py"),
+        ("demo --nodes 3 my_app/", "demo --nodes 3 --app my_app/"),
+        ("demo pump", "demo --example pump"),
+        ("demo 3", "demo --nodes 3"),
+        ("flash --all app.py", "flash --all --app app.py"),
+        ("flash /dev/ttyUSB0", "flash --port /dev/ttyUSB0"),
+        ("status garden.toml", "status --cluster garden.toml"),
+        ("add goal", "add goal 1"),
+        ("set goal", "set goal 21"),
+        ("set goal=25", "set goal 25"),
+    ],
+)
+def test_a_likely_mistake_is_answered_with_the_command_that_was_meant(typed, meant):
+    code, output = raftnow(*typed.split())
+    assert code == 2 and "'raftnow %s'" % meant in output
+
+
+@pytest.mark.parametrize(
+    "words,hint",
+    [
+        ("get event/", "these begin with it: event/a, event/b"),
+        ("get evnt/a", 'did you mean "event/a"?'),
+        ("get goal", "'raftnow get' shows all keys"),
+    ],
+)
+def test_a_missing_key_is_answered_with_the_keys_that_may_be_meant(garden, words, hint):
+    for key in ("event/a", "event/b"):
+        assert raftnow("set", key, "1", "--cluster", "cluster.toml")[0] == 0
+    code, output = raftnow(*words.split(), "--cluster", "cluster.toml")
+    assert code == 1 and hint in output
+
+
+def test_an_unknown_option_is_not_taken_for_a_missing_argument():
+    code, output = raftnow("delete", "--force", "goal")
+    assert code == 2 and "No such option" in output
+
+
+def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_path, monkeypatch):
+    """A running demo takes precedence, so that experiments cannot change a real store."""
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    code, output = raftnow("get", "--json")
+    assert code == 0 and json.loads(output) == dict.fromkeys("01234", 0)
+    (tmp_path / "below").mkdir()
+    monkeypatch.chdir(tmp_path / "below")
+    code, output = raftnow("get", "1")
+    assert (code, output) == (0, "0\n")
+    monkeypatch.setattr(commands, "is_running", lambda path: True)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert commands.find_cluster("") == str(commands.CLUSTER_FILE)
+    assert commands.find_cluster("other.toml") == "other.toml"
+
+
+@pytest.mark.parametrize("words", ["get 99", "lesson nowhere"])
+def test_a_missing_key_or_lesson_gives_an_error(garden, monkeypatch, words):
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    code, output = raftnow(*words.split())
+    assert code == 1 and "there is no " in output and words.split()[1] in output
+
+
+def test_get_prints_the_value_and_nothing_else(garden):
+    def run(words):
+        done = CliRunner().invoke(cli.app, [*words.split(), "--cluster", "cluster.toml"])
+        return done.exit_code, done.stdout
+
+    for key, text in (("door", "ajar"), ("goal", "21.5"), ("lamp", "true"), ("raw", "hex:01ff")):
+        assert run("set %s %s --node 2" % (key, text))[1].startswith("committed as entry")
+        assert run("get " + key) == (0, text + "\n")
+    assert run("get door --json") == (0, '"ajar"\n')
+    assert run("get")[1].split()[-4:] == ["lamp", "true", "raw", "hex:01ff"]
+    assert run("get nothing") == run("set door shut --if open") == run("add door 1") == (1, "")
+
+
+def test_watch_follows_one_key(garden):
+    garden.world.at(
+        garden.world.now_us + 1_000_000,
+        lambda _: garden.world.touch(1, lambda _: leader.propose(write, lambda *_: None)),
+        None,
+    )
+    write, leader = set_command("level", 2.5), garden.nodes[1].driver.replica
+    options = "--seconds", "2", "--cluster", "cluster.toml"
+    assert raftnow("watch", "level", *options) == (0, "nothing\n2.5\n")
+    assert raftnow("watch", "level", "--json", *options) == (0, '{"key": "level", "value": 2.5}\n')
+
+
+def test_watch_prints_one_json_line_per_change(garden):
+    write = set_command("raw", b"\1")
+    leader = garden.nodes[1].driver.replica
+    garden.world.at(
+        garden.world.now_us + 1_500_000,
+        lambda _: garden.world.touch(1, lambda _: leader.propose(write, lambda *_: None)),
+        None,
+    )
+    code, output = raftnow("watch", "--json", "--seconds", "3", "--cluster", "cluster.toml")
+    changes = [{"key": key, "value": 0} for key in "01234"]
+    changes.append({"key": "raw", "value": {"bytes": "01"}})
+    assert code == 0 and list(map(json.loads, output.splitlines())) == changes
+
+
+LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seconds 2"
+
+
+@pytest.mark.parametrize("words", LOOKS)
+@pytest.mark.parametrize(
+    "why", ["serves 4 clients already", "wrong secret", "only another cluster"]
+)
+def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
+    if words != "status":  # `status` finishes before the collector timeout anyway
+        monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
+        monkeypatch.setattr(module, name, 4)
+    known = ClusterConfig.load()
+    if "4 clients" in why:
+        monkeypatch.setattr(protocol, "SUBSCRIBERS_MAX", 0)
+    elif "secret" in why:
+        known.secret = bytes(32)
+    else:
+        known.name = "another"
+    known.save()
+    code, output = raftnow(*words.split())
+    assert why in output and "down: no leader" not in output and code == ("watch" not in words)
+
+
+def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
+    """After 'set light dim', 'set light 0' stores the string "0", which is truthy in an app."""
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    assert "holds a string" not in raftnow("set", "light", "dim")[1]
+    code, output = raftnow("set", "light", "0")
+    assert code == 0 and "for an integer, delete it first" in output
+    assert raftnow("delete", "light")[0] == 0
+    assert "holds a string" not in raftnow("set", "light", "0")[1]
+
+
+@pytest.mark.parametrize(
+    "text, value",
+    [('"0123"', "0123"), ('"true"', "true"), ('"hex:01"', "hex:01"), ('"-h"', "-h"), ("", "")]
+    + [(r'"\"a\u0000\""', '"a\0"'), ('"', '"'), ("-7", -7), ("7.0", 7.0), ("hex:", b"")],
+)
+def test_every_value_can_be_set(garden, text, value):
+    for _ in ("a new key", "an existing key"):
+        code, output = raftnow("set", "pin", text, "--cluster", "cluster.toml")
+        assert code == 0 and repr(garden.world.stores()[1]["pin"]) == repr(value), output
+
+
+def test_key_with_a_ttl_is_left_out_of_backups_and_expires(garden):
+    def run(*arguments):
+        return raftnow(*arguments, "--cluster", "cluster.toml")
+
+    code, output = run("set", "heat", "true", "--ttl", "-1")
+    assert code == 1 and "ttl must be 1 to" in output
+    for arguments in (
+        ("set", "heat", "true"),
+        ("set", "a", "1", "--if", "nothing"),
+        ("add", "n", "1"),
+    ):
+        code, output = run(*arguments, "--ttl", "10")
+        assert code == 0, output
+    assert run("backup", "saved.json")[0] == 0 and "heat" not in Path("saved.json").read_text()
+    assert "nothing to restore" in run("restore", "saved.json")[1]
+    assert garden.world.stores()[1]["heat"] is True
+    garden.world.run(11_000)
+    assert not garden.world.stores()[1].keys() & {"heat", "a", "n"}
+
+
+def test_leading_zero_is_not_dropped_from_a_new_key(garden):
+    code, output = raftnow("set", "pin", "0123", "--cluster", "cluster.toml")
+    assert code == 1 and '"0123"' in output and "pin" not in garden.world.stores()[1]
+
+
+def test_text_files_have_an_encoding():
+    """The default on Windows is a code page that lacks most characters."""
+    lacking = r"\.read_text\(\)|\.write_text\((?!.*utf-8)"
+    for folder in ("host_ui", "tools"):
+        for path in (ROOT / folder).rglob("*.py"):
+            assert not re.search(lacking, path.read_text("utf-8")), path
+
+
+ESCAPE = "\x1b]0;mine\x07\x9b2J"  # sets the terminal's title, and clears the screen
+
+
+def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monkeypatch, capsys):
+    """The text may come from a scenario, a recording, a backup, a cluster file, or an app."""
+
+    def output(*words):
+        monkeypatch.setattr("sys.argv", ["raftnow", *words])
+        with pytest.raises(SystemExit):
+            cli.main()
+        return "".join(capsys.readouterr())
+
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    (tmp_path / "scenario.txt").write_text("# %s\nnodes 3\n----\nok\n" % ESCAPE)
+    (tmp_path / "wrong.txt").write_text("%s 3\n" % ESCAPE)
+    (tmp_path / "backup.json").write_text(json.dumps({"values": {ESCAPE: 1}}))
+    note = pack(Note(1, None, ESCAPE))
+    RecordingWriter("one.raftlog", [header(1, 1), note]).close()
+    known = (tmp_path / "cluster.toml").read_text()
+    (tmp_path / "other.toml").write_text("%s = 1\n%s" % (json.dumps(ESCAPE), known))
+    monkeypatch.setattr(apps, "lines", lambda *_: ["node 1  " + ESCAPE])
+    for words in (
+        "play scenario.txt",
+        "play wrong.txt",
+        "restore backup.json",
+        "replay --lines one.raftlog",
+        "export one.raftlog",
+        "status --cluster other.toml",
+        "app",
+    ):
+        said = output(*words.split())
+        assert "mine" in said and all(map(str.isprintable, said.splitlines())), (words, said)
+
+
+def test_output_survives_a_legacy_code_page(garden, tmp_path):
+    """Redirected output on Windows before Python 3.15 uses a code page that lacks ✔."""
+    record = tmp_path / "one.raftlog"
+    raftnow("watch", "--seconds", "1", "--record", str(record), "--cluster", "cluster.toml")
+    command = [sys.executable, "-m", "raftnow", "check", record]
+    environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
+    assert done.returncode == 0 and "frames were checked" in done.stdout, done.stderr
+
+
+def test_check_of_a_recording_without_frames_fails(tmp_path):
+    RecordingWriter(tmp_path / "empty.raftlog", [header(1, 1)]).close()
+    code, output = raftnow("check", str(tmp_path / "empty.raftlog"))
+    assert code == 1 and "nothing was checked" in output and "✔" not in output
+
+
+@pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])
+def test_missing_optional_package_gives_an_install_hint(garden, monkeypatch, extra, package):
+    for name in list(sys.modules):
+        ours = name.endswith((".host_ui.web_server", ".tools.boards.flash", ".tools.boards.chip"))
+        if ours or name.split(".")[0] == package:
+            monkeypatch.delitem(sys.modules, name)
+    monkeypatch.setitem(sys.modules, package, None)
+    monkeypatch.setattr(sys, "prefix", str(ROOT / "build" / "venv"))
+    code, output = raftnow(extra)  # the command has the same name
+    assert code == 1 and re.search(package + r"\S* is not installed", output)
+    assert "'make setup FOR=%s'" % extra in output
+
+
+def test_help_lists_every_command_on_one_screen():
+    code, output = raftnow("--help")
+    assert code == 0 and len(output.splitlines()) <= 23 and max(map(len, output.splitlines())) <= 80
+    modules = [import_module("raftnow.tools.cli." + name) for name in set(cli.MODULES.values())]
+    defined = {name for module in modules for name in typer.main.get_group(module.group).commands}
+    assert set(re.findall(r"(?:^  |:  +|, )([a-z]+)(?=  |,|$)", output, re.M)) >= defined
+
+
+def test_a_misspelled_command_gets_a_suggestion():
+    code, output = raftnow("stauts")
+    assert code == 2 and "'status'" in output
+
+
+@pytest.mark.parametrize(
+    "words, unused",
+    [
+        (["--version"], r"raftnow\.(firmware|tools\.(boards|sim|demo))|cryptography|rich"),
+        (["set", "--cluster", "none", "a", "1"], r"raftnow\.tools\.sim|textual|PyQt6|esptool"),
+    ],
+)
+def test_a_command_imports_only_what_it_uses(words, unused):
+    command = [sys.executable, "-X", "importtime", "-m", "raftnow", *words]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    assert "raftnow.tools.cli.main" in done.stderr
+    assert re.findall(r"\| +(%s)\b" % unused, done.stderr) == []
+
+
+def test_without_a_screen_a_lesson_can_be_played_as_text(monkeypatch):
+    for name in ("DISPLAY", "WAYLAND_DISPLAY"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr("sys.platform", "linux")
+    code, output = raftnow("lesson", "split_vote")
+    assert code == 1
+    code, output = raftnow(*re.search("'raftnow (.+?)'", output)[1].split())
+    assert code == 0 and "leads" in output
+
+
+def test_unplugged_collector_gives_a_one_line_error(garden):
+    code, output = raftnow("bridge", "--serial", "/dev/ttyNONE")
+    assert (code, output) == (1, "raftnow: cannot open /dev/ttyNONE: No such file or directory\n")
+
+
+def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
+    def urlopen(url, timeout):
+        raise OSError("no such host")
+
+    monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
+    monkeypatch.setattr(images, "CACHE", tmp_path)
+    code, output = raftnow("flash", "--all", "--dry-run")
+    assert code == 0
+    for kind in images.KINDS:
+        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
+
+
+def test_get_reports_an_error_if_no_node_answers(monkeypatch):
+    monkeypatch.setattr(store, "ANSWER_S", 0.4)
+    with DemoCluster(nodes=1) as one:
+        one.kill(1)
+        one.sleep(1)
+        code, output = raftnow("get", "--cluster", str(one.cluster.path))
+    assert code == 1 and "no node answers" in output
+
+
+@pytest.mark.parametrize("is_there", [True, False])
+@pytest.mark.needs("qt")
+def test_unresponsive_display_is_not_used(monkeypatch, capsys, is_there):
+    """Qt would abort the process, or hang."""
+    monkeypatch.delenv("WAYLAND_DISPLAY", raising=False)
+    monkeypatch.delenv("QT_QPA_PLATFORM", raising=False)
+    monkeypatch.setattr(view, "SCREEN_S", 1)
+    with socket.create_server(("127.0.0.1", 0)) as screen:
+        monkeypatch.setenv("DISPLAY", "127.0.0.1:%d" % (screen.getsockname()[1] - 6000))
+        if not is_there:
+            screen.close()
+        assert view.import_viewer() is None
+    assert "the screen does not answer" in capsys.readouterr().err
+
+
+def test_every_command_that_a_message_or_document_advises_exists():
+    search = [
+        "git",
+        "grep",
+        "-hoE",
+        "['`]raftnow [a-z]+( [a-z][a-z-]*)?",
+        "--",
+        "*.py",
+        "*.md",
+        ":!tests",
+    ]
+    found = subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    advised = {tuple(line.split()[1:]) for line in found.splitlines()}
+    assert ("cluster", "remove") in advised
+    assert [words for words in advised if raftnow(*words, "--help")[0] != 0] == []
+
+
+def test_help_and_version_are_also_commands(monkeypatch, capsys):
+    def output(words):
+        monkeypatch.setattr(sys, "argv", ["raftnow", *words.split()])
+        with contextlib.suppress(SystemExit):
+            cli.main()
+        return capsys.readouterr().out
+
+    assert "Read and write" in output("help")
+    assert "The new channel" in output("help cluster move")
+    assert "radio protocol" in output("version")
+
+
+def test_help_shows_no_type_for_a_flag():
+    for words in (["get"], ["cluster", "destroy"]):
+        assert "bool" not in raftnow(*words, "--help")[1]
+
+
+@pytest.mark.parametrize("dead", [1, 3])
+def test_get_does_not_wait_for_a_dead_node(garden, dead):
+    garden.kill(dead)
+    garden.sleep(1)
+    began_ms = garden.world.now_ms
+    assert raftnow("get", "1", "--cluster", "cluster.toml") == (0, "0\n")
+    assert garden.world.now_ms - began_ms < 500  # in simulated time
+
+
+@pytest.mark.parametrize(
+    "values",
+    [{"key %d" % n: "x" * 100 for n in range(60)}, dict.fromkeys(map(str, range(501)), 0)],
+    ids=["bytes", "keys"],
+)
+def test_restore_of_a_backup_that_does_not_fit_changes_nothing(garden, tmp_path, values):
+    (tmp_path / "large.json").write_text(json.dumps({"values": values}))
+    before = garden.world.stores()
+    code, output = raftnow("restore", "large.json", "--yes", "--cluster", "cluster.toml")
+    assert garden.world.stores() == before
+    assert code == 1 and "does not fit" in output and "Nothing was changed" in output
+
+
+@pytest.mark.parametrize("key, why", [("other", "does not fit"), ("alive", "is ephemeral")])
+def test_restore_considers_the_ephemeral_keys_that_stay(tmp_path, key, why):
+    (tmp_path / "backup.json").write_text(json.dumps({"values": {key: "x" * 70}}))
+    with DemoCluster(nodes=1, bytes_max=100) as one:
+        replica = one.nodes[1].driver.replica
+        write = one.nodes[1].leases.as_ephemeral(set_command("alive", 1))
+        one.world.touch(1, lambda _: replica.propose(write, lambda *_: None))
+        one.sleep(1)
+        before = one.world.stores()
+        words = "restore", str(tmp_path / "backup.json"), "--yes"
+        code, output = raftnow(*words, "--cluster", str(one.cluster.path))
+        assert one.world.stores() == before
+    assert code == 1 and why in output
+
+
+def test_command_never_uses_real_boards_because_the_demo_is_slow(garden, tmp_path, monkeypatch):
+    slow = Demo(nodes=1, file=tmp_path / "demo" / "cluster.toml")  # it never answers
+    monkeypatch.setattr(commands, "CLUSTER_FILE", slow.cluster.path)
+    before = garden.world.stores()
+    code, output = raftnow("set", "1", "2")
+    assert garden.world.stores() == before
+    assert code == 1 and "--cluster %s" % slow.cluster.path in output, "nobody would read a hint"
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    assert commands.find_cluster("") == str(slow.cluster.path)
+    slow.close()
+    assert commands.find_cluster("") == str(tmp_path / "cluster.toml")
+
+
+def test_cluster_option_is_not_ignored_before_a_subcommand(garden):
+    code, output = raftnow("app", "--cluster", "other.toml", "back")
+    assert code == 1 and "raftnow app back --cluster other.toml" in output
+
+
+def test_subcommand_that_names_its_cluster_ignores_the_demo(garden, monkeypatch):
+    monkeypatch.setattr(commands, "is_running", lambda path: True)
+    assert "no previous app" in raftnow("app", "back", "--cluster", "cluster.toml")[1]
+
+
+def test_interrupted_write_says_that_its_result_is_unknown(garden):
+    def interrupt(datagram):
+        if is_forward(datagram):
+            raise KeyboardInterrupt
+
+    garden.network.loses = interrupt
+    code, output = raftnow("add", "n", "1", "--cluster", "cluster.toml")
+    assert code == 1 and "may or may not be committed" in output
+
+
+def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkeypatch):
+    monkeypatch.setattr(commands, "is_running", lambda path: False)
+    assert "set by a host" in raftnow("status")[1], "the demo starts with the host's time"
+    for action in garden.kill, garden.revive:
+        for node in garden.nodes:
+            action(node)
+    garden.kill(2)
+    garden.kill(3)  # it needs no quorum
+    assert "the time of day is unknown: 'raftnow time set'" in raftnow("status")[1]
+
+    garden.cluster.timezone = "Europe/Berlin"
+    garden.cluster.save("cluster.toml")
+    began_s = time.monotonic()
+    monkeypatch.setattr(time, "time", lambda: 1780315200 + time.monotonic() - began_s)
+    # The retransmissions must not carry the time of the first attempt.
+    garden.network.loses = lambda datagram: (
+        datagram[protocol.CONTENT_AT + 1 :][:1] == bytes([ADMIN_REQUEST])
+        and time.monotonic() < began_s + 4
+    )
+    code, output = raftnow("time", "set")
+    assert code == 0 and output.startswith("the time is 2026-06-01 14:00:04 CEST, set by a host")
+    assert abs(json.loads(raftnow("status", "--json")[1])["time"]["ahead_s"]) <= 1
+
+    monkeypatch.setattr(time, "time", lambda: 946684800)
+    code, output = raftnow("time", "set")
+    assert code == 1 and "this host's clock is not in the years 2025 to 2058" in output

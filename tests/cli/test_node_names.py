@@ -1,0 +1,94 @@
+"""Node names on a host: how they are given, and where they are shown."""
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.scene import SceneBuilder
+from raftnow.tools.cli import main as cli
+from raftnow.tools.cluster import radio, status
+from tests.support.demo_cluster import DemoCluster
+
+NAMES = ["house", "shed", "gate"]
+
+
+def test_status_radio_and_the_views_show_names():
+    model = Model()
+    with DemoCluster(3, names=NAMES) as demo:
+        demo.world.row()
+        demo.sleep(3)
+        text = "\n".join(status.lines(status.collect(demo.cluster)))
+        assert "house leads" in text and "3 gate" in text and "via shed" in text
+        text = "\n".join(radio.lines(radio.listen(demo.cluster, 1.5)))
+        assert "received by shed" in text and "gate has no good link" in text and "via shed" in text
+        with Link.to(demo.cluster, lambda received: model.take((received,))) as link:
+            link.run(lambda: False, 2)
+            scene = SceneBuilder().show(model, link.now_ms())
+    assert [node.name for _, node in sorted(scene.nodes.items())] == NAMES
+    assert scene.nodes[3].word.endswith("via shed")
+    assert "shed is online" in [event.text for event in model.events]
+
+
+def test_status_takes_the_name_of_a_dead_node_from_the_cluster_file():
+    with DemoCluster(3, names=NAMES) as demo:
+        demo.kill(3)
+        assert "gate, a voter, is silent" in "\n".join(
+            status.lines(status.collect(demo.cluster, 1))
+        )
+
+
+@pytest.mark.parametrize(
+    ("nodes", "error"),
+    [
+        ("fan,fan", "cannot both have the name 'fan'"),
+        ("fan,,shed", "1 to 16 bytes"),
+        ("1,2", "looks like a node's id"),
+        ("0", "1 to 20 nodes"),
+        ("21", "1 to 20 nodes"),
+    ],
+)
+def test_demo_rejects_bad_nodes(nodes, error):
+    result = CliRunner().invoke(cli.app, ["demo", "--plain", "--nodes", nodes])
+    assert result.exit_code != 0 and error in result.output + str(result.exception)
+
+
+def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):
+    boards = [BoardEntry("0123456789a%d" % n, "node", n, name="shed") for n in (1, 2)]
+    ClusterConfig.create("garden", [1, 2], boards=boards).save(tmp_path / "cluster.toml")
+    with pytest.raises(ClusterError, match="nodes 1 and 2 cannot both have the name 'shed'"):
+        ClusterConfig.load(tmp_path / "cluster.toml")
+
+
+def test_name_that_a_node_tells_overrules_an_outdated_cluster_file():
+    with DemoCluster(3, names=["house", "shed"]) as demo:
+        demo.cluster.boards[1].name, demo.cluster.boards[2].name = "", "shed"
+        with demo.link() as link:
+            assert link.node_id("shed") == 2
+
+
+@pytest.mark.parametrize("is_in_file", [True, False])
+def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
+    with DemoCluster(3, names=["house", "to-do", "2 gates"]) as demo:
+        if not is_in_file:  # as after the install page
+            demo.cluster.boards = []
+        demo.cluster.save(tmp_path / "cluster.toml")
+
+        def run(*words):
+            done = CliRunner().invoke(cli.app, [*words, "--cluster", tmp_path / "cluster.toml"])
+            return done.exit_code, done.output + str(done.exception or "")
+
+        assert run("set", "x", "1", "--node", "to-do")[0] == 0
+        assert run("app")[1].splitlines()[1].startswith("to-do    no app")
+        assert run("transfer", "2 gates") == (0, "2 gates is the leader\n")
+        assert demo.world.leader() == 3
+        assert run("transfer", "node2")[0] == 0 and demo.world.leader() == 2
+        assert run("fault", "cut", "to-do", "to", "2", "gates", "for", "1", "s")[0] == 0
+        demo.kill(1)
+        demo.sleep(2)
+        for words in (["get", "--node", "shed"], ["transfer", "shed"], ["fault", "mute", "shed"]):
+            code, output = run(*words)
+            assert code == 1 and "'shed'" in output and "to-do" in output
+        if is_in_file:  # a dead node cannot tell its name
+            assert run("cluster", "remove", "house")[0] == 0

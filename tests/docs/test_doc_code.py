@@ -1,0 +1,75 @@
+"""The code in the documentation runs: apps, their tests, host scripts and the test vector."""
+
+import hashlib
+import hmac
+import re
+import runpy
+import shutil
+
+import pytest
+from cryptography.hazmat.primitives import cmac, padding
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.testing import Simulation
+from raftnow.tools.build import ROOT
+from rigs.docs import tables
+from tests.docs.documents import DOCUMENTS, python_files
+from tests.support.demo_cluster import DemoCluster
+
+# tests/virtual/test_apps.py and test_real_project.py run these: they need Wi-Fi, or a driver.
+ELSEWHERE = "use-wifi.md", "a-real-project.md"
+PAGES = [page for page in DOCUMENTS if python_files(page) and page.name not in ELSEWHERE]
+WRITTEN = "lamp", "visitors", "presses", "online/node1"  # each app without a test sets one of these
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+def test_every_python_block_runs(page, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    files = python_files(page)
+    for name, source in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(source)
+    tested = "".join(source for name, source in files.items() if name.startswith("test_"))
+    for name, source in files.items():
+        if name.startswith("test_"):
+            (test,) = [value for key, value in runpy.run_path(name).items() if key[:5] == "test_"]
+            test()
+        elif "raftnow.connect(" in source:
+            with DemoCluster(nodes=3) as demo:
+                shutil.copy(demo.cluster.path or "", "cluster.toml")
+                runpy.run_path(name)
+        elif '"%s"' % name.split("/")[0] not in tested:
+            with Simulation(name, nodes=1) as sim:
+                sim.run_until(lambda: sim.leader)
+                sim.nodes[0].press(0)
+                sim.run_until(lambda: any(sim.get(key) for key in WRITTEN), timeout=2)
+
+
+def test_example_cluster_file_is_valid(tmp_path):
+    page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
+    (tmp_path / "cluster.toml").write_text(page.split("```toml\n")[1].split("```")[0])
+    assert ClusterConfig.load(tmp_path / "cluster.toml").node_config(1)["name"] == "shed"
+
+
+def test_test_vector_follows_from_the_documented_steps():
+    """This is a second implementation of the page, which uses none of our code."""
+    block = tables.WIRE_PROTOCOL.read_text().split("network name    garden\n")[1].split("```")[0]
+    vector = {
+        name.strip(): bytes.fromhex(data)
+        for name, data in re.findall(r"^(\w.{15})(.*\n(?: .*\n)*)", block, re.M)
+    }
+    aes_keys = hmac.digest(vector["secret"], b"secrecy", "sha256")
+    mac_key = hmac.digest(vector["secret"], b"tag", "sha256")[:16]
+    assert (vector["IV key"] + vector["encryption key"], vector["MAC key"]) == (aes_keys, mac_key)
+
+    plaintext = vector["plaintext"]
+    assert plaintext[2:4] == hashlib.sha256(b"garden").digest()[:2]
+    unpadder = padding.PKCS7(128).unpadder()
+    assert (unpadder.update(plaintext) + unpadder.finalize()).endswith(b"\x01\x04lamp\xfb")
+    iv = Cipher(algorithms.AES(aes_keys[:16]), modes.ECB()).encryptor().update(plaintext[:16])
+    encryptor = Cipher(algorithms.AES(aes_keys[16:]), modes.CBC(iv)).encryptor()
+    sealed = plaintext[:16] + encryptor.update(plaintext[16:])
+    tag = cmac.CMAC(algorithms.AES(mac_key))
+    tag.update(sealed)
+    assert vector["frame"] == sealed + tag.finalize()[:8]

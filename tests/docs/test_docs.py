@@ -1,0 +1,198 @@
+"""Consistency of the docs with the code: generated tables, rules, links and commands."""
+
+import html
+import pkgutil
+import re
+import subprocess
+import tomllib
+import urllib.parse
+
+import pytest
+
+import raftnow
+from raftnow.collector import protocol
+from raftnow.host_ui.client import cluster_schema
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.raft import wire
+from raftnow.tools.build import ROOT
+from rigs.docs import site, tables
+from tests.docs.documents import DOCUMENTS
+
+PROTOCOL = (ROOT / "docs" / "design" / "protocol.md").read_text()
+RULES = re.findall(r"^\| .* \| .* \| `([\w.]+)` \| `(test_\w+)` \|", PROTOCOL, re.M)
+TESTS = "\n".join(p.read_text() for p in (ROOT / "tests").rglob("test_*.py"))
+
+
+@pytest.mark.parametrize("path", tables.DOCUMENTS, ids=lambda path: path.stem)
+def test_the_generated_parts_are_up_to_date(path):
+    text = path.read_text()
+    assert tables.rewritten(path, text) == text, "run 'make regen' and read the diff"
+    for table in tables.DOCUMENTS[path]().values():
+        other = text.replace(table, "something else\n", 1)
+        assert other != text and tables.rewritten(path, other) == text
+
+
+def test_document_without_a_generated_section_is_rejected():
+    with pytest.raises(ValueError, match="benchmarks.md has no part 'costs'"):
+        tables.rewritten(tables.BENCHMARKS, "")
+
+
+def test_rules_table_is_parsed():
+    assert len(RULES) >= 15
+
+
+@pytest.mark.parametrize("function,test", RULES)
+def test_every_rule_names_a_function_and_a_test_that_exist(function, test):
+    assert callable(pkgutil.resolve_name("raftnow." + function))
+    assert "\ndef %s(" % test in TESTS, test
+
+
+def test_every_documented_make_target_exists():
+    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
+    for document in DOCUMENTS:
+        named = set(re.findall(r"`make ([a-z-]+)", document.read_text()))
+        assert named <= targets, (document.name, named - targets)
+
+
+def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
+    """A reader either edits an existing line, or adds one below [settings]."""
+    file = tmp_path / "cluster.toml"
+    named = set()
+    for document in (ROOT / "docs").rglob("*.md"):
+        named |= set(re.findall(r"`([a-z_]+) = ([^`]+)`", document.read_text()))
+    assert {"led", "txpower", "button", "faults"} <= {name for name, _ in named}
+    for name, value in named:
+        ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
+        line = "%s = %s" % (name, value)
+        text, count = re.subn(r"(?m)^%s = .*$" % name, line, file.read_text())
+        file.write_text(text if count else text.replace("[settings]", "[settings]\n" + line))
+        cluster = ClusterConfig.load(file)
+        assert (vars(cluster) | cluster.node_config(1))[name] == tomllib.loads(line)[name]
+
+
+def test_contributing_lists_all_layers_in_their_order():
+    layout = (ROOT / "CONTRIBUTING.md").read_text().split("Within `firmware/`")[0]
+    rows = re.findall(r"^\| (`.*?) \|", layout, re.M)
+    named = [name.replace("/", ".") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
+    linter = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
+    layers = linter["contracts"][0]["layers"]
+    assert named == [layer.removeprefix("raftnow.") for layer in reversed(layers)]
+
+
+def test_the_changelog_begins_with_this_version_and_its_protocols():
+    newest = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
+    assert newest.startswith(raftnow.__version__)
+    spoken = "Radio protocol %d, collector protocol %d." % (wire.VERSION, protocol.VERSION)
+    assert spoken in newest
+
+
+def test_links_in_documents_work():
+    for document in DOCUMENTS:
+        for link in re.findall(r"\]\(([^)#]+)\)", document.read_text()):
+            if "://" not in link:
+                assert (document.parent / link).exists(), (document.name, link)
+
+
+def test_the_path_of_a_write_names_functions_that_exist():
+    steps = re.findall(r"`([\w.]+)`", PROTOCOL.split("## The path of a write")[1].split("\n## ")[0])
+    assert steps and all(callable(pkgutil.resolve_name("raftnow." + step)) for step in steps)
+
+
+def test_tests_that_documents_link_exist_in_that_file():
+    named = []
+    for document in sorted((ROOT / "docs").rglob("*.md")):
+        for test, path in re.findall(r"\[`(test_\w+)`\]\(([^)]+)\)", document.read_text()):
+            named.append(test)
+            found = (document.parent / path).read_text()
+            assert "def %s(" % test in found, (document.name, test, path)
+    assert len(named) > 5
+
+
+def test_no_file_names_a_machine_or_a_package_host():
+    tracked = subprocess.run(
+        ["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True
+    ).stdout.split("\0")
+    wrong = re.compile(r"(?<!\w)/(work|root|home|tmp)/\w|pypi\.org|deb\.debian|npmjs", re.I)
+    for name in filter(None, tracked):
+        path = ROOT / name
+        if (
+            path.suffix in (".png", ".gif", ".bin")
+            or name == "tests/docs/test_docs.py"
+            or not path.is_file()
+        ):
+            continue
+        found = wrong.search(path.read_text())
+        assert found is None, (name, found)
+
+
+@pytest.mark.slow
+def test_site_builds_with_working_links_and_no_external_resources():
+    done = subprocess.run(["make", "docs", "DOCS_NEEDS="], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    pages = list((ROOT / "build" / "site").rglob("*.html"))
+    assert len(pages) > 20
+    for page in pages:
+        loads = r"<(?:script|link|img|iframe)[^>]*(?:src|href)=.https?:[^>]*>"
+        assert re.findall(loads, page.read_text()) == []
+    for style in (ROOT / "build" / "site").rglob("*.css"):
+        assert not re.search(r"url\(.?(https?:)?//", style.read_text())
+    assert broken_links([page for page in pages if page.name != "404.html"]) == set()
+
+
+def test_api_reference_has_every_public_name_of_an_app():
+    page = (ROOT / "docs" / "reference" / "app-api.md").read_text()
+    members = ["Cluster." + name for name in dir(raftnow.Cluster) if not name.startswith("_")]
+    assert [name for name in raftnow.__all__ + members if "## %s\n" % name not in page] == []
+
+
+def broken_links(pages):
+    """Return (page, link) for each link or image of the website whose file or anchor is missing."""
+    texts = {page.resolve(): page.read_text() for page in pages}
+    broken = set()
+    for page, text in texts.items():
+        for link in set(re.findall(r'<(?:a|img) [^>]*?(?:href|src)="([^":]*)"', text)):
+            name, _, anchor = urllib.parse.unquote(html.unescape(link)).partition("#")
+            target = (page.parent / name).resolve() if name else page
+            target = target / "index.html" if target.is_dir() else target
+            if not target.exists() or anchor and 'id="%s"' % anchor not in texts[target]:
+                broken.add((str(page), link))
+    return broken
+
+
+def test_navigation_lists_every_page():
+    navigation = (ROOT / "zensical.toml").read_text()
+    pages = [path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").glob("*/*.md")]
+    assert [page for page in pages if '"%s"' % page not in navigation] == []
+
+
+def test_readme_links_to_the_pages_that_only_the_website_has(tmp_path):
+    site.collect(tmp_path)
+    index = (tmp_path / "index.md").read_text()
+    assert "](try/index.html)" in index and "](install/index.html)" in index
+
+
+def test_every_setting_has_a_meaning_for_the_reference():
+    for table in cluster_schema._TABLES:
+        assert [name for name, (_, meaning) in table.settings.items() if not meaning] == []
+
+
+def test_reference_says_what_happens_while_nodes_disagree_about_each_setting():
+    page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
+    section = page.partition("## While nodes disagree")[2]
+    for table in cluster_schema.TOP, cluster_schema.SETTINGS, cluster_schema.BOARD:
+        for name, (kind, meaning) in table.settings.items():
+            assert "`%s`" % name in section or kind is dict or "Maintained by" in meaning, name
+
+
+def test_anchors_in_links_match_a_heading():
+    def anchors(path):
+        headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
+        return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+    links = [
+        (document.parent / name if name else document, anchor, document.name)
+        for document in DOCUMENTS
+        for name, anchor in re.findall(r"\]\(([^):#]*)#([^)]+)\)", document.read_text())
+    ]
+    assert links
+    assert [(source, anchor) for path, anchor, source in links if anchor not in anchors(path)] == []

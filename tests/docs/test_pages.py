@@ -1,0 +1,103 @@
+"""All commands in README and docs/ exist, and those in the tutorials run successfully."""
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+import typer
+from typer.exceptions import TyperException
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli import main as cli
+from raftnow.tools.demo.demo import Demo
+from rigs import __main__ as rigs
+from rigs import libraries
+from tests.docs.documents import python_files
+
+PAGES = ["README.md", "CONTRIBUTING.md"]
+PAGES += sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))
+# These need USB, a display or user input, so only their arguments are checked here.
+NOT_RUN = r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
+NOT_RUN += r"|fault \S+[.]faults"
+CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}  # these read a file
+DEGRADED = 3  # the exit code of `status` if a node is off
+
+
+def blocks(page):
+    """Return the commands in a page's code blocks, in order, as lists of words."""
+    text = "".join(re.findall(r"```sh\n(.*?) *```", (ROOT / page).read_text(), re.S))
+    return [shlex.split(line, comments=True) for line in text.splitlines()]
+
+
+def check(words):
+    """Raise an error if the command does not exist, or does not accept these arguments."""
+    if words[0] == "make":
+        done = subprocess.run(
+            ["make", "-n", *words[1:]], cwd=ROOT, capture_output=True, text=True, check=True
+        )
+        for line in re.findall(r"bin/(?:python -m )?((?:raftnow|rigs) .*)", done.stdout):
+            check(shlex.split(line))
+    elif words[0] in ("raftnow", "rigs"):
+        command = typer.main.get_command(cli.app if words[0] == "raftnow" else rigs.group)
+        name, *words = words
+        while words and hasattr(command, "commands"):
+            name, *words = words
+            command = command.get_command(None, name)
+            if command is None:
+                raise KeyError(name)
+        command.make_context(name, words)
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("app.py", "hardware.py", "file", "weather", *python_files(ROOT / page)):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    for name in libraries.EXAMPLES:
+        (tmp_path / "build" / name).mkdir(parents=True)
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    within = re.findall(r"`((?:make|raftnow) [^`]+)`", (ROOT / page).read_text())
+    commands = [*blocks(page), *map(shlex.split, within)]
+    for words in commands:
+        check(words)
+
+
+@pytest.mark.parametrize(
+    "page",
+    [
+        "tutorial/getting-started",
+        "tutorial/writing-an-app",
+        "how-to/manage-a-cluster",
+        "how-to/teaching",
+        "reference/app-environment",
+    ],
+)
+@pytest.mark.slow
+def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
+    """The commands run in order, against the demo that the page starts."""
+    commands = blocks("docs/%s.md" % page)
+    monkeypatch.chdir(tmp_path)
+    file = str(tmp_path / "demo.toml")
+    with Demo(file=Path(file)) as demo:
+        with Link.to(demo.cluster) as link:
+            link.wait_leader(30)
+        for first, *words in commands:
+            if first != "raftnow" or re.match(NOT_RUN, " ".join(words)):
+                continue
+            options = ["--cluster", file] if words[0] not in CLUSTERLESS else []
+            if words[:2] == ["cluster", "repair"]:  # it asks only on a terminal
+                options.append("--yes")
+            done = CliRunner().invoke(cli.app, [*words, *options], input="y\n")
+            fine = (0, DEGRADED) if words[0] == "status" else (0,)
+            assert done.exit_code in fine, (words, done.output)
+
+
+@pytest.mark.parametrize("line", ["raftnow gets", "raftnow get --bord 3", "make demos"])
+def test_a_wrong_command_is_noticed(line):
+    with pytest.raises((KeyError, TyperException, subprocess.CalledProcessError)):
+        check(line.split())

@@ -1,0 +1,78 @@
+"""The tutorial "A real project", followed as far as it goes without boards."""
+
+import re
+import runpy
+import subprocess
+import time
+import tomllib
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.tools.app.packing import sources
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli.main import app as cli
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.sim.board.hardware import attach
+from tests.docs.documents import python_files
+
+PAGE = ROOT / "docs" / "tutorial" / "a-real-project.md"
+TEXT = PAGE.read_text()
+FAN = 5
+
+pytestmark = pytest.mark.needs("libraries")
+
+
+def block(language: str) -> str:
+    return TEXT.split("```%s\n" % language)[1].split("```")[0]
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("build", "examples"):
+        Path(name).symlink_to(ROOT / name)
+    subprocess.run(block("sh").removeprefix("make libraries\n"), shell=True, check=True)
+    for name, source in python_files(PAGE).items():
+        Path(name).write_text(source)
+
+
+def test_its_test_passes():
+    runpy.run_path("test_cellar.py")["test_fan_runs_by_day_while_the_cellar_is_damp"]()
+
+
+def test_its_gateway_settings_are_valid(tmp_path):
+    ClusterConfig.create("cellar", [1], gateway=tomllib.loads(block("toml"))).save(tmp_path / "a")
+    assert "humidity/*" in ClusterConfig.load(tmp_path / "a").gateway["entities"]
+
+
+@pytest.mark.slow
+def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
+    file = Path("demo.toml").resolve()
+    demo = Demo(3, app=sources(Path("cellar")), file=file, names=["east", "west", "fan"])
+    east, _, fan = demo.world.nodes.values()
+    attach(Path("hardware.py"), demo.world.nodes.values())
+    (slider,) = [pin for pin, part in east.circuit.controls.items() if part["name"] == "humidity"]
+
+    def run(*words: str) -> str:
+        done = CliRunner().invoke(cli, [*words, "--cluster", str(file)])
+        assert done.exit_code == 0, done.output
+        return done.stdout
+
+    def fan_at(percent: int) -> int:
+        east.set_input(slider, percent)
+        time.sleep(6.5)
+        return fan.outputs[FAN]["level"]
+
+    with demo:
+        run("set", "quiet_nights", "false")
+        assert [fan_at(percent) for percent in (66, 65, 66)] == [1, 0, 1]
+        clock = re.compile(r"\d\d:\d\d:\d\d")
+        assert clock.sub("", block("text")) in clock.sub("", run("logs"))
+
+        app = Path("cellar", "cellar.py")
+        app.write_text(re.sub(r" *is_damp = .*\n", block("py"), app.read_text()))
+        run("app", "push", "cellar")
+        assert [fan_at(percent) for percent in (66, 65, 60)] == [1, 1, 0]

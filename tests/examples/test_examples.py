@@ -1,0 +1,253 @@
+"""The example apps, tested as users test theirs. tests/virtual runs them on MicroPython."""
+
+from pathlib import Path
+
+import pytest
+
+import raftnow
+from raftnow.firmware.api.runner import BLOCKED_MS
+from raftnow.testing import Simulation
+
+EXAMPLES = Path(__file__).parents[2] / "examples"
+BUTTON, LAMP = 0, 2
+
+
+def started(name, **options):
+    sim = Simulation(EXAMPLES / (name + ".py"), **options)
+    sim.run_until(lambda: sim.leader)
+    sim.run(0.5)
+    return sim
+
+
+def levels(sim, pin=LAMP):
+    return [node.pin(pin) for node in sim.nodes]
+
+
+def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
+    with started("lamp") as sim:
+        assert levels(sim) == [0, 0, 0]
+        sim.node(2).click(BUTTON)
+        sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=1)
+        leader = sim.leader
+        sim.kill(leader)
+        sim.run(2)
+        assert levels(sim) == [node != leader for node in sim.nodes]
+        sim.restart(leader)
+        sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=2)
+
+
+def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back():
+    with started("wall_switch") as sim:
+        sim.partition([1])
+        for expected in (1, 0, 1):
+            sim.node(1).click(BUTTON, 0.05)
+            assert levels(sim) == [expected, 0, 0]
+            sim.run(2.5)
+            assert levels(sim) == [expected, 0, 0]
+        sim.heal()
+        sim.run(3)
+        assert levels(sim) == [1, 1, 1]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
+    with started("buzzer", seed=seed) as sim:
+        for _ in range(2):
+            for node in sim.nodes:
+                node.press(BUTTON)
+            sim.run(0.5)
+            assert [node.name for node in sim.nodes if node.pin(4)] == [sim.get("winner")]
+            sim.run(1)
+            assert levels(sim, 4) == [0, 0, 0]
+            sim.delete("winner")
+
+
+def test_greenhouse_nodes_measure_report_and_ventilate():
+    with started(
+        "greenhouse", nodes=["fan", "display", "east", "west"], allow=raftnow.Error
+    ) as sim:
+        fan, log, _, bed = sim.nodes
+        assert sorted(log.output) == ["temp/east 21.0", "temp/west 21.0"] and not fan.pin(LAMP)
+        bed.set_sensor(4, 28.1)
+        sim.run_until(lambda: fan.pin(LAMP), timeout=6)
+        sim.set("limit", 28.1)
+        sim.run_until(lambda: not fan.pin(LAMP), timeout=1)
+        assert log.output[-1] == "temp/west 28.1"
+        sim.set("limit", 25)
+        sim.run_until(lambda: fan.pin(LAMP), timeout=1)
+        sim.kill(bed)
+        sim.run_until(lambda: not fan.pin(LAMP), timeout=10)  # its last value no longer counts
+        sim.chaos(5)
+        sim.set("limit", 20.5)
+        sim.run_until(lambda: fan.pin(LAMP))
+
+
+def test_knob_of_any_thermostat_sets_the_goal_of_all():
+    with started("thermostat") as sim:
+        sim.run(2)
+        assert levels(sim) == [0, 0, 0]
+        sim.node(1).set_sensor(34, 1)
+        sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=3)
+        assert sim.get("goal") == 30
+
+
+def test_rooms_of_the_house_reach_the_goal():
+    with started("house") as sim:
+        sim.set("goal", 18.5)
+        sim.run_until(lambda: [sim.get("room %d" % node.id) for node in sim.nodes] == 3 * [18.5])
+
+
+def test_rainbow_visits_every_node():
+    with started("rainbow") as sim:
+        for node in sim.nodes:
+            sim.run_until(lambda node=node: any(map(any, node.pixels(5))), timeout=3)
+
+
+def test_every_display_shows_the_presses_of_all_buttons():
+    with started("counter") as sim:
+        assert all(node.displays(node.name) and node.displays("count 0") for node in sim.nodes)
+        for node in sim.nodes:
+            node.click(BUTTON)
+        sim.run(0.5)
+        assert all(node.displays("count 3") and not node.displays("count 0") for node in sim.nodes)
+        sim.kill(1)
+        assert sim.node(1).display() == []
+        sim.restart(1)
+        sim.run_until(lambda: sim.node(1).displays("count 3"), timeout=2)
+
+
+def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(tmp_path):
+    source = (EXAMPLES / "sleeper.py").read_text()
+    (tmp_path / "app.py").write_text(source.replace("60_000", "3000"))
+    with Simulation(tmp_path / "app.py", learners=["battery"]) as sim:
+        *voters, battery = sim.nodes
+        sim.run_until(lambda: battery.output and not battery.alive)
+        sim.always(lambda: all(node.alive for node in voters))
+        for goal in (21.5, 18):
+            sim.set("goal", goal)
+            sim.run_until(lambda: battery.alive)
+            sim.run_until(lambda: not battery.alive)
+            assert battery.output[-1] == "set-point %s" % goal
+        assert all("this node is a voter, so it stays awake" in node.output for node in voters)
+
+
+def pumping(sim):
+    return [node for node in sim.nodes if node.pin(5)]
+
+
+def test_one_pump_runs_at_a_time():
+    with started("pump") as sim:
+        sim.always(lambda: len(pumping(sim)) <= 1)
+        for fault in (sim.kill, lambda node: sim.partition([node])):
+            [holder] = pumping(sim)
+            fault(holder)
+            sim.run_until(lambda holder=holder: pumping(sim) not in ([], [holder]), timeout=3)
+            sim.heal()
+            sim.restart(holder)
+            sim.run(1)
+        sim.chaos(10)
+        sim.run_until(lambda: pumping(sim))
+
+
+def test_pump_keeps_running_when_another_node_dies_as_the_leader():
+    with started("pump", nodes=5) as sim:
+        while pumping(sim) == [sim.leader]:
+            sim.restart(sim.leader)
+            sim.run_until(lambda: sim.leader and pumping(sim))
+        [holder] = pumping(sim)
+        sim.always(lambda: pumping(sim) == [holder])
+        sim.kill(sim.leader)
+        sim.run(3)
+
+
+def test_standby_takes_over_and_the_count_never_goes_down():
+    with started("standby") as sim:
+        counts = [0]
+
+        def is_rising():
+            counts.append(sim.get("measurements", 0))
+            return counts[-1] >= counts[-2]
+
+        sim.always(is_rising)
+        sim.chaos(5)
+        for node in sim.nodes:
+            sim.kill(node)
+            before = sim.get("measurements", 0)
+            sim.run_until(lambda before=before: sim.get("measurements", 0) > before + 1)
+            sim.restart(node)
+
+
+ENDS = """
+import asyncio
+from machine import Pin
+
+async def hold(cluster):
+    await cluster.set("here", 1, ephemeral=True)
+    await cluster.lock("leaked", ttl=60).__aenter__()
+    async with cluster.lock("pump", ttl=60):
+        try:
+            Pin(5, Pin.OUT).on()
+            await asyncio.Event().wait()
+        finally:
+            Pin(5, Pin.OUT).off()
+
+async def main(cluster):
+    if cluster.node.id == 1:
+        if await cluster.add("runs", 1) > 1:
+            await asyncio.Event().wait()  # it must not simply get the locks again
+        asyncio.create_task(hold(cluster))
+        await asyncio.sleep(2)
+        %s
+    await asyncio.sleep(1.5)
+    async with cluster.lock("pump"), cluster.lock("leaked"):
+        Pin(5, Pin.OUT).on()
+        await asyncio.Event().wait()
+"""
+
+
+@pytest.mark.parametrize(
+    "ending, timeout",
+    [
+        ("1 / 0", 2),
+        ("raise SystemExit", 2),
+        ("__import__('time').sleep_us(20_000_000)", BLOCKED_MS / 1000 + 2),
+    ],
+)
+def test_leases_end_with_their_app_long_before_the_ttl(tmp_path, ending, timeout):
+    (tmp_path / "app.py").write_text(ENDS % ending)
+    with Simulation(tmp_path / "app.py", allow=BaseException) as sim:
+        sim.always(lambda: len(pumping(sim)) <= 1)
+        sim.run(1.9)
+        assert pumping(sim) == [sim.node(1)] and sim.get("here")
+        sim.run_until(lambda: pumping(sim) not in ([], [sim.node(1)]), timeout)
+        assert sim.get("here") is None
+
+
+def test_checkup_shows_what_the_hardware_checklist_says():
+    with started("checkup", allow=BaseException) as sim:
+        sim.always(lambda: sum(levels(sim)) <= 1)
+
+        def lit():
+            return next((node for node in sim.nodes if node.pin(LAMP)), None)
+
+        sim.run_until(lambda: lit() and any(line[:6] == "count " for line in lit().output))
+        unplugged = lit()
+        sim.kill(unplugged)
+        sim.run_until(lit, timeout=3)
+        sim.restart(unplugged)
+        sim.run(2)
+
+        hung = lit()
+        hung.click(BUTTON, 0.5)
+        sim.run_until(lambda: lit() not in (None, hung), timeout=3)
+        sim.run(2)
+        assert "did not leave the lock 'led' in time" in "".join(hung.output)
+
+        holder, count = lit(), sim.get("count")
+        for node in sim.nodes:
+            if node != holder:
+                sim.kill(node)
+        sim.run_until(lambda: not lit(), timeout=2)
+        for node in sim.nodes:
+            sim.restart(node)
+        sim.run_until(lambda: lit() and lit().get("count", 0) > count)

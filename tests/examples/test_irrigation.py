@@ -1,0 +1,190 @@
+"""examples/irrigation.py, and the time of day in a `Simulation`."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from raftnow.testing import Simulation, SimulationFailure
+
+APP = Path(__file__).parents[2] / "examples" / "irrigation.py"
+VALVE = 5
+CHECK_S = 5  # between two checks of the app
+
+
+@pytest.fixture
+def app(tmp_path):
+    """The example, which waters for a second and checks five times as often."""
+    source = APP.read_text().replace("WATER_S = 60", "WATER_S = 1").replace("sleep(5)", "sleep(1)")
+    (tmp_path / "irrigation.py").write_text(source)
+    return tmp_path / "irrigation.py"
+
+
+def waterings(sim):
+    lines = [line for node in sim.nodes for line in node.output]
+    return sorted(line.split()[-1] for line in lines if line.startswith("watering"))
+
+
+def valves(sim):
+    return sum(node.pin(VALVE) for node in sim.nodes)
+
+
+@pytest.mark.parametrize(
+    "month, day, utc_hours", [(3, 28, (5, 4, 4)), (10, 24, (4, 5, 5))], ids=["spring", "autumn"]
+)
+def test_irrigation_is_at_six_on_each_day_around_a_change_of_daylight_saving_time(
+    app, month, day, utc_hours
+):
+    with Simulation(app, timezone="Europe/Berlin") as sim:
+        sim.always(lambda: valves(sim) <= 1)
+        for days, six in enumerate(utc_hours):
+            for hour in range(six - 1, six + 2):
+                sim.set_time(datetime(2026, month, day + days, hour, tzinfo=UTC))
+                sim.run(2.2)
+                assert len(waterings(sim)) == days + (hour >= six)
+        assert waterings(sim) == ["2026-%02d-%d" % (month, day + days) for days in range(3)]
+
+
+def test_irrigation_is_not_repeated_in_an_hour_that_is(app):
+    app.write_text(app.read_text().replace("HOUR = 6", "HOUR = 2"))
+    with Simulation(app, timezone="Europe/Berlin") as sim:
+        for when in "2026-10-25 02:00+02:00", "2026-10-25 02:00+01:00", "2026-10-24 02:00":
+            sim.set_time(when)
+            sim.run(3)
+        assert waterings(sim) == ["2026-10-25"]
+
+
+OUTAGE_ON_THE_SECOND = """
+async def main(cluster, main=main):
+    async def cas(key, last, claim, cas=cluster.cas):
+        if claim.startswith("2026-06-02"):
+            raise raftnow.Unavailable
+        return await cas(key, last, claim)
+
+    cluster.cas = cas
+    await main(cluster)
+"""
+
+
+def test_irrigation_is_not_repeated_after_a_failed_claim_while_the_date_was_wrong(app):
+    app.write_text(app.read_text() + OUTAGE_ON_THE_SECOND)
+    with Simulation(app) as sim:
+        for day in 1, 2, 1:
+            sim.set_time("2026-06-%02d 06:00" % day)
+            sim.run(3)
+        assert waterings(sim) == ["2026-06-01"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_irrigation_is_missed_only_if_its_winner_dies_although_leaders_die_at_six(app, seed):
+    with Simulation(app, seed=seed) as sim:
+        sim.always(lambda: valves(sim) <= 1)
+        for day, delay_ms in enumerate((-200, 0, 0.5, 1, 1.5, 2, 3, 5, 20), 11):
+            today = "2026-06-%d" % day
+            sim.run_until(lambda: sim.leader)
+            sim.set_time(today + " 05:59:59")
+            if delay_ms < 0:
+                sim.run(1 + delay_ms / 1000)
+            else:  # after the first claim has reached the leader's log
+                log = sim.leader._node.raft.log
+                sim.run_until(lambda log=log, before=log.last_index: log.last_index > before)
+                sim.run(delay_ms / 1000)
+            dead = sim.leader
+            sim.kill(dead)
+            sim.run(3)
+            sim.restart(dead)
+            sim.run(2)
+            date, winner = sim.get("watered").split()
+            assert date == today
+            assert waterings(sim).count(today) in ((0, 1) if winner == dead.name else (1,))
+
+
+def test_irrigation_happens_although_the_result_of_its_claim_was_lost(app):
+    with Simulation(app, nodes=5) as sim:
+        sim.set_time("05:59:58")
+        sim.run_until(lambda: sim.get("watered"))
+        winner = sim.node(sim.get("watered").split()[1])
+        assert winner.get("watered") is None
+        sim.partition([winner])
+        sim.run(5)
+        assert waterings(sim) == []
+        sim.heal()
+        sim.run_until(lambda: winner.pin(VALVE))
+        assert waterings(sim) == ["2026-01-01"]
+
+
+def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_why():
+    with Simulation(APP) as sim:
+        sim.set_time("05:59:58")
+        sim.run(1)
+        for node in sim.nodes:
+            sim.restart(node)
+        sim.run(2 * CHECK_S + 1)
+        assert waterings(sim) == [] and sim.get("watered") is None
+        for node in sim.nodes:
+            [line] = node.output
+            assert "the time is unknown" in line and "raftnow time set" in line
+        sim.set_time("06:20")
+        sim.run_until(lambda: valves(sim) == 1, timeout=CHECK_S + 1)
+
+
+SLEEPER = """
+import asyncio, machine, time
+
+async def main(cluster):
+    print("boot", cluster.time(), time.localtime()[0])
+    while cluster.time() is None:
+        await asyncio.sleep(0.05)
+    print("time", cluster.localtime()[3:5], time.localtime()[3:5], cluster.time() - time.time())
+    if not cluster.node.voter:
+        machine.deepsleep(2000)
+"""
+
+
+def test_node_that_has_slept_asks_again_and_its_rtc_is_utc_from_2000(tmp_path):
+    (tmp_path / "app.py").write_text(SLEEPER)
+    with Simulation(tmp_path / "app.py", learners=["probe"], timezone="Asia/Kolkata") as sim:
+        sim.set_time("2026-06-01 12:00")
+        output = sim.node("probe").output
+        sim.run_until(lambda: len(output) == 4, timeout=15)
+        known = "time (12, 0) (6, 30) 946684800"
+        assert output == ["boot None 2000", known, "boot None 2026", known]
+
+
+GPS = """
+import asyncio, machine
+
+async def main(cluster):
+    while not cluster.node.voter:
+        await asyncio.sleep(0.2)
+        if cluster.time() is not None:
+            await cluster.set_time(1800000000)
+            machine.deepsleep(60000)
+"""
+
+
+def test_node_passes_its_setting_on_although_it_sleeps_at_once(tmp_path):
+    (tmp_path / "app.py").write_text(GPS)
+    with Simulation(tmp_path / "app.py", nodes=1, learners=["gps"]) as sim:
+        sim.run_until(lambda: sim.leader)
+        sim.set("x", 1)
+        sim.run_until(lambda: sim.node("gps").get("x"))
+        sim.set_time("12:00")
+        sim.run_until(lambda: (sim.nodes[0].time() or 0) >= 1800000000, timeout=3)
+
+
+def test_unix_time_passed_to_the_module_time_is_an_error(tmp_path):
+    source = "import time\nasync def main(cluster):\n    time.localtime(1780315200)\n"
+    (tmp_path / "app.py").write_text(source)
+    with pytest.raises(SimulationFailure, match="counts from 2000: use cluster.localtime"):
+        Simulation(tmp_path / "app.py").run(1)
+
+
+def test_simulation_rejects_a_bad_time_or_zone():
+    with pytest.raises(ValueError, match="Mars/Tharsis"):
+        Simulation(APP, timezone="Mars/Tharsis")
+    with Simulation(APP) as sim:
+        for when in "2000-01-01 06:00", "six", "6:00", "25:00", 0:
+            with pytest.raises(ValueError, match='like "2026-06-01 05:59" or "05:59"'):
+                sim.set_time(when)

@@ -1,0 +1,93 @@
+"""The weather station, with its real drivers and simulated I2C devices."""
+
+import runpy
+import tomllib
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.testing import Simulation, SimulationFailure
+from raftnow.tools.app.packing import sources
+from raftnow.tools.build import ROOT
+from raftnow.tools.cli.main import app as cli
+from raftnow.tools.demo.gateway import gateway_settings
+from raftnow.tools.demo.world import AppWorld, LiveNode
+from raftnow.tools.sim.board.hardware import attach
+from raftnow.tools.sim.world import CLUSTER
+from rigs import libraries
+from rigs.memory_broker import MemoryBroker, MemoryRouter
+
+HARDWARE = ROOT / "examples" / "host" / "weather_hardware.py"
+BME280 = runpy.run_path(str(HARDWARE))["BME280"]
+SENSOR, DISPLAY = 0x76, 0x3C
+
+
+@pytest.mark.needs("libraries")
+def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_path):
+    with Simulation(libraries.example("weather", tmp_path), nodes=["roof", "hall"]) as sim:
+        roof, hall = sim.nodes
+        sensor = BME280(roof.board.slider("celsius", -3.5, -10, 50), lambda: 81, lambda: 998)
+        roof.board.i2c.update({SENSOR: sensor, DISPLAY: None})
+        sim.run_until(lambda: sim.get("pressure/roof"))
+        sim.run(1.5)
+        assert hall.displays("roof") and hall.displays("-3.5C 81% 998")
+        assert roof.display() == [] and sim.get("temperature/hall") is None
+        roof.set_sensor("celsius", 20)
+        sim.restart(roof)
+        sim.run_until(lambda: sim.get("temperature/roof") == 20)
+
+
+@pytest.mark.needs("libraries")
+def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
+    page = (ROOT / "docs" / "how-to" / "home-assistant.md").read_text("utf-8")
+    block = page.split("## A weather station")[1].split("```toml\n")[1].split("```")[0]
+    broker = MemoryBroker(lambda: world.now_ms)
+
+    class Node(LiveNode):
+        def new_router(self):
+            router = MemoryRouter(broker, lambda: self.world.now_ms)
+            router.channel = broker.channel = self.config.channel
+            return router
+
+    class World(AppWorld):
+        def node_class(self, number):
+            return Node
+
+    gateway = gateway_settings("10.0.0.5", 1883) | tomllib.loads(block)
+    world = World(print, 1, 2, settings={"gateway": gateway})
+    world.own_app = sources(libraries.example("weather", tmp_path))
+    attach(HARDWARE, world.nodes.values())
+    wanted = {"temperature%2Fnode1": "18.5", "humidity%2Fnode2": "54", "pressure%2Fnode2": "1013"}
+
+    def published():
+        return {key: broker.kept.get("raftnow/%s/store/%s" % (CLUSTER, key)) for key in wanted}
+
+    def sensors():
+        return [topic for topic in broker.kept if topic.startswith("homeassistant/sensor/")]
+
+    world.run_until_true(lambda: published() == wanted and len(sensors()) > 6, 20_000)
+    assert published() == wanted
+    assert sum('"hPa"' in broker.kept[topic] for topic in sensors()) == 2
+
+
+def test_device_that_returns_too_few_bytes_is_reported(tmp_path):
+    app = "from machine import I2C\nasync def main(cluster):\n    I2C(0).readfrom(%d, 300)\n"
+    (tmp_path / "app.py").write_text(app % SENSOR)
+    sim = Simulation(tmp_path / "app.py", nodes=1)
+    sim.nodes[0].board.i2c[SENSOR] = BME280(lambda: 0, lambda: 0, lambda: 1000)
+    with pytest.raises(SimulationFailure, match=r"0x76 returned 256 bytes from read\(300\)"):
+        sim.run(1)
+
+
+@pytest.mark.parametrize(
+    "source, error",
+    [
+        ("", "hardware.py has no `def attach(board)`"),
+        ("def attach(board):\n    board.spi\n", "hardware.py, line 2: AttributeError"),
+    ],
+)
+def test_demo_explains_a_faulty_hardware_file(tmp_path, source, error):
+    (tmp_path / "hardware.py").write_text(source)
+    words = "demo --plain --seconds 0.1 --port 0 --hardware".split()
+    done = CliRunner().invoke(cli, [*words, str(tmp_path / "hardware.py")])
+    assert error in str(done.exception)

@@ -1,0 +1,82 @@
+"""The portable tests, run on a host build of MicroPython against the source as it is built."""
+
+import subprocess
+
+import pytest
+
+from raftnow.tools.build import ROOT, inlined_sources, modules
+from rigs.interpreter import micropython
+from tests.harness.marks import slow_except
+
+pytestmark = pytest.mark.needs("micropython")
+
+PORTABLE = ROOT / "tests" / "portable"
+# {"raft.test_wire": the number of its tests}
+MODULES = {
+    "%s.%s" % (path.parent.name, path.stem): path.read_text().count("\ndef test_")
+    for path in sorted(PORTABLE.glob("*/test_*.py"))
+}
+SLOW = {"node.test_epochs", "node.test_peers"}
+SLOW |= {"services.test_gateway", "services.test_gateway_faults"}
+
+
+@pytest.fixture(scope="module")
+def built(tmp_path_factory):
+    """A folder with the tests, and with the board code after its constants have been inlined."""
+    folder = tmp_path_factory.mktemp("built")
+    for name, source in inlined_sources().items():
+        path = folder / name[1:]
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(source)
+    for name in ("tests", "rigs"):
+        (folder / name).symlink_to(ROOT / name)
+    for name in ("tools", "host_ui"):  # the second has the decoders of a node's counters
+        (folder / "raftnow" / name).symlink_to(ROOT / name)
+    return folder
+
+
+def run_portable(folder, *names):
+    # The default of 2 MB is too small for tests with whole flash chips in memory.
+    heap = ("-X", "heapsize=16M")
+    command = micropython(*heap, "tests/portable/run.py", *names)
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True)
+
+
+@pytest.mark.parametrize("module", slow_except(set(MODULES) - SLOW, MODULES))
+def test_on_micropython(module, built):
+    done = run_portable(ROOT if module == "raft.test_raw_node" else built, module)  # not on boards
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"{MODULES[module]} passed, 0 failed" in done.stdout
+
+
+def test_source_also_runs_as_it_is_written():
+    """A custom firmware freezes it in that form (manifest.py)."""
+    done = run_portable(ROOT, "api.test_cluster")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_failure_is_noticed():
+    done = run_portable(ROOT, "network")
+    assert done.returncode == 1 and "0 passed, 0 failed" in done.stdout
+
+
+REPLACE_A_COMMITTED_ENTRY = """
+from raftnow.raft.core import Raft
+from raftnow.firmware.store.kvstore import KeyValueStore
+from raftnow.raft.membership import Configuration
+from raftnow.raft.settings import Settings
+
+raft = Raft(1, 1, Configuration(), KeyValueStore(), None, Settings(), lambda n: 0)
+raft.commit(raft.append((1, 0, b"")))
+raft.truncate(1)
+"""
+
+
+def test_safety_checks_raise_in_the_bytecode_that_ships(tmp_path):
+    for name, bytecode in modules().items():
+        path = (tmp_path / name).with_suffix(".mpy")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(bytecode)
+    command = micropython("-c", REPLACE_A_COMMITTED_ENTRY)
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert "AssertionError: a committed entry would be replaced" in done.stdout + done.stderr

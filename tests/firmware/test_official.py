@@ -1,0 +1,231 @@
+"""The portable tests, run on the official MicroPython build for a chip.
+
+Unlike in a host build, small integers end at 2**30 there, and ticks wrap around at that value.
+"""
+
+import functools
+import json
+import re
+
+import pytest
+
+from raftnow.tools.image.firmware import BLANK
+from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
+from tests.firmware.test_micropython import MODULES, PORTABLE, ROOT
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+
+WRAP_MS = 1 << 30
+LEAD_MS = 1000  # before the wrap
+HEAP_BYTES = 4 << 20  # enough for tests with whole flash chips in memory
+ARGUMENTS_AT = 0x20000000
+# These tests take 6 seconds or more each in the emulated processor, so they are left out.
+SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
+SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
+SLOW |= {"peers", "snapshot", "nodes", "restarts", "service", "settings", "corruption"}
+# These need files or sockets, which are missing there.
+FILES = {"gateway", "gateway_entities", "gateway_faults", "crashes"}
+# These need floats, for which the emulator lacks the chip's ROM functions.
+FLOATS = {"cluster_arguments"}
+
+# The modules of the simulator and the rigs that these tests import.
+STAND_INS = ["raftnow/tools/__init__.py", "raftnow/tools/sim/__init__.py"]
+STAND_INS += ["raftnow/tools/sim/memory_flash.py", "raftnow/tools/sim/memory_storage.py"]
+STAND_INS += ["rigs/__init__.py", "rigs/rng.py", "rigs/memory_broker.py"]
+
+START = b"""\
+import json, sys, uctypes
+size = uctypes.bytearray_at(%d, 1)[0]
+sys.argv[:] = json.loads(uctypes.bytearray_at(%d, size))
+__import__(sys.argv[0])
+""" % (ARGUMENTS_AT, ARGUMENTS_AT + 1)
+
+
+@functools.cache
+def application(has_library):
+    """Return the official application with the firmware and the portable tests frozen in.
+
+    It would be too big for a real chip. If it `has_library`, raft/ is as a user of the core copies
+    it to a board: the firmware's build leaves `RawNode` out.
+    """
+    paths = list(PORTABLE.rglob("*.py"))
+    if has_library:
+        paths += [path for path in ROOT.glob("raftnow/raft/*.py") if path.stem != "interfaces"]
+    tests = {str(path.relative_to(ROOT)): path.read_bytes() for path in paths}
+    tests |= {name: (ROOT / name.removeprefix("raftnow/")).read_bytes() for name in STAND_INS}
+    return with_firmware({**tests, "start.py": START})
+
+
+def run(*arguments):
+    """Run a module of tests/portable with arguments, and return its output."""
+    text = json.dumps(["tests.portable." + arguments[0], *arguments[1:]]).encode()
+    image = application("raft.test_raw_node" in arguments)
+    with OfficialInterpreter(image, HEAP_BYTES, WRAP_MS - LEAD_MS) as python:
+        python.put(ARGUMENTS_AT, bytes([len(text)]) + text)
+        return python.run("start", limit_s=200)
+
+
+@pytest.mark.parametrize(
+    "module", [name for name in MODULES if name.split(".test_")[1] not in SLOW | FILES | FLOATS]
+)
+def test_portable(module):
+    """The ticks start just before they wrap."""
+    printed = run("run", "--begin", str(WRAP_MS - LEAD_MS), module)
+    assert f"{MODULES[module]} passed, 0 failed" in printed, printed
+
+
+def test_a_leader_stays_leader_when_the_ticks_wrap():
+    found = re.fullmatch(r"(\d+) ms, (\d+) writes, 1 leader\n", run("over_the_wrap"))
+    assert found and int(found[1]) > LEAD_MS and int(found[2]) > 10
+
+
+def test_a_failure_is_noticed():
+    assert "0 passed, 0 failed" in run("run", "network")
+    with pytest.raises(ProgramError, match="ImportError"):
+        run("no_such_module")
+
+
+# A blank flash device that replaces the one MicroPython looks for.
+FLASHBDEV = b"""
+class Blank:
+    data = bytearray(b"\\xff" * 65536)
+
+    def readblocks(self, block, buffer, start=0):
+        at = 4096 * block + start
+        buffer[:] = memoryview(self.data)[at : at + len(buffer)]
+
+    def writeblocks(self, block, data, start=0):
+        at = 4096 * block + start
+        self.data[at : at + len(data)] = data
+
+    def ioctl(self, what, _):
+        return {4: 16, 5: 4096}.get(what, 0)
+
+    def info(self):
+        return 1, 0x81, 0, 65536, "vfs", False
+
+bdev = Blank()
+"""
+
+
+def test_unconfigured_board_prints_setup_instructions():
+    start = b"import _boot; exec(open('main.py').read())"
+    modules = {"inisetup.py": BLANK.encode(), "flashbdev.py": FLASHBDEV, "start.py": start}
+    with OfficialInterpreter(with_firmware(modules)) as python:
+        assert "in no cluster yet" in python.run("start")
+
+
+def run_source(source: str) -> list[str]:
+    """Run `source` with the firmware importable, and return the lines that it prints."""
+    with OfficialInterpreter(with_firmware({"start.py": source.encode()})) as python:
+        return python.run("start").splitlines()
+
+
+POWERS_DOWN = """
+import machine
+from raftnow.firmware.board.board_runner import BoardPlatform
+from raftnow.firmware.api.runner import Run
+
+class Driver:
+    raft = None
+    state_machine = type("StateMachine", (), {})()
+
+class Platform:
+    _sleep_ms = None
+
+BoardPlatform.open(Platform, Run(Driver, None))
+for module in ("machine", "umachine"):
+    for name in ("deepsleep", "lightsleep", "sleep", "bootloader"):
+        try:
+            getattr(__import__(module), name)()
+        except BaseException as error:
+            print(name, type(error).__name__)
+"""
+
+
+def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
+    """The runner replaces them, which only works while `machine` is a Python module."""
+    rejected = [name + " RuntimeError" for name in ("lightsleep", "sleep", "bootloader")]
+    assert run_source(POWERS_DOWN) == 2 * ["deepsleep _SleepRequest", *rejected]
+
+
+INTERRUPTS = """
+import micropython
+from raftnow.firmware.board import stopper
+
+micropython.kbd_intr(3)
+try:
+    stopper.send_ctrl_c()
+    while True:
+        pass
+except KeyboardInterrupt as error:
+    print(stopper.is_ctrl_c(error), stopper.is_ctrl_c(KeyboardInterrupt()))
+micropython.kbd_intr(-1)
+print(stopper.is_ctrl_c(KeyboardInterrupt()))
+"""
+
+
+def test_ctrl_c_differs_from_a_keyboard_interrupt_that_an_app_raises():
+    """Also if the app has disabled Ctrl-C, as one that reads binary data from USB does."""
+    assert run_source(INTERRUPTS) == ["True False", "False"]
+
+
+CAPTURES = """
+import gc, micropython, os, struct
+from raftnow.firmware.board import stopper, supervisor
+from raftnow.firmware.board.console import QUERY
+
+console = supervisor.console
+os.dupterm(console)
+micropython.kbd_intr(3)
+
+def kept():
+    return console.read_log(struct.pack(QUERY, 0, 0), 1000)[10:]
+
+%s
+"""
+STOPS_A_PRINTING_APP = """
+def stop(_=None):
+    stopper.send_ctrl_c()
+
+stopped = 0
+for send in (stop, lambda: micropython.schedule(stop, None)):
+    try:
+        send()
+        print("busy")  # the next jump must not be in the console, which would swallow the Ctrl-C
+        for _ in range(100):
+            print("still busy")
+    except KeyboardInterrupt:
+        stopped += 1
+print("after")
+print(stopped, os.dupterm(None) is console, b"after" in kept())
+"""
+NEEDS_NO_MORE_HEAP = """
+def flood():
+    for size in (1, 446, 447, 448, 3000, 10):
+        print("x" * size)
+
+def used():
+    gc.collect()
+    return gc.mem_alloc()
+
+def check():
+    before = used()
+    flood()
+    grown = used() - before
+    micropython.heap_lock()
+    print("lost")
+    micropython.heap_unlock()
+    print("after")
+    print(grown > 0, kept().split(b"\\r")[0])
+
+check()
+"""
+
+
+def test_stopper_interrupts_an_app_that_prints_and_the_console_keeps_capturing():
+    assert run_source(CAPTURES % STOPS_A_PRINTING_APP)[-1] == "2 True True"
+
+
+def test_console_does_not_grow_and_survives_a_full_heap():
+    assert run_source(CAPTURES % NEEDS_NO_MORE_HEAP)[-1] == "False b'after'"

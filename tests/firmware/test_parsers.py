@@ -1,0 +1,425 @@
+"""Property tests: every parser must survive arbitrary bytes.
+
+Each input that once caused a failure has its own regression test here. One that still fails is
+marked xfail(strict) until the bug is fixed.
+"""
+
+import gc
+import inspect
+import json
+import struct
+import tracemalloc
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raftnow.collector import protocol
+from raftnow.firmware import config as config_file
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.frame_types import STATUS
+from raftnow.firmware.node.admin import MEMBERS
+from raftnow.firmware.storage.base import JournalDamaged
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.store.kvstore import KeyValueStore, add_command, delete_command, set_command
+from raftnow.firmware.store.results import RESULT_TEXTS
+from raftnow.host_ui.client.client import Client
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.names import TYPE_NAMES
+from raftnow.raft import membership, wire
+from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, VOTER, Message
+from raftnow.raft.settings import Settings
+from raftnow.tools.sim.memory_storage import MemoryStorage
+from rigs.rng import Rng
+from tests.portable.testbed import SECRET, Testbed
+from tests.support.random_frames import RandomFrames
+
+CLUSTER = "demo"
+FRAMES = RandomFrames(Rng(0), cluster_hash(CLUSTER), SECRET)
+NODE = {"role": "node", "id": 1, "cluster": CLUSTER, "secret": SECRET.hex(), "voters": [1]}
+SMALL = settings(max_examples=100, deadline=None)
+
+
+@st.composite
+def damaged(draw, data):
+    """Draw from `data`, and change, remove or insert a few bytes."""
+    data = bytearray(draw(data))
+    for _ in range(draw(st.integers(1, 3))):
+        at = draw(st.integers(0, len(data)))
+        data[at : at + draw(st.integers(0, 3))] = draw(st.binary(max_size=3))
+    return bytes(data)
+
+
+def nearly(data):
+    """Return a strategy for valid `data`, corrupted `data`, or arbitrary bytes."""
+    return st.one_of(data, damaged(data), st.binary(max_size=300))
+
+
+# Frames.
+
+
+def number_of(code):
+    least, most = wire.FORMATS[code][2:]
+    return st.one_of(st.integers(0, min(9, most)), st.integers(least, most))
+
+
+@st.composite
+def some_frame(draw, **given):
+    """Draw a frame of any type, with a valid authentication tag."""
+    kind = draw(st.sampled_from(sorted(TYPE_NAMES)))
+    table = wire.HEADER_FIELDS[3:] + wire.FIELDS[kind]
+    fields = {name: draw(given.get(name, number_of(code))) for name, code, _ in table}
+    longest = wire.COMMAND_MAX if kind in (*wire.WITH_ENTRIES, *wire.WITH_BYTES) else 4
+    return FRAMES.made({"type": kind, **fields}, draw(st.binary(max_size=longest)))
+
+
+resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(FRAMES.sealed)
+
+
+@given(st.one_of(nearly(some_frame()), resealed))
+@SMALL
+def test_the_codec_survives_every_frame(frame):
+    """The codec either drops a frame and counts the reason, or re-encodes it identically."""
+    reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
+    message, again = Message(), Message()
+    reason = reader.decode(frame, len(frame), message)
+    assert sum(reader.drops.values()) == (reason is not None)
+    if reason is not None:
+        assert reader.drops[reason] == 1
+        return
+    writer = wire.Codec(reader.cluster, reader.secrets, message.src, message.incarnation)
+    writer.epoch, writer.seq = message.epoch, message.seq - 1
+    writer.count = writer.apart_count = message.count - 1
+    buf = bytearray(wire.FRAME_MAX)
+    length = writer.encode(message, buf)
+    assert reader.decode(buf, length, again) is None
+    if message.type in wire.WITH_ENTRIES:
+        assert again.entries == message.entries
+    else:
+        assert buf[:length] == frame
+
+
+# Datagrams.
+
+records = st.tuples(
+    st.integers(0, 0xFFFFFFFF),
+    st.integers(-128, 127),
+    st.binary(min_size=6, max_size=6),
+    st.binary(max_size=wire.FRAME_MAX),
+)
+
+
+AUTHENTICATOR = protocol.authenticator(SECRET)
+
+
+def datagram(*records):
+    """Return a collector datagram with these records, each (ticks, RSSI, MAC, frame)."""
+    batch = protocol.Batch()
+    for ticks_ms, rssi, mac, frame in records:
+        batch.add(ticks_ms, rssi, mac, frame, len(frame))
+    return bytes(batch.take())
+
+
+some_datagram = st.lists(records, max_size=5).map(lambda several: datagram(*several))
+
+
+@st.composite
+def headed(draw):
+    """Draw a valid datagram header, followed by arbitrary bytes."""
+    kind = draw(st.sampled_from((protocol.WELCOME, protocol.REJECTED)))
+    return protocol.head(kind) + draw(st.binary(max_size=40))
+
+
+@given(st.one_of(nearly(some_datagram), headed()))
+@SMALL
+def test_every_datagram_can_be_read(data):
+    protocol.kind_of(data), protocol.read_rejected(data)
+    assert protocol.read_welcome(AUTHENTICATOR, b"name", data) is None, "nobody can make one up"
+    read = protocol.read_frames(data)
+    if read is not None:
+        for record in read[1]:
+            assert protocol.read_frames(datagram(record))[1] == [record]
+
+
+# Configuration files.
+
+json_values = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.floats() | st.text(),
+    lambda inner: st.lists(inner, max_size=4) | st.dictionaries(st.text(), inner, max_size=3),
+    max_leaves=6,
+)
+any_file = st.one_of(st.binary(), st.text().map(str.encode))
+
+
+IN_CONFIG = [
+    *ClusterConfig.create("any", [1]).node_config(1),
+    *inspect.signature(Settings).parameters,
+    *("button", "led", "led_low", "txpower", "watchdog_s"),
+]
+
+
+@given(
+    st.dictionaries(st.sampled_from(IN_CONFIG), json_values, max_size=4),
+    st.dictionaries(st.text(), json_values, max_size=1),
+)
+@settings(max_examples=300, deadline=None)
+def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
+    try:
+        config = Config(NODE | changed | more)
+    except ConfigError as error:
+        assert "\n" not in str(error) and len(str(error)) > 10
+        return
+    if config.role == "node":
+        testbed = Testbed(1, **changed, **more)
+        testbed.boot(1)
+        testbed.run(5)
+
+
+@given(st.one_of(any_file, json_values.map(lambda value: json.dumps(value).encode())))
+@SMALL
+def test_arbitrary_config_file_is_rejected(tmp_path_factory, data):
+    path = tmp_path_factory.mktemp("config") / "config.json"
+    path.write_bytes(data)
+    with pytest.raises(ConfigError):
+        config_file.load(str(path))
+
+
+def test_a_deeply_nested_file_is_rejected(tmp_path):
+    path = tmp_path / "file"
+    path.write_bytes(b"[" * 100_000)
+    with pytest.raises(ConfigError, match="is not JSON"):
+        config_file.load(str(path))
+    path.write_bytes(b"name = " + b"[" * 5000)
+    with pytest.raises(ClusterError):
+        ClusterConfig.load(path)
+
+
+@given(any_file)
+@SMALL
+def test_arbitrary_cluster_file_is_rejected(tmp_path_factory, data):
+    path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
+    path.write_bytes(data)
+    with pytest.raises(ClusterError):
+        ClusterConfig.load(path)
+
+
+names = st.text(st.characters(exclude_categories=["Cc", "Cs"]), min_size=1, max_size=10)
+
+
+@given(names, st.text())
+@SMALL
+def test_cluster_file_round_trips_every_encodable_name(tmp_path_factory, name, host):
+    path = tmp_path_factory.mktemp("cluster") / "cluster.toml"
+    ClusterConfig(name, bytes(32), [1], host=host).save(path)
+    loaded = ClusterConfig.load(path)
+    assert (loaded.name, loaded.host) == (name, host)
+
+
+def test_unencodable_name_leaves_the_cluster_file_unchanged(tmp_path):
+    path = tmp_path / "cluster.toml"
+    ClusterConfig("demo", bytes(32), [1]).save(path)
+    with pytest.raises(ClusterError, match="cannot be written"):
+        ClusterConfig("\ud800", bytes(32), [1]).save(path)
+    assert ClusterConfig.load(path).name == "demo"
+
+
+# The journal.
+
+
+def found_in(image):
+    """Return the state recovered from `image` as a tuple, or raise JournalDamaged."""
+    found = Journal(MemoryStorage(image)).recover()
+    return found.identity, found.term, found.vote, found.epoch, found.snapshot, found.entries
+
+
+@st.composite
+def journal(draw):
+    """Draw (image of a valid journal, end offset of each record)."""
+    storage = MemoryStorage()
+    notes = Journal(storage)
+    notes.recover()
+    ends = [0]
+    term = index = 0
+    for kind in draw(st.lists(st.sampled_from("eite"), max_size=8)):
+        if kind == "t":
+            term += 1
+            notes.hard_state(term, draw(st.integers(0, 9)))
+        elif kind == "i":
+            notes.identity(1, draw(st.integers(1, 65535)), 7)
+        else:
+            index = draw(st.integers(1, index + 1))
+            notes.entry(index, (term, COMMAND, draw(st.binary(max_size=9))))
+        notes.sync()
+        ends.append(len(storage.image))
+    return bytes(storage.image), ends
+
+
+@given(journal(), st.data())
+@SMALL
+def test_corrupted_journal_is_reported_or_recovers_a_prefix(written, data):
+    image, ends = written
+    storage = MemoryStorage(data.draw(nearly(st.just(image))))
+    try:
+        found = found_in(storage.image)
+    except JournalDamaged:
+        return
+    assert found in [found_in(image[:end]) for end in ends]
+    notes = Journal(storage)
+    notes.recover()
+    notes.hard_state(99, 3)
+    notes.sync()
+    assert found_in(storage.image) == (found[0], 99, 3, *found[3:])
+
+
+class AnyRecord(Journal):
+    """A journal that writes well-framed records with any type and payload."""
+
+    def record(self, kind, payload):
+        storage = MemoryStorage()
+        probe = Journal(storage)
+        probe.recover()
+        probe.epoch(0x2A2B2C2D)
+        probe.sync()
+        at = storage.image.find(b"\x2d\x2c\x2b\x2a")  # where a payload begins
+        self._buf[at : at + len(payload)] = payload
+        self._append(kind, len(payload))
+
+
+@pytest.mark.parametrize(
+    "kind, payload, why",
+    [(kind, b"", "has 0 bytes") for kind in (1, 3, 4, 5, 6, 7, 8)]
+    + [
+        (1, b"\xff" * 8, "beyond 2"),
+        (7, struct.pack("<IIBIB", 1, 1, 6, 0, 0), "unknown kind 6"),
+        (8, struct.pack("<I", 1), "an applied entry is missing"),
+        (2, b"", "unknown record type 2"),
+    ],
+)
+def test_well_framed_but_invalid_record_is_damage(kind, payload, why):
+    storage = MemoryStorage()
+    notes = AnyRecord(storage)
+    notes.recover()
+    notes.record(kind, payload)
+    notes.sync()
+    with pytest.raises(JournalDamaged, match=why):
+        found_in(storage.image)
+
+
+# State machines, and the other contents of a snapshot.
+
+COMMANDS = [set_command(1, "v"), add_command("größe", 300), delete_command(2)]
+
+
+@given(st.data())
+@SMALL
+def test_the_store_survives_every_command_and_snapshot(data):
+    one, other = KeyValueStore(), KeyValueStore()
+    known = st.sampled_from(COMMANDS)
+    for command in data.draw(st.lists(nearly(known), max_size=9)):
+        before = one.snapshot()
+        code = one.apply(command)
+        assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
+    KeyValueStore().restore([one.snapshot()])  # any reachable state must be restorable
+    snapshot_data = data.draw(nearly(st.just(one.snapshot())))
+    before = other.snapshot()
+    try:
+        other.restore([snapshot_data])
+    except ValueError:
+        snapshot_data = before
+    assert other.snapshot() == snapshot_data
+
+
+@given(nearly(st.just(bytes((1, 2, 1, 0, 0, 0, 0, 0)))))
+@SMALL
+def test_a_configuration_is_decoded_or_rejected(data):
+    try:
+        found = membership.decode(data)
+    except ValueError:
+        return
+    assert found.encode() == data
+
+
+# A node, and a client.
+
+
+@given(st.lists(some_frame(src=st.integers(0, 4), dst=st.sampled_from((1, 255))), max_size=30))
+@settings(max_examples=60, deadline=None)
+def test_a_node_survives_every_signed_frame(received):
+    testbed = Testbed()
+    testbed.boot(1)
+    testbed.run(100)
+    testbed.deliver_to(1, *received)
+    testbed.boot(1)
+
+
+def growth(turn, times):
+    """Return the memory growth (bytes) over `times` calls of `turn`, after an equal warm-up."""
+    tracemalloc.start()
+    held = []
+    for _ in range(2):
+        for _ in range(times):
+            turn()
+        gc.collect()
+        held.append(tracemalloc.get_traced_memory()[0])
+    tracemalloc.stop()
+    return held[1] - held[0]
+
+
+@pytest.mark.slow
+def test_node_memory_does_not_grow_with_received_frames():
+    testbed = Testbed(log_bytes=1024, snapshot_entries=16, keep_entries=0)
+    testbed.boot(1)
+    frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
+    testbed[1].storage.append = lambda record, sequence: None  # real flash would use no heap
+
+    def turn():
+        testbed.deliver_to(
+            1, *[frames.some(src=src, dst=1) for src in (2, 3, 4, FIRST_CLIENT_ID)], ms=5
+        )
+        testbed.frames.clear()
+
+    assert growth(turn, 150) < 150 * 20
+
+
+@pytest.mark.slow
+def test_client_memory_does_not_grow_with_received_frames():
+    client = Client(CLUSTER, SECRET, Rng(1).bytes)
+    frames = RandomFrames(Rng(2), cluster_hash(CLUSTER), SECRET)
+    now_ms = 0
+
+    def turn():
+        nonlocal now_ms
+        now_ms += 100
+        received = [(0, -40, bytes(6), frames.some(src=src)) for src in (1, 2, 3)]
+        client.datagram(datagram(*received), now_ms)
+        client.set(1, 0, 1, now_ms)
+        client.tick(now_ms)
+        client.outgoing(), client.received(), client.finished()
+
+    assert growth(turn, 150) < 150 * 20
+
+
+@given(st.lists(nearly(some_datagram)))
+@SMALL
+def test_a_client_survives_every_datagram(received):
+    client = Client(CLUSTER, SECRET, Rng(1).bytes)
+    for at, data in enumerate(received):
+        client.datagram(data, 100 * at)
+        client.tick(100 * at)
+    assert len(client.received()) >= client.frames
+
+
+def test_a_wrong_configuration_does_not_stop_a_client():
+    """A Status answers a membership read with 20 invalid bytes, so the client retries."""
+    client = Client(CLUSTER, SECRET, Rng(1).bytes)
+    client._handshake.drop_reason = lambda message, now_ms: None
+    reading = client.read(1, 0, part=MEMBERS)
+    members = membership.Configuration([(1, 1, VOTER, 7)])
+    asked = {"dst": client.id, "request": reading.request, "part": MEMBERS}
+    for at_ms, data in enumerate((b"\xff" * 20, members.encode()), 1):
+        assert not reading.finished
+        fields = {"type": STATUS, "src": 1, "incarnation": 1, "seq": 1, "total": len(data)}
+        frame = FRAMES.made(fields | asked, data)
+        client.datagram(datagram((0, -40, bytes(6), frame)), at_ms)
+    assert reading.values == members.members

@@ -1,0 +1,108 @@
+"""The core as a library: its examples, and random runs under the simulator's safety checker."""
+
+import contextlib
+import doctest
+import random
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from raftnow import raft
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
+from tests.harness.waiting import REAL_WAIT_S, wait_until
+from tests.portable.raft.test_raw_node import History, RandomRun
+
+EXAMPLE = ROOT / "examples" / "host" / "five_integers.py"
+
+
+class CheckedRun(RandomRun, SafetyChecks):
+    """Also checks the invariants of Figure 3 inside the nodes, against their stored records."""
+
+    def __init__(self, seed):
+        SafetyChecks.__init__(self)
+        RandomRun.__init__(self, seed)
+
+    def start(self, node_id):
+        super().start(node_id)
+        core, seen = self.nodes[node_id]._raft, Seen()
+        apply = core.apply
+
+        def check_and_apply(applied):
+            self.check_core(core, seen)  # afterwards, a snapshot may have replaced the entries
+            apply(applied)
+
+        core.apply = check_and_apply
+
+    def check_core(self, core, seen):
+        base_index = core.log.base_index
+        if base_index > seen.commit_index:  # it has restored or received a snapshot
+            assert self.committed[base_index - 1][0] == core.log.base_term
+            self.events.add("snapshot")
+            seen.entries, seen.commit_index = self.committed[:base_index], base_index
+        self.check_step(core.id, core, seen, durable_term=core.term)
+
+    def broken(self, name, template, *facts):
+        raise AssertionError(name + ": " + template % facts)
+
+    def others(self):
+        return [(node_id, node._raft) for node_id, node in self.nodes.items()]
+
+    def holders(self, index, term):
+        cores = [raft.RawNode(n, [1], History(), restored=self.records[n])._raft for n in self.ids]
+        return [
+            c.identity for c in cores if index < c.log.base_index or c.log.term_at(index) == term
+        ]
+
+
+def test_invariants_hold_under_random_faults():
+    CheckedRun(random.getrandbits(30)).play(seconds=10)
+
+
+@pytest.mark.slow
+def test_invariants_hold_in_runs_with_every_kind_of_event():
+    runs = [CheckedRun(seed).play(seconds=10) for seed in range(10)]
+    events = set().union(*(run.events for run in runs))
+    assert events == {"crash", "snapshot", "read", "transfer", "learner", "voter", "removal"}
+    assert any(run.counts["truncations"] for run in runs)
+
+
+def test_example_in_the_docstring_of_the_package_runs():
+    failed, attempted = doctest.testmod(raft)
+    assert attempted and not failed
+
+
+def free_ports(count):
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(count)]
+        for each in sockets:
+            each.bind(("127.0.0.1", 0))
+        return [str(each.getsockname()[1]) for each in sockets]
+
+
+def answer(process, line):
+    print(line, file=process.stdin, flush=True)
+    return process.stdout.readline().strip()
+
+
+@pytest.mark.slow
+def test_example_of_the_guide_keeps_a_write_when_all_its_processes_are_killed(tmp_path):
+    ports = free_ports(3)
+
+    @contextlib.contextmanager
+    def running(node_id):
+        command = [sys.executable, EXAMPLE, str(node_id), *ports]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with subprocess.Popen(command, cwd=tmp_path, text=True, **pipes) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    # On a busy host, a request may time out before the other processes have started.
+    with running(1) as first, running(2), running(3):
+        wait_until(lambda: answer(first, "2 42").startswith("was"), REAL_WAIT_S)
+    with running(2), running(3) as third:
+        wait_until(lambda: answer(third, "") == "[0, 0, 42, 0, 0]", REAL_WAIT_S)

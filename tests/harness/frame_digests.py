@@ -1,0 +1,38 @@
+"""A pytest plugin that sums up each test's simulated frames and their times, to compare two runs.
+
+make test ARGS="-p tests.harness.frame_digests --frame-digests FILE"
+"""
+
+import hashlib
+import time
+
+import pytest
+
+from raftnow.tools.sim.air import Air
+from raftnow.tools.sim.world import World
+
+
+def pytest_addoption(parser):
+    parser.addoption("--frame-digests", help="append to this file: frames, their digest, test")
+
+
+@pytest.fixture(autouse=True)
+def frame_digest(request, monkeypatch):
+    frames = []
+
+    def record(kind: type, name: str, describe) -> None:
+        send = getattr(kind, name)
+
+        def record_and_send(*arguments, **options):
+            frames.append((time.monotonic_ns(), describe(*arguments)))
+            return send(*arguments, **options)
+
+        monkeypatch.setattr(kind, name, record_and_send)
+
+    record(World, "transmit", lambda world, node, frame: (world.now_us, frame))
+    record(World, "send_from_outside", lambda world, frame: (world.now_us, frame))
+    record(Air, "submit", lambda air, now_us, mac, *rest: (now_us, mac))  # also of virtual boards
+    yield
+    with open(request.config.getoption("frame_digests"), "a") as file:
+        digest = hashlib.sha256(repr(frames).encode()).hexdigest()
+        print(len(frames), digest, request.node.nodeid, file=file)

@@ -1,0 +1,144 @@
+"""A pytest plugin that makes the result of a test depend only on its id and on one seed.
+
+The seed is PYTHONHASHSEED, which `make test SEED=n` sets: Python reads it before any code runs.
+"""
+
+import asyncio
+import contextlib
+import gc
+import hashlib
+import io
+import os
+import socket
+import sys
+import threading
+from collections.abc import Iterator
+
+import hypothesis
+import pytest
+from hypothesis.internal.conjecture import providers
+
+from raftnow.tools.demo.world import AppWorld
+from rigs import clock
+from tests.harness.seeding import sitecustomize as seeding
+
+SEED = os.environ.setdefault("PYTHONHASHSEED", "1")
+_EXIT_S = 10  # a thread may still be returning when its test ends
+
+
+def _id_of(node: pytest.Item) -> str:
+    """Return the id of a test, without the group that xdist appends."""
+    return "%s::%s" % (node.nodeid.partition("::")[0], node.name)
+
+
+def _seed_of(name: str) -> bytes:
+    return hashlib.sha256(("%s %s" % (SEED, name)).encode()).digest()
+
+
+def pytest_addoption(parser):
+    parser.addoption("--shuffle", action="store_true", help="let the seed choose the tests' order")
+
+
+def pytest_configure():
+    clock.install()
+    os.environ.pop(seeding.SEED_FILE, None)  # that of a test which runs pytest
+    seeding.use_seed(_seed_of("collection"))
+    # By default, Hypothesis fails a test by the wall clock, tries the failures of earlier runs
+    # first, and draws the constants of all modules that any test has imported.
+    hypothesis.settings.register_profile(
+        "repeatable",
+        hypothesis.settings.get_profile("default"),
+        deadline=None,
+        database=None,
+        suppress_health_check=[hypothesis.HealthCheck.too_slow],
+    )
+    hypothesis.settings.load_profile("repeatable")
+    assert providers._get_local_constants
+    providers._get_local_constants = providers.Constants
+
+
+def pytest_collection_modifyitems(config, items):
+    if config.getoption("shuffle"):  # each file stays together, to share its fixtures
+        items.sort(key=lambda item: (_seed_of(item.path.name), item.path, _seed_of(_id_of(item))))
+
+
+def pytest_terminal_summary(terminalreporter, exitstatus):
+    if exitstatus == pytest.ExitCode.TESTS_FAILED:
+        terminalreporter.write_line("to repeat one: make test SEED=%s ARGS=FILE::TEST" % SEED)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_fixture_setup(fixturedef):
+    if fixturedef.scope == "module":  # it must not matter which test needs it first
+        seeding.use_seed(_seed_of(fixturedef.argname))
+
+
+@pytest.fixture(autouse=True, scope="session")
+def seeded_children(tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(seeding.SEED_FILE, str(tmp_path_factory.mktemp("seed") / "seed"))
+        patch.setenv("PYTHONPATH", os.path.dirname(seeding.__file__), prepend=os.pathsep)
+        yield
+
+
+@pytest.fixture(autouse=True)
+def isolated_test(request):
+    """Seed the test, run it in simulated time if it is fast, and fail it if it leaks."""
+    test, seed = request.node, _seed_of(_id_of(request.node))
+    seeding.use_seed(seed)
+    if hypothesis.is_hypothesis_test(request.function):
+        hypothesis.seed(seed)(request.function)
+    is_real = any(map(test.get_closest_marker, ("slow", "real_time")))
+    threads = threading.enumerate()
+    gc.freeze()  # from now on, the garbage collector sees only what this test creates
+    with _closing_worlds(), contextlib.nullcontext() if is_real else _without_real_time():
+        yield
+    test.funcargs.clear()  # the values of its fixtures are garbage too
+    gc.collect()  # an unclosed object warns now, which pyproject.toml makes an error
+    leaks = [one for one in gc.get_objects() if _is_open(one)]
+    for thread in set(threading.enumerate()) - set(threads):
+        if not isinstance(thread, clock.Thread):
+            thread.join(_EXIT_S)
+        leaks += [thread] * thread.is_alive()
+    if leaks:
+        pytest.fail("it has leaked " + ", ".join(map(repr, leaks)), pytrace=False)
+
+
+def _is_open(one: object) -> bool:
+    kind = type(one)
+    if kind is socket.socket:
+        return one.fileno() >= 0
+    if kind is io.FileIO:
+        return not one.closed and one.closefd
+    return asyncio.BaseEventLoop in kind.__mro__ and not one.is_closed()
+
+
+@contextlib.contextmanager
+def _closing_worlds() -> Iterator[None]:
+    """Close each AppWorld that is created in the block, at its end."""
+    create = AppWorld.__init__
+
+    def create_and_remember(world, *arguments, **options):
+        create(world, *arguments, **options)
+        stack.callback(world.close)
+
+    with contextlib.ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(AppWorld, "__init__", create_and_remember)
+        yield
+
+
+@contextlib.contextmanager
+def _without_real_time() -> Iterator[None]:
+    """Enter simulated time, and reject a thread that would run beside it."""
+    start = threading.Thread.start
+
+    def start_participant(thread):
+        if not isinstance(thread, clock.Thread):
+            pytest.fail("%r keeps real time: use rigs.clock.Thread, or mark.real_time" % thread)
+        start(thread)
+
+    with clock.simulated_time(), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(threading.Thread, "start", start_participant)
+        if boards := sys.modules.get("rigs.virtual.process"):  # it needs Linux
+            patch.setattr(boards, "SLICE_US", 0)  # or their timing depends on the host's speed
+        yield

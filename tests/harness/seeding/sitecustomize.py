@@ -1,0 +1,56 @@
+"""Derives all randomness of a test, and of the Python processes that it starts, from one seed.
+
+../isolation.py puts this folder on PYTHONPATH, so Python imports the file in each child process.
+"""
+
+import os
+import random
+import sys
+
+# The name of a file that holds the seed, and then one more byte for each child process so far.
+SEED_FILE = "RAFTNOW_TEST_SEED_FILE"
+_FRONT_ENDS = (__name__, "random", "secrets", "uuid")
+
+_seed = b""
+# Each module draws from a stream of its own. Otherwise a library that draws once, when it is
+# imported, would change the numbers of whichever test imports it first.
+_streams: dict[str, random.Random] = {}
+_real_seed = random.Random.seed
+
+
+def _urandom(size: int) -> bytes:
+    frame = sys._getframe()
+    while (module := frame.f_globals.get("__name__", "")) in _FRONT_ENDS and frame.f_back:
+        frame = frame.f_back
+    if module not in _streams:
+        _streams[module] = random.Random(_seed + module.encode())
+    return _streams[module].randbytes(size)
+
+
+def _seed_generator(generator: random.Random, a=None, version: int = 2) -> None:
+    _real_seed(generator, _urandom(32) if a is None else a, version)
+
+
+def use_seed(seed: bytes) -> None:
+    """Make `os.urandom`, `secrets`, `random`, each new `Random()` and child follow from `seed`."""
+    _seed_this_process(seed)
+    if SEED_FILE in os.environ:
+        with open(os.environ[SEED_FILE], "wb") as file:
+            file.write(seed)
+
+
+def _seed_this_process(seed: bytes) -> None:
+    global _seed
+    _seed = seed
+    _streams.clear()
+    os.urandom = random._urandom = _urandom
+    random.Random.seed = _seed_generator
+    random.seed(seed)
+
+
+if __name__ == "sitecustomize" and os.path.exists(os.environ.get(SEED_FILE, "")):
+    with open(os.environ[SEED_FILE], "a+b", buffering=0) as _file:
+        _file.write(b"+")  # no two processes may be the same client
+        _size = _file.tell()
+        _file.seek(0)
+        _seed_this_process(_file.read(_size))

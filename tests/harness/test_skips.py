@@ -1,0 +1,35 @@
+"""A test with a missing dependency is skipped with a hint, except in CI, where it fails."""
+
+import pytest
+
+from tests import conftest
+from tests.harness import needs
+
+SKIPPED = {
+    "marked": "import pytest\n@pytest.mark.needs('broker')\ndef test_it(): pass",
+    "in its body": "import pytest\ndef test_it(): pytest.skip('install mosquitto')",
+    "as a module": "from tests.harness import needs\nneeds.skip_without('broker')",
+}
+
+
+def run(pytester, monkeypatch, source):
+    monkeypatch.setattr(needs, "missing", lambda need: "install mosquitto")
+    pytester.makeini("[pytest]\nmarkers = needs")
+    pytester.makepyfile(source)
+    return pytester.runpytest_inprocess("-rs", "-p", "no:pytest-qt", plugins=[conftest])
+
+
+@pytest.mark.parametrize("how", SKIPPED)
+def test_a_skip_says_what_to_install(pytester, monkeypatch, how):
+    monkeypatch.delenv("CI", raising=False)
+    result = run(pytester, monkeypatch, SKIPPED[how])
+    result.assert_outcomes(skipped=1)
+    result.stdout.fnmatch_lines(["SKIPPED*install mosquitto"])
+
+
+@pytest.mark.parametrize("how", SKIPPED)
+def test_a_skip_fails_in_ci(pytester, monkeypatch, how):
+    monkeypatch.setenv("CI", "true")
+    result = run(pytester, monkeypatch, SKIPPED[how])
+    assert result.ret != pytest.ExitCode.OK and "skipped" not in result.parseoutcomes()
+    result.stdout.fnmatch_lines(["no test may be skipped in CI*install mosquitto"])

@@ -1,0 +1,155 @@
+"""Freezing of the firmware into the official images of all six chip models."""
+
+import functools
+import itertools
+import struct
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.tools import build
+from raftnow.tools.boards import flash, measure
+from raftnow.tools.cli import main as cli
+from raftnow.tools.image import ImageError, firmware, images, partitions
+from raftnow.tools.image.application import Application
+from raftnow.tools.image.firmware import firmware_image
+from raftnow.tools.image.freeze import Interpreter, freeze
+from tests.harness.marks import slow_except
+
+pytestmark = pytest.mark.needs("images")
+
+HEADROOM = 64 * 1024  # bytes; one flash page, by which an application can grow at once
+XTENSA = ("ESP32", "ESP32-S2", "ESP32-S3")
+
+
+@functools.cache
+def official(chip):
+    return images.get(images.KINDS[chip])
+
+
+@pytest.mark.parametrize("chip", slow_except(["ESP32", "ESP32-C3"], images.KINDS))
+def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
+    """tests/firmware/test_official.py shows that MicroPython can read our tables."""
+    release = official(chip)
+    image = firmware_image(release)
+    old, new = (Application(one.application[1]) for one in (release, image))
+    assert len(image.application[1]) + HEADROOM <= partitions.APPLICATION.size
+    changed = 0
+    for address, data in old.segments.items():
+        form = "<%dI" % (len(data) // 4)
+        words = zip(struct.unpack_from(form, data), new.read(address, form), strict=True)
+        changed += sum(before != after for before, after in words)
+    # Allowed: the last qstr pool, the memory map, and the code that loads the module lists.
+    assert changed - 4 - 2 <= (2 if chip in XTENSA else 8)
+    found = Interpreter(old)
+    assert new.read(found.pool + 8, "<2I") == (0, 0), "MicroPython would write strings into flash"
+    taken = new.read(found.region, "<I")[0] - old.read(found.region, "<I")[0]
+    assert taken >> 16 >= (new.end >> 16) - (old.end >> 16), "ESP-IDF would reuse the added pages"
+
+
+def test_only_the_plain_esp32_has_slow_flash():
+    speeds = {chip: measure.flash_mhz(official(chip).application[1]) for chip in images.KINDS}
+    assert speeds == dict.fromkeys(images.KINDS, 80) | {"ESP32": 40}
+
+
+def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, monkeypatch):
+    monkeypatch.setattr(flash.Flasher, "firmware", lambda self: {})
+    monkeypatch.setattr(flash, "firmware_image", lambda official, modules: official)
+    path = tmp_path / "cluster.toml"
+
+    def written(chip):
+        return flash.Flasher(path, None)._image(images.KINDS[chip], {})
+
+    old = written("ESP32")
+    assert old.data == official("ESP32").data
+    ClusterConfig.create("garden", [1], fast_flash=True).save(path)
+    new = written("ESP32")
+    assert measure.flash_mhz(new.application[1]) == 80 and new.bootloader == old.bootloader
+    assert Application(new.application[1]).segments == Application(old.application[1]).segments
+    assert written("ESP32-C3").data == official("ESP32-C3").data
+
+
+@functools.cache
+def tables():
+    """Return the Interpreter of the ESP32 image."""
+    return Interpreter(Application(official("ESP32").application[1]))
+
+
+def altered(address, data):
+    """Return the ESP32 image with `data` at `address`, and a valid checksum and SHA-256."""
+    image = official("ESP32")
+    application = Application(image.application[1])
+    application.write(address, data)
+    return image.data[: -len(image.application[1])] + application.pack()
+
+
+def with_two_applications(data):
+    """Return an image with two OTA application partitions."""
+    first = partitions.PartitionEntry(partitions.TYPE_APP, 0x10, 0x10000, 0x100000, "ota_0")
+    second = partitions.PartitionEntry(partitions.TYPE_APP, 0x11, 0x110000, 0x100000, "ota_1")
+    table = partitions.pack((*partitions.STOCK[:2], first, second))
+    return data[:0x7000] + table + data[0x7000 + len(table) :]
+
+
+@pytest.mark.parametrize(
+    "why, damage",
+    [
+        ("is not an image", lambda data: b"<!DOCTYPE html>".ljust(300000)),
+        ("is not an image", lambda data: data[:0x7000]),  # only the bootloader
+        ("is for the ESP32-C3.* download ESP32_GENERIC", lambda data: official("ESP32-C3").data),
+        ("is older than", lambda data: data.replace(b"v1.27.0 on", b"v1.19.1 on")),
+        ("has its application at another offset", with_two_applications),
+        ("is damaged", lambda data: data[:-5000]),
+        ("is damaged", lambda data: data[:500000] + b"one wrong word" + data[500014:]),
+        (
+            "its regions of memory differ",
+            lambda _: firmware_image(official("ESP32")).data,
+        ),  # already contains the firmware
+        ("its frozen modules differ", lambda data: altered(tables().pool + 12, b"\1")),
+        ("its frozen modules differ", lambda data: altered(tables().names, b"x")),
+        ("its regions of memory differ", lambda data: altered(tables().region + 8, bytes(4))),
+    ],
+)
+@pytest.mark.slow
+def test_unrecognised_image_is_rejected(why, damage):
+    with pytest.raises(ImageError, match=why + ".*micropython.org/download"):
+        firmware_image(images.Image(images.KINDS["ESP32"], damage(official("ESP32").data)))
+
+
+@pytest.mark.slow
+def test_a_dry_run_needs_no_board(monkeypatch):
+    monkeypatch.setattr(firmware, "KINDS", {"ESP32": images.KINDS["ESP32"]})
+    done = CliRunner().invoke(cli.app, ["flash", "--all", "--dry-run"])
+    assert done.exit_code == 0
+    assert "ESP32: MicroPython v1.27.0 with our firmware, 1" in done.stderr
+
+
+@pytest.mark.parametrize("chip", slow_except(["ESP32"], images.KINDS))
+def test_an_application_can_extend_beyond_the_stock_partition(chip):
+    """The added pages must also be free in the chip's address space."""
+    size = partitions.APPLICATION.size - HEADROOM - len(official(chip).application[1])
+    modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % (b"x" * size))}
+    _, application = firmware_image(official(chip), modules).application
+    assert len(application) > partitions.STOCK_APPLICATION.size
+    segments = sorted(Application(application).segments.items())
+    for (address, data), (following, _) in itertools.pairwise(segments):
+        assert address + len(data) <= following
+
+
+def test_a_firmware_that_does_not_fit_is_rejected():
+    modules = {"big.py": build.compiled("big.py", b"big = b'%s'" % bytes(250_000).hex().encode())}
+    with pytest.raises(ImageError, match="with our firmware in it is .* bytes too long"):
+        firmware_image(official("ESP32-C6"), modules)
+
+
+def test_a_module_that_cannot_be_frozen_is_rejected():
+    native = b"import micropython\n@micropython.native\ndef f(): pass"
+    for path, data, why in (
+        ("main.py", build.compiled("main.py", b""), "must stay a file"),
+        ("a.py", build.compiled("a.py", b"a = ..."), "cannot be frozen"),
+        ("a.py", build.compiled("a.py", native, "-march=xtensawin"), "machine code"),
+        ("a.py", b"print(1)", "not bytecode"),
+    ):
+        with pytest.raises(ValueError, match=why):
+            freeze(official("ESP32").application[1], {path: data})

@@ -1,0 +1,158 @@
+"""Frozen and pushed apps on the official MicroPython image, with its own import machinery."""
+
+import functools
+import json
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from raftnow.firmware.storage import app_files
+from raftnow.tools import build
+from raftnow.tools.app import packing
+from raftnow.tools.app.budget import Footprint
+from raftnow.tools.boards import provision
+from raftnow.tools.image import firmware, images
+from raftnow.tools.image.freeze import freeze
+from rigs import libraries
+from rigs.chip.interpreter import OfficialInterpreter
+from tests.support.app_folder import MODULES, random_app, versioned, write
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+
+BUNDLE_AT = 0x20000000
+# What a board does before and after it runs the app at BUNDLE_AT. `%s` is what happens meanwhile.
+SCRIPT = """
+import array, asyncio, framebuf, gc, io, json, machine, re, sys, uctypes
+from raftnow.firmware.board import board_runner
+
+class Files:
+    def open(self, name, mode):
+        size = int.from_bytes(uctypes.bytes_at(%d, 4), "little")
+        return io.BytesIO(uctypes.bytes_at(%d, size))
+
+path, loaded = sys.path[:], set(sys.modules)
+names = board_runner.mount(Files(), 0, 100_000)
+%%s
+for name in set(sys.modules) - loaded:
+    del sys.modules[name]
+board_runner.unmount(path)
+""" % (BUNDLE_AT, BUNDLE_AT + 4)
+IMPORTS_ALL = """
+found = {}
+for name in %r:
+    try:
+        module = __import__(name.replace("/__init__", "").replace("/", "."), None, None, ["*"])
+        found[name] = module.VERSION, not module.__file__.startswith("/raftnow-modules")
+    except (ImportError, AttributeError):
+        pass
+print(json.dumps(found))
+""" % (MODULES,)
+WEIGHS = """
+gc.collect()
+before = gc.mem_alloc()
+__import__(names[0])
+gc.collect()
+size = gc.mem_alloc() - before
+pushed = [name for name in names if "-modules/" in getattr(sys.modules.get(name), "__file__", "")]
+print(json.dumps([size, pushed]))
+"""
+RAISES = """
+try:
+    __import__(names[0])
+except ZeroDivisionError as error:
+    print(json.dumps(board_runner.BoardPlatform.traceback(None, error)[1:]))
+"""
+
+
+def board_with(app: dict[str, bytes], script: str) -> OfficialInterpreter:
+    """Return a chip on which `app`, {module path: .mpy data}, is frozen, and that runs `script`."""
+    start = {"start.py": build.compiled("start.py", (SCRIPT % script).encode())}
+    return OfficialInterpreter(freeze(_official(), _firmware() | start | firmware.app_modules(app)))
+
+
+_firmware = functools.cache(build.modules)
+
+
+def _official() -> bytes:
+    return images.get(images.KINDS["ESP32-C3"]).application[1]
+
+
+def run(board: OfficialInterpreter, app: dict[str, bytes]):
+    """Run the board's script with `app` mounted, and return the JSON that it prints."""
+    data = app_files.file_data(packing.pack("", app).bundle)
+    board.put(BUNDLE_AT, len(data).to_bytes(4, "little") + data)
+    return json.loads(board.run("start"))
+
+
+def compiled(sources: dict[str, str]) -> dict[str, bytes]:
+    return {name: build.compiled(name + ".py", text.encode()) for name, text in sources.items()}
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_board_never_runs_a_mixture_and_loads_only_what_differs(seed):
+    """Modules change, appear and disappear. One that is only frozen must not be importable."""
+
+    def package(app, name):
+        return {other: app[other] for other in app if other.split("/")[0] == name.split("/")[0]}
+
+    random = Random(seed)
+    flashed = random_app(random)
+    places = set()
+    with board_with(compiled(versioned(flashed)), IMPORTS_ALL) as board:
+        for app in [flashed] + [random_app(random, flashed) for _ in range(30)]:
+            found = run(board, compiled(versioned(app)))
+            assert found == {
+                name: [version, package(app, name) == package(flashed, name)]
+                for name, version in app.items()
+            }
+            places |= {is_frozen for _, is_frozen in found.values()}
+    assert places == {True, False}
+
+
+def test_tracebacks_name_the_file_and_line_of_frozen_and_pushed_modules():
+    app = compiled({"main": "\nimport p.x", "p/x": "\n\n1 / 0"})
+    with board_with(app, RAISES) as board:
+        assert run(board, app) == [["main.py", 2], ["p/x.py", 3]]
+        assert run(board, app | compiled({"main": "import p.x"})) == [["main.py", 1], ["p/x.py", 3]]
+
+
+def test_package_that_cannot_be_frozen_is_loaded_from_the_file():
+    sources = versioned({"a": 1, "p/__init__": 1, "p/x": 1})
+    app = compiled(sources | {"p/x": sources["p/x"] + "ANYTHING = ..."})
+    with board_with(app, IMPORTS_ALL) as board:
+        assert run(board, app) == {"a": [1, True], "p/__init__": [1, False], "p/x": [1, False]}
+
+
+def modules_of(folder: Path) -> dict[str, bytes]:
+    return provision.modules_of(provision.compiled_app(folder))
+
+
+def weigh(flashed: dict[str, bytes], app: dict[str, bytes]) -> tuple[int, list[str]]:
+    """Return the heap that importing `app` takes, and its plain modules that are not frozen."""
+    with board_with(flashed, WEIGHS) as board:
+        return run(board, app)
+
+
+@pytest.mark.needs("libraries")
+@pytest.mark.parametrize("library", ["bme280", "ssd1306", "microdot"])
+def test_estimates_are_close_and_frozen_code_takes_little_heap(tmp_path, library):
+    main = "import %s\nasync def main(cluster):\n    pass\n" % library
+    folder = libraries.install(write(tmp_path, {"app.py": main}))
+    app, footprint = modules_of(folder), Footprint(folder)
+    (flashed, _), (pushed, _) = weigh(app, app), weigh({}, app)
+    assert flashed < 0.4 * pushed
+    assert footprint.flashed_bytes == pytest.approx(flashed, rel=0.15)
+    assert footprint.pushed_bytes == pytest.approx(pushed, rel=0.15)
+
+
+@pytest.mark.needs("libraries")
+def test_only_the_edited_module_of_the_weather_station_is_loaded_into_the_heap(tmp_path):
+    flashed = modules_of(libraries.example("weather", tmp_path))
+    station = tmp_path / "station.py"
+    station.write_text(station.read_text().replace("PERIOD_S = 10", "PERIOD_S = 60"))
+    (before, none), (after, pushed) = weigh(flashed, flashed), weigh(flashed, modules_of(tmp_path))
+    assert (none, pushed) == ([], ["station"])
+    estimate = Footprint(tmp_path).module_bytes(packing.digests(flashed).values())
+    assert 0 < after - before < estimate["station"]
+    assert sum(estimate.values()) == pytest.approx(after, rel=0.25)

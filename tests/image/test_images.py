@@ -1,0 +1,74 @@
+"""Loading, downloading and caching of official MicroPython images."""
+
+import io
+import ssl
+from urllib.error import URLError
+
+import pytest
+
+from raftnow.tools.image import ImageError, images, partitions
+
+pytestmark = pytest.mark.needs("images")
+
+IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
+FOR_C3 = images.CACHE / "ESP32_GENERIC_C3-20251209-v1.27.0.bin"
+ESP32, C3 = images.KINDS["ESP32"], images.KINDS["ESP32-C3"]
+
+
+def test_an_image_can_be_a_file(tmp_path):
+    assert images.get(C3, FOR_C3).bootloader[0] == 0
+    with pytest.raises(ImageError, match="cannot read .*none"):
+        images.get(ESP32, tmp_path / "none")
+
+
+@pytest.fixture
+def online(monkeypatch, tmp_path):
+    """A fake network, as {URL: bytes or OSError}, with an empty cache."""
+    there = {}
+
+    def urlopen(url, timeout):
+        found = there.get(url, OSError("no such host"))
+        if isinstance(found, OSError):
+            raise found
+        return io.BytesIO(found)
+
+    monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
+    monkeypatch.setattr(images, "CACHE", tmp_path / "cache")
+    return there
+
+
+def test_the_official_release_is_downloaded_once(online):
+    url = images.URL + IMAGE.name
+    online[url] = IMAGE.read_bytes()
+    assert images.get(ESP32).data == IMAGE.read_bytes()
+    online[url] = b"a page of the hotel's Wi-Fi"
+    assert images.get(ESP32).data == IMAGE.read_bytes()
+    (images.CACHE / IMAGE.name).write_bytes(IMAGE.read_bytes()[:-1])
+    with pytest.raises(ImageError, match="go online, or fetch ESP32_GENERIC-.*--image"):
+        images.get(ESP32)
+    text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
+    online[url] = URLError(ssl.SSLCertVerificationError(1, text))  # common on Macs
+    with pytest.raises(ImageError, match="local issuer.*open 'Install Certificates.command'"):
+        images.get(ESP32)
+
+
+def test_download_succeeds_even_if_the_cache_is_not_writable(online, monkeypatch, tmp_path):
+    online[images.URL + IMAGE.name] = IMAGE.read_bytes()
+    (tmp_path / "file").touch()
+    monkeypatch.setattr(images, "CACHE", tmp_path / "file" / "cache")
+    assert images.get(ESP32).data == IMAGE.read_bytes()
+
+
+@pytest.mark.parametrize("kind", images.KINDS.values(), ids=images.KINDS)
+def test_stock_table_matches_the_official_image(kind):
+    table = images.get(kind).data[partitions.TABLE_ADDRESS - kind.offset :]
+    assert table.startswith(partitions.pack(partitions.STOCK))
+
+
+def test_journal_and_file_system_follow_the_enlarged_application():
+    table = partitions.unpack(images.get(ESP32, IMAGE).table[1])
+    assert partitions.with_file_system(table)[2:] == [
+        (0, 0, 0x10000, 0x230000, "factory"),
+        (1, 0x40, 0x240000, 0x40000, "raft"),
+        (1, 0x81, 0x280000, 0x180000, "vfs"),
+    ]

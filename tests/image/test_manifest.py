@@ -1,0 +1,37 @@
+"""People who build their own MicroPython get the same modules and partitions as in our image."""
+
+import re
+import runpy
+
+from raftnow.tools import build
+from raftnow.tools.image import partitions
+
+# The names in ESP-IDF's partition tables.
+NAMES = {"app": 0, "data": 1, "factory": 0, "phy": 1, "nvs": 2}
+
+
+def test_manifest_freezes_the_modules_of_our_image_with_their_assertions(monkeypatch):
+    frozen = {}
+
+    def module(path, opt):
+        frozen["/" + path] = (build.ROOT / path).resolve(), opt
+
+    def package(path, files, opt):
+        for file in files:
+            module(path + "/" + file, opt)
+
+    monkeypatch.chdir(build.ROOT)
+    functions = {"metadata": lambda description: None, "module": module, "package": package}
+    runpy.run_path("manifest.py", functions)
+    ours = build.firmware_files()
+    assert frozen == {path: (ours[path].resolve(), 0) for path in ours.keys() - build.start_files()}
+
+
+def test_documented_partition_table_is_ours():
+    text = (build.ROOT / "docs" / "how-to" / "custom-firmware.md").read_text()
+    rows = re.findall(r"^ +(\w+), +(\w+), +(\w+), +(0x\w+), +(0x\w+)$", text, re.M)
+    documented = [
+        (*(NAMES[field] if field in NAMES else int(field, 16) for field in fields), label)
+        for label, *fields in rows
+    ]
+    assert documented == list(partitions.RAFTNOW)

@@ -1,0 +1,119 @@
+"""`make shrink` reduces a failing run to a short scenario that violates the same property."""
+
+import itertools
+from types import SimpleNamespace
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.tools.cli import main as cli
+from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
+from raftnow.tools.sim.scenario.scenario import Scenario, ScenarioError
+from rigs import __main__ as rigs
+from rigs.fuzz import campaign
+from rigs.fuzz.shrink import NotShrunk, nodes_line, shrink
+from tests.harness.marks import slow_except
+from tests.support.broken import inject
+
+NODES, SECONDS = 3, 5
+LIMIT_S = 60  # counts attempts, because of the fixture below
+
+
+@pytest.fixture(autouse=True)
+def each_attempt_takes_a_second(monkeypatch):
+    """Fake the clock, so that the result does not depend on the speed of the host."""
+    monkeypatch.setattr(
+        "rigs.fuzz.shrink.time", SimpleNamespace(monotonic=itertools.count().__next__)
+    )
+
+
+@pytest.fixture
+def votes_for_any_log(monkeypatch):
+    inject("a vote is granted to a shorter log", monkeypatch)
+
+
+def first_broken():
+    """Return (seed, property) of the first short run that shows the bug."""
+    for seed in range(5, 60):
+        result = campaign.run(seed, NODES, SECONDS)
+        if not result["ok"] and result["operations"] < 60:
+            return seed, result["violation"]["property"]
+    raise AssertionError("no run shows the bug")
+
+
+def raftnow(*words):
+    commands = rigs.group if words[0] == "shrink" else cli.app
+    return CliRunner().invoke(commands, [str(word) for word in words])
+
+
+def played(text, tmp_path):
+    path = tmp_path / "scenario.txt"
+    path.write_text(text)
+    return Scenario(path).played()
+
+
+@pytest.mark.slow
+def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
+    votes_for_any_log, monkeypatch, tmp_path
+):
+    progress = []
+    seed, broken = first_broken()
+    text = shrink(seed, NODES, SECONDS, LIMIT_S, progress.append)
+    before, after = [int(line.split()[0]) for line in (progress[0], progress[-1])]
+    assert after < before / 2
+    with pytest.raises(ScenarioError, match="broken: " + broken):
+        played(text, tmp_path)
+    monkeypatch.undo()
+    assert played(text, tmp_path).splitlines()[-1].startswith("safe; ")
+
+
+@pytest.mark.slow
+def test_run_with_a_node_exception_is_shrunk_too(monkeypatch):
+    inject("a leadership transfer raises an exception", monkeypatch)
+    text = shrink(first_broken()[0], NODES, SECONDS, LIMIT_S)
+    assert "no node fails" in text and "planted" in text
+    assert len(text.splitlines()) < 30
+
+
+def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
+    path = tmp_path / "scenario.txt"
+    seed, _ = first_broken()
+    options = ("--nodes", NODES, "--seconds", SECONDS, "--limit", 1)
+    done = raftnow("shrink", seed, *options)
+    assert done.exit_code == 0, done.output
+    path.write_text(done.stdout)
+    broken = raftnow("play", path)
+    assert broken.exit_code == 1 and "broken: " in broken.stderr
+
+
+def test_passing_run_is_not_shrunk():
+    with pytest.raises(NotShrunk, match="seed 1 violates no invariant"):
+        shrink(1, NODES, 2)
+    rejected = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
+    assert rejected.exit_code == 1 and "violates no invariant" in rejected.stderr
+
+
+def test_run_with_apps_is_not_shrunk():
+    rejected = raftnow("shrink", 1, "--profile", "api")
+    assert rejected.exit_code == 1 and "cannot be shrunk" in rejected.stderr
+
+
+@pytest.mark.parametrize("words", [("play", "no-such-file"), ("play", ".")])
+def test_a_file_that_cannot_be_read_gives_an_error(words):
+    rejected = raftnow(*words)
+    assert rejected.exit_code == 1 and "cannot read" in rejected.stderr
+
+
+@pytest.mark.parametrize("seed", slow_except([1], range(1, 13)))
+def test_a_transcript_can_be_played_as_a_scenario(seed):
+    """Every action round-trips: running its scenario line transcribes to the same line."""
+    actions = []
+    world, faults = campaign.prepare(seed, seconds=3, transcript=actions)
+    world.run_until(3000)
+    runner = ScenarioRunner()
+    run_line(runner, nodes_line({"seed": seed, **campaign.options_for_seed(seed)}))
+    again = runner.world.transcript = []
+    for at_us, line in actions:
+        runner.world.run_until(at_us / 1000)
+        run_line(runner, line)
+    assert [line for _, line in again] == [line for _, line in actions]

@@ -1,0 +1,480 @@
+"""Stopping, replacing and disabling an app on simulated nodes, in virtual time."""
+
+import gc
+import re
+from datetime import datetime
+from pathlib import Path
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+
+from raftnow.firmware.api import runner
+from raftnow.firmware.api.cluster import count_calls
+from raftnow.firmware.api.runner import Run
+from raftnow.firmware.board.housekeeping import HEALTHY_MS
+from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
+from raftnow.firmware.services.apps import AppManager
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.apps import AppStatus
+from raftnow.raft.message import FIRST_CLIENT_ID
+from raftnow.tools.app.packing import pack
+from raftnow.tools.sim.board.apps import SimulatedPlatform
+from rigs.fuzz.settings_pushes import push_settings, revision_of
+from tests.demo.test_world import LEADER_MS
+from tests.portable.network import make_message
+from tests.portable.testbed import Testbed
+from tests.sim.board.test_apps import runs, shown
+from tests.support import app_endings
+
+EXAMPLES = Path(__file__).parents[3] / "examples"
+IDLE = "async def main(cluster):\n    print('idle')\n"
+RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
+CRASHES_THE_NODE = "async def main(cluster):\n    cluster._replica.raft.tick = None\n"
+CRASHES_THE_RUNNER = """
+import sys
+async def main(cluster):
+    raise type("Odd", (Exception,), {"__str__": lambda self: sys.exit()})
+"""
+LEARNER = 4
+
+
+def push(world, name, source):
+    """Upload an app to the leader and activate it. The other nodes must fetch it by radio."""
+    app = pack(name + ".py", {name: source.encode()})
+    leader = world.run_until_true(world.leader, LEADER_MS)
+    assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
+    apps = world.nodes[leader].apps
+    for offset in range(0, len(app.bundle), APP_CHUNK_MAX):
+        chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
+        chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
+        world.touch(
+            leader,
+            lambda _, p=chunk: world.nodes[leader].receive_app_chunk(
+                make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
+            ),
+        )
+    assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
+    world.touch(leader, lambda _: apps.activate(app.number))
+
+
+def reports(world):
+    """Return the app status that each running node reports to a client."""
+    drivers = [node.driver for node in world.alive()]
+    return [AppStatus.read(driver.replica.find(AppManager).status()) for driver in drivers]
+
+
+def texts(output):
+    return [text for _, text in output]
+
+
+def boots(world):
+    return [node.boots for node in world.nodes.values()]
+
+
+@pytest.mark.parametrize("ending", app_endings.ENDINGS)
+def test_every_finally_runs_when_an_app_ends(ending, slow_chip):
+    statement, report = app_endings.ENDINGS[ending]
+    world, output = runs(app_endings.SOURCE % statement)
+    assert world.run_until_true(lambda: report in str(texts(output)), 10_000), output
+    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
+    assert boots(world) == [1]
+
+
+def test_every_finally_runs_before_the_next_app_starts():
+    world, output = runs(app_endings.SOURCE % "pass")
+    world.run(500)
+    push(world, "idle", IDLE)
+    world.run(2000)
+    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
+    assert texts(output)[-1] == "idle"
+
+
+def test_app_reactivated_while_stopping_starts_again():
+    source = app_endings.SOURCE % "print('started')"
+    world, output = runs(IDLE)
+    for name, text in (("slow", source), ("idle", IDLE), ("slow", source)):
+        push(world, name, text)
+        world.run(100)
+    world.run(2000)
+    assert texts(output).count("started") == 2
+
+
+def test_no_finally_runs_when_the_power_is_cut():
+    world, output = runs(app_endings.SOURCE % "pass")
+    world.run(500)
+    world.kill(1)
+    world.start(1)
+    world.run(500)
+    gc.collect()
+    assert output == []
+
+
+def test_a_finally_block_can_still_write():
+    source = """
+import asyncio
+async def main(cluster):
+    try:
+        await asyncio.sleep(1000)
+    finally:
+        print(await cluster.add(cluster.node.id, 1))
+"""
+    world, output = runs(source, 3)
+    world.run(500)
+    push(world, "idle", IDLE)
+    world.run(5000)
+    assert sorted(texts(output)) == 3 * ["1"] + 3 * ["idle"]
+    assert boots(world) == [1, 1, 1]
+
+
+def test_app_that_lets_an_outage_escape_restarts_without_backoff_or_rollback():
+    world, output = runs(IDLE, 3)
+    source = "async def main(cluster):\n    while True:\n        await cluster.add('n')\n"
+    push(world, "counts", source)
+    assert world.run_until_true(lambda: all(report.running_app for report in reports(world)), 9000)
+    pushed = reports(world)[0].running_app
+    world.partition([[1], [2], [3]])
+    world.run(13_000)
+    assert {text for text in texts(output) if "restarts" in text} == {"counts.py restarts in 1 s"}
+    assert any("line 3: Unavailable: no leader" in text for text in texts(output))
+    world.heal()
+    before = world.stores()[1]["n"]
+    world.run(3000)
+    assert world.stores()[1]["n"] > before + 3
+    assert [(report.running_app, report.app_error) for report in reports(world)] == 3 * [
+        (pushed, "")
+    ]
+
+
+def test_app_that_swallows_cancellation_is_still_replaced():
+    source = """
+import asyncio
+async def main(cluster):
+    while True:
+        try:
+            await cluster.add("count", 1)
+        except:
+            pass
+"""
+    world, output = runs(source)
+    world.run(500)
+    push(world, "idle", IDLE)
+    assert world.run_until_true(lambda: output, 2000) == [(1, "idle")]
+    world.run(100)
+    count = world.stores()[1]["count"]
+    gc.collect()
+    world.run(500)
+    assert world.stores()[1]["count"] == count and boots(world) == [1]
+
+
+CROWD = """
+import asyncio
+async def write(cluster, start):
+    try:
+        await start.wait()
+        while True:
+            try:
+                await cluster.set("key", 1)
+            except Exception:
+                pass
+    finally:
+        print("left")
+async def main(cluster):
+    start = asyncio.Event()
+    for _ in range(%d):
+        asyncio.create_task(write(cluster, start))
+    await asyncio.sleep(0.1)
+    start.set()
+"""
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("seed", range(6))
+def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
+    """They are too many for an imaginary heap at once, or once they call."""
+    random = Random(seed)
+    room = random.randrange(8, 40)
+    tasks = random.randrange(room * 3 // 4, room) if seed % 2 else random.randrange(2 * room, 200)
+    lowest = []
+
+    def free_memory(platform):
+        run = platform._runner.run
+        started, calls = (len(run._tasks), count_calls(run.cluster)) if run else (0, 0)
+        free_bytes = 500 * (room - calls) - 260 * started
+        lowest.append(free_bytes - 160 * max(0, started - 10))  # after cancelling them
+        return free_bytes
+
+    monkeypatch.setattr(SimulatedPlatform, "free_memory", free_memory)
+    world, output = runs(CROWD % tasks)
+    assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
+    assert re.search(r"line \d+ ran out of memory and was stopped", reports(world)[0].error)
+    assert min(lowest) >= -500 and boots(world) == [1]
+    gc.collect()  # the task that was refused
+
+
+@pytest.mark.parametrize("busy", ["time.sleep_us(20_000_000)", "while True: pass"])
+@pytest.mark.parametrize(
+    "handler, report, starts",
+    [
+        ("pass", "for too long and could not be stopped", 2),
+        ("await asyncio.sleep(0.1)", "blocked this node for too long and was stopped", 1),
+    ],
+)
+def test_app_that_catches_interrupts_is_stopped(busy, handler, report, starts, slow_chip):
+    source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
+    world, output = runs(source + "    try:\n      %s\n    except:\n      %s\n" % (busy, handler))
+    assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
+    assert report in reports(world)[0].error and boots(world) == [starts]
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "raise KeyboardInterrupt",
+        "raise BaseException",
+        "raise ValueError('\\ud800')",
+        "raise ValueError('two\\nlines')",
+        "raise type('Odd', (Exception,), {'__str__': lambda self: 1 / 0})",
+    ],
+)
+def test_any_exception_is_reported_and_the_node_stays_up(statement):
+    world, _ = runs("async def main(cluster):\n    " + statement)
+    world.run(500)
+    (report,) = reports(world)
+    assert report.error.startswith("app.py") and not report.failed and boots(world) == [1]
+
+
+@pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
+def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
+    world, output = runs(source, 3)
+    world.run(5000)
+    assert boots(world) == [3, 3, 3]
+    assert ["app.py is disabled" in report.error for report in reports(world)] == 3 * [True]
+    push(world, "idle", IDLE)
+    world.run(5000)
+    assert texts(output).count("idle") == 3 and boots(world) == [3, 3, 3]
+    assert [(report.name, report.app_error) for report in reports(world)] == 3 * [("idle.py", "")]
+
+
+def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
+    monkeypatch.setattr(runner, "_PAUSE_MS", 20_000)
+    world, _ = runs(CRASHES_THE_NODE)
+    world.run(20_000)
+    assert boots(world) == [3]
+    world.run(5000)
+    assert boots(world) == [5] and "app.py is disabled" in reports(world)[0].error
+
+
+def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled():
+    world, output = runs(RESETS)
+    world.run(20_000)
+    pauses = [text for text in texts(output) if "restarts in" in text]
+    assert pauses == ["app.py restarts in %d s" % seconds for seconds in (1, 2, 4, 8, 16)]
+    assert reports(world)[0].error == "app.py has called machine.reset"
+    world.kill(1, 0.1)
+    assert world.run_until_true(lambda: boots(world) == [8], 1000), "a power cut ends the pause"
+
+
+@pytest.mark.parametrize("statement", ["machine.reset()", "time.sleep_us(20_000_000)"])
+def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
+    world, output = runs(IDLE, 3)
+    source = "import machine, time\nasync def main(cluster):\n    " + statement
+    world.push(pack("bad.py", {"bad": source.encode()}).bundle)
+    world.run(1000)
+    output.clear()
+    assert world.run_until_true(lambda: texts(output).count("idle") == 3, 12_000), output
+
+
+def test_crashes_far_apart_do_not_disable_the_app():
+    world, output = runs(IDLE)
+    for _ in range(2):
+        world.run(HEALTHY_MS + 1000)
+        world.nodes[1].driver.step = None
+    world.run(1000)
+    assert texts(output).count("idle") == 3
+
+
+def test_a_node_that_restarts_is_not_shown_as_switched_off():
+    world, _ = runs(RESETS)
+    assert world.run_until_true(lambda: not world.alive(), 100)
+    assert world.parts() == {1: []}
+    world.kill(1)
+    assert world.parts() == {1: None}
+
+
+def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
+    world, _ = runs("async def main(cluster):\n    raise ValueError('old' * 99)\n", 3)
+    push(world, "new", "async def main(cluster):\n    raise ValueError('new' * 99)\n")
+    world.run(10_000)
+    reported = [report for report in reports(world) if report.failed]
+    assert len(reported) >= 2
+    for report in reported:
+        assert report.failed.startswith("new.py line 2: ValueError: newnew")
+        assert report.error.startswith("app.py line 2: ValueError: old")
+        assert report.failed in report.app_error and report.error in report.app_error
+
+
+def test_a_learner_sleeps_and_keeps_its_rtc_memory():
+    source = """
+import machine
+async def main(cluster):
+    if cluster.node.id == 4:
+        memory = machine.RTC().memory()
+        print(len(memory))
+        machine.RTC().memory(memory + b"x")
+        machine.deepsleep(5000)
+"""
+    world, output = runs(source, 3)
+    world.join(LEARNER)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
+    world.run(4900)
+    assert texts(output) == ["0"]
+    world.run(1000)
+    _, notice, second = texts(output)
+    assert second == "1" and notice.endswith("and then slept for 5 s")
+
+
+def test_standard_streams_are_the_output_of_the_node(capsys):
+    """The library `logging` writes to them."""
+    source = """
+import sys
+async def main(cluster):
+    sys.stdout.write("one, ")
+    sys.stderr.write("two\\nthree\\n")
+"""
+    world, output = runs(source)
+    world.run(500)
+    assert texts(output) == ["one, two", "three"] and capsys.readouterr() == ("", "")
+
+
+def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
+    source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep(5000)\n"
+    world, output = runs(source, 3)
+    world.join(LEARNER)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
+    push(world, "idle", IDLE + 100 * "# several chunks\n")
+    assert world.run_until_true(lambda: (LEARNER, "idle") in output, 15_000)
+
+
+GIVES_UP = """
+import asyncio, machine
+async def main(cluster):
+    if cluster.node.id == 4:
+        try:
+            await asyncio.wait_for(cluster.add("wakes", 1), 1)
+        except asyncio.TimeoutError:
+            pass
+        machine.deepsleep(1000)
+"""
+
+
+def with_a_sleeper():
+    world, _ = runs(GIVES_UP, 3)
+    world.join(LEARNER)
+    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
+    return world, world.nodes[LEARNER]
+
+
+def test_each_wake_up_continues_the_search_for_the_channel():
+    world, sleeper = with_a_sleeper()
+    world.partition([[1, 2, 3], [LEARNER]])
+    visited, boots = set(), sleeper.boots
+    world.run_until_true(lambda: visited.add(sleeper.channel) or sleeper.boots > boots + 5, 40_000)
+    assert len(visited) == 13
+
+
+def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
+    world, sleeper = with_a_sleeper()
+    world.configure(LEARNER, ["vote=false"])
+    world.partition([[1, 2, 3], [LEARNER]])
+    assert world.run_until_true(lambda: sleeper.alive, 5000)
+    visited = set()
+    world.run_until_true(lambda: visited.add(sleeper.channel) or not sleeper.alive, 10_000)
+    assert len(visited) == 13
+
+
+def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sleeps():
+    world, sleeper = with_a_sleeper()
+    world.partition([[1, 2, 3], [LEARNER]])
+    assert world.run_until_true(lambda: sleeper.alive, 5000)
+    assert world.run_until_true(lambda: not sleeper.alive, 3100)
+
+
+@pytest.mark.slow
+def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
+    world, sleeper = with_a_sleeper()
+    world.kill(LEARNER)
+    push_settings(world, 1)
+    world.run(15_000)
+    world.start(LEARNER)
+    assert world.run_until_true(lambda: sleeper.config.pushed, 10_000)
+    for node_id in 1, 2, 3:
+        world.kill(node_id, 40)
+    world.run(60_000)
+    assert [revision_of(node) for node in world.nodes.values()] == [1] * 4
+
+
+def test_invalid_sleep_time_is_reported_as_an_app_error():
+    source = "import machine\nasync def main(c):\n    if c.node.id == 4: machine.deepsleep('1 s')\n"
+    world, _ = runs(source, 3)
+    world.join(LEARNER)
+    world.run(5000)
+    assert reports(world)[-1].error.startswith("app.py line 3: TypeError")
+    assert boots(world) == [1, 1, 1, 1]
+
+
+def is_on(part):
+    return bool(part.get("level")) or any(map(any, part.get("colours", ())))
+
+
+OUTPUT_EXAMPLES = [
+    path.stem
+    for path in sorted(EXAMPLES.glob("*.py"))
+    if any(word in path.read_text() for word in ("Pin.OUT", "PWM(", "NeoPixel("))
+]
+
+
+@pytest.mark.parametrize("name", OUTPUT_EXAMPLES)
+def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
+    source = (EXAMPLES / (name + ".py")).read_text()
+    world, _ = runs(source.replace('"fan"', '"node1"'))  # the only node runs the greenhouse's fan
+    world.propose(1, set_command("temp/node1", 35.5))  # too warm for the greenhouse
+    world.run(1500)
+    world.set_time(int(datetime(2026, 6, 1, 6).timestamp()))  # for the irrigation
+    world.set_input(1, 34, 1)  # the knob of the thermostat
+    world.set_input(1, 0, 1)  # the button of the lamp and of the quiz buzzer
+    chip = world.nodes[1].platform.chip
+    # The push only takes milliseconds, so a blinking output is still on when it completes.
+    assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
+    push(world, "idle", IDLE)
+    world.run(1000)
+    assert shown(world) == {1: None} and not any(map(is_on, chip.parts.values()))
+
+
+def test_node_stays_in_safe_mode_after_three_crashes_in_a_row():
+    world, output = runs("async def main(cluster): pass")
+    for _ in range(3):
+        assert world.run_until_true(world.alive, 1000)
+        world.reset_after_crash(1, "after an error")
+    assert not world.run_until_true(world.alive, 2000) and "safe mode" in texts(output)[-1]
+
+
+def test_starting_a_task_does_not_examine_all_others():
+    testbed, task = Testbed(), Mock(**{"done.return_value": False})
+    testbed.boot(1)
+    platform = Mock(create_task=lambda coroutine: coroutine.close() or task)
+    platform.free_memory.return_value, platform.is_heap_full.return_value = 1 << 20, False
+    run = Run(testbed[1].driver.replica, platform)
+    for _ in range(200):
+        run.create_task(Mock())
+    assert task.done.call_count < 200 * 12
+
+
+def test_app_that_is_being_replaced_is_polled_although_it_has_not_failed():
+    """Otherwise a board would wait a long pause before each of the cancellations that stop it."""
+    testbed = Testbed()
+    testbed.boot(1)
+    run = Run(testbed[1].driver.replica, None)
+    assert not run.needs_polling()
+    run.wind_down(0)
+    assert run.needs_polling()

@@ -1,0 +1,90 @@
+"""I2C, SPI and UART on a simulated node, and the SSD1306 display."""
+
+import errno
+import io
+
+import pytest
+
+from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.fake_chip import FakeChip, Modules
+
+ADDRESS = 0x3C
+ON = b"\x8d\x14\xaf\xa1\xc8"  # charge pump, display, and the upright orientation
+CORNER = b"\x40\x01\x02"  # data: the pixels (0, 0) and (1, 1)
+
+
+@pytest.fixture
+def chip():
+    return FakeChip(bytes(6), Circuit(), io.BytesIO(), lambda: 0, lambda ms, call: None)
+
+
+@pytest.fixture
+def machine(chip):
+    return Modules(chip, {}, print).load("machine")
+
+
+def lit(chip):
+    [part] = chip.parts.values()
+    rows = [int(row, 16) for row in part["rows"]]
+    return {(x, y) for y, row in enumerate(rows) for x in range(128) if row >> 127 - x & 1}
+
+
+ALL = {(x, y) for x in range(128) for y in range(64)}
+
+
+@pytest.mark.parametrize(
+    ("commands", "pixels"),
+    [
+        (b"", {(0, 0), (1, 1)}),
+        (b"\xae", set()),
+        (b"\x8d\x10", set()),
+        (b"\xa5", ALL),
+        (b"\xa7", ALL - {(0, 0), (1, 1)}),
+        (b"\xa0\xc0", {(127, 63), (126, 62)}),
+        (b"\xa8\x1f\xc0", {(0, 31), (1, 30)}),
+        (b"\x41", {(0, 63), (1, 0)}),
+        (b"\xd3\x01", {(0, 63), (1, 0)}),
+        (b"\x81\xae\x26\xae\xae\xae\xae\xae\xae", {(0, 0), (1, 1)}),  # arguments, not commands
+        (b"\xb2\x0f\x17", {(127, 16), (0, 17)}),  # page addressing stays in its page
+        (b"\x20\x00\x21\x05\x05\x22\x01\x02", {(5, 8), (5, 17)}),  # horizontal, one column
+        (b"\x20\x01\x21\x05\x09\x22\x01\x02", {(5, 8), (5, 17)}),  # vertical
+        (b"\x20\x01\x21\x05\x09\x22\x01\x01", {(5, 8), (6, 9)}),
+    ],
+)
+@pytest.mark.parametrize("is_one_transfer", [True, False])
+def test_display_follows_its_commands(chip, machine, commands, pixels, is_one_transfer):
+    i2c = machine.SoftI2C(machine.Pin(22), machine.Pin(21))
+    if is_one_transfer:
+        i2c.writeto_mem(ADDRESS, 0, ON + commands)
+    else:  # as the driver of micropython-lib does
+        for byte in ON + commands:
+            i2c.writeto(ADDRESS, bytes([0x80, byte]))
+    assert i2c.writevto(ADDRESS, [CORNER[:1], bytearray(CORNER[1:])]) == 3
+    assert lit(chip) == pixels
+
+
+def test_only_the_display_answers_on_i2c(chip, machine):
+    i2c = machine.I2C(0)
+    assert i2c.scan() == [ADDRESS] and not chip.parts
+    with pytest.raises(OSError, match="ENODEV") as caught:
+        i2c.readfrom_mem(0x76, 0xD0, 1)
+    assert caught.value.errno == errno.ENODEV
+
+
+def test_transfers_block_the_node_while_their_bits_are_on_the_wire(chip, machine):
+    def blocked_ms(call, *arguments):
+        chip.held_us = 0
+        return call(*arguments), round(chip.held_us / 1000)
+
+    assert blocked_ms(machine.I2C(1, freq=100_000).writeto, ADDRESS, bytes(999)) == (999, 90)
+    assert blocked_ms(machine.SPI(1, baudrate=80_000).read, 100) == (bytes(100), 10)
+    uart = machine.UART(1, 10_000, tx=17, rx=16, timeout=7)
+    assert blocked_ms(uart.readline) == (None, 7)
+    assert blocked_ms(uart.write, "fits") == (4, 0) and not uart.txdone()
+    assert blocked_ms(uart.write, bytes(400)) == (400, 20)
+
+
+@pytest.mark.parametrize(("bus", "number"), [("I2C", 2), ("SPI", 0), ("UART", 3)])
+def test_a_bus_that_the_chip_lacks_is_rejected(machine, bus, number):
+    with pytest.raises(ValueError, match="exist"):
+        getattr(machine, bus)(number)

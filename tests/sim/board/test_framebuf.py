@@ -1,0 +1,102 @@
+"""The `framebuf` of simulated nodes, compared with MicroPython's on random drawings."""
+
+import subprocess
+from array import array
+from random import Random
+
+import pytest
+
+from raftnow.tools.sim.board import framebuf
+from rigs.interpreter import micropython
+
+FORMATS = ("MONO_VLSB", "MONO_HLSB", "MONO_HMSB", "GS2_HMSB", "GS4_HMSB", "GS8", "RGB565")
+PRELUDE = """
+def new(size, *layout):
+    global data, fb
+    data = bytearray([at * 37 & 255 for at in range(size)])
+    fb = framebuf.FrameBuffer(data, *layout)
+
+def smallest(*layout):
+    low, high = 0, 1024
+    while low < high:
+        middle = (low + high) // 2
+        try:
+            new(middle, *layout)
+            high = middle
+        except ValueError:
+            low = middle + 1
+    new(low, *layout)
+
+def run(line):
+    try:
+        return "%r %s" % (eval(line), data.hex())
+    except (TypeError, ValueError) as error:
+        return type(error).__name__
+"""
+FIXED = [
+    "new(1024, 1024, 8, framebuf.MVLSB)",
+    "fb.fill(0)",
+    "fb.text(''.join([chr(c) for c in range(1, 128)]), 0, 0)",
+    "fb.text(21, 0, 0)",
+    "fb.text('a', 0.5, 0)",
+    "fb.pixel(1.0, 1)",
+    "fb.line(0, 0, 2.5, 1, 1)",
+    "fb.fill(c=1)",
+    "fb.poly(0, 0, [0, 0, 1, 1], 1)",
+    "framebuf.FrameBuffer(bytes(8), 8, 8, 0)",
+    "framebuf.FrameBuffer(data, 8, 8, 7)",
+    "framebuf.FrameBuffer(data, 0, 8, 0)",
+    "framebuf.FrameBuffer(data, 8, 8, 0, 7)",
+    "framebuf.FrameBuffer1(data, 8, 8).fill(1)",
+]
+
+
+def drawing(random, format):
+    """Yield expressions that create a frame buffer and call each of its methods."""
+
+    def numbers(count, low=-6, high=24):
+        return [random.randint(low, high) for _ in range(count)]
+
+    def bitmap(width, height, format):
+        layout = "%r), %d, %d, %d" % (random.randbytes(2 * width * height), width, height, format)
+        return random.choice(["(bytes(%s)", "framebuf.FrameBuffer(bytearray(%s)"]) % layout
+
+    width, height = (random.choice([8, 16, random.randint(1, 20)]) for _ in "wh")
+    stride = width + random.choice([0, 0, 1, 5])
+    yield "smallest(%d, %d, framebuf.%s, %d)" % (width, height, format, stride)
+    for _ in range(3):
+        c, f = random.choice([0, 1, 2, -1, random.getrandbits(17)]), random.random() < 0.5
+        corners = "array('h', %r)" % numbers(random.randrange(12), -8, 16)
+        palette = random.choice([None, bitmap(16, 1, framebuf.RGB565)])
+        source = bitmap(*numbers(2, 1, 9), random.choice([0, 2, 3, 4, 5] if palette else range(7)))
+        calls = [
+            ("fill", c),
+            ("pixel", *numbers(2)),
+            ("pixel", *numbers(2), c),
+            ("hline", *numbers(3), c),
+            ("vline", *numbers(3), c),
+            ("line", *numbers(4), c),
+            ("rect", *numbers(4), c, f),
+            ("fill_rect", *numbers(4), c),
+            ("ellipse", *numbers(2), *numbers(2, 0, 12), c, f, random.choice([15, *range(16)])),
+            ("poly", *numbers(2, 0, 8), corners, c, f),
+            ("text", ascii("".join(random.choices("Ag~ \n°", k=2))), *numbers(2), c),
+            ("scroll", *numbers(2, -9, 9)),
+            ("blit", source, *numbers(2), random.randint(-1, 1), palette),
+        ]
+        for name, *arguments in random.sample(calls, len(calls)):
+            yield "fb.%s(%s)" % (name, ", ".join(map(str, arguments)))
+
+
+@pytest.mark.needs("micropython")
+def test_framebuf_draws_the_same_bytes_as_micropython(tmp_path, drawings=10):
+    random = Random(1)
+    lines = FIXED + [line for format in drawings * FORMATS for line in drawing(random, format)]
+    (tmp_path / "lines.txt").write_text("\n".join(lines))
+    program = "import framebuf\nfrom array import array\n" + PRELUDE
+    program += "for line in open('lines.txt'): print(run(line))"
+    output = subprocess.check_output(micropython("-c", program), cwd=tmp_path, text=True)
+    ours = {"framebuf": framebuf, "array": array}
+    exec(PRELUDE, ours)
+    for line, expected in zip(lines, output.splitlines(), strict=True):
+        assert ours["run"](line) == expected, line

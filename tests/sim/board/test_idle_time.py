@@ -1,0 +1,75 @@
+"""The simulation skips the steps in which an app is idle. No app can tell."""
+
+import pytest
+
+from raftnow.testing import Simulation
+from raftnow.tools.demo.world import AppWorld
+from raftnow.tools.sim.board.apps import SimulatedPlatform
+
+# Each task waits in another way, and prints when it wakes.
+APP = """
+import asyncio, random, time
+from machine import Pin, Timer
+from raftnow import Indeterminate, LockLost, Unavailable
+
+def note(*what):
+    print(time.ticks_ms(), *what)
+
+async def watch(cluster):
+    async for key, value in cluster.watch("n"):
+        note("sees", value)
+
+async def main(cluster):
+    asyncio.create_task(watch(cluster))
+    Pin(0, Pin.IN, Pin.PULL_UP).irq(lambda pin: note("edge"))
+    Timer(0).init(period=730, callback=lambda timer: note("timer"))
+    while True:
+        await asyncio.sleep(random.uniform(0, 2))
+        try:
+            kind = random.randrange(4)
+            if kind == 0:
+                note("adds", await cluster.add("n", 1))
+            elif kind == 1:
+                note("reads", await cluster.get("n"))
+            elif kind == 2:
+                time.sleep_ms(120)
+            else:
+                async with cluster.lock("l", ttl=1) as lock:
+                    note("holds", lock.token)
+                    await asyncio.sleep(0.6)
+        except (Indeterminate, LockLost, Unavailable) as error:
+            note(type(error).__name__)
+"""
+
+
+def outputs(app, seed: int) -> list[list[str]]:
+    with Simulation(app, nodes=3, seed=seed) as sim:
+        sim.run(seconds=3)
+        sim.nodes[0].click(0)
+        sim.chaos(seconds=5)
+        sim.run(seconds=2)
+        return [node.output for node in sim.nodes]
+
+
+@pytest.mark.parametrize("seed", [10, 12, 19])
+def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(tmp_path, monkeypatch, seed):
+    app = tmp_path / "app.py"
+    app.write_text(APP)
+    # After any step, a node pauses for this long, which could delay a frame and so change its fate.
+    monkeypatch.setattr("raftnow.tools.sim.world._AGAIN_US", 1)
+    skipping = outputs(app, seed)
+    monkeypatch.setattr(AppWorld, "_is_idle", lambda self, node: False)
+    assert skipping == outputs(app, seed)
+    assert all(len(lines) > 5 for lines in skipping)
+
+
+def test_app_that_wakes_once_a_second_is_stepped_only_a_few_times_a_second(tmp_path, monkeypatch):
+    app = tmp_path / "app.py"
+    app.write_text("import asyncio\nasync def main(cluster):\n while 1: await asyncio.sleep(1)\n")
+    steps, step = [], SimulatedPlatform.step
+    monkeypatch.setattr(SimulatedPlatform, "step", lambda *both: steps.append(step(*both)))
+    with Simulation(app, nodes=3) as sim:
+        sim.run(seconds=2)
+        steps.clear()
+        sim.run(seconds=2)
+    assert len(steps) <= 3 * 2 * 6

@@ -1,0 +1,199 @@
+"""Apps that sleep or block on simulated nodes. tests/virtual/test_sleeping.py has the boards."""
+
+import itertools
+
+import pytest
+from typer.testing import CliRunner
+
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.app.packing import pack
+from raftnow.tools.cli import main as cli
+from raftnow.tools.sim.board import apps
+from rigs import lock_apps
+from rigs.bench.sleeping import SLEEPS, measure
+from tests.sim.board.test_app_life_cycle import IDLE, boots, push, reports, texts
+from tests.sim.board.test_apps import runs
+from tests.sim.board.test_leaving import Pumps
+from tests.support import app_endings, sleeping_apps
+from tests.support.demo_cluster import DemoCluster
+
+ADVICE = "look for a slow call, or a loop without await"
+BLOCKS = """
+import asyncio, time
+async def main(cluster):
+    while True:
+        await asyncio.sleep(%s)
+        if %s:
+            time.sleep_us(%d_000)
+"""
+
+
+@pytest.mark.parametrize("sleep_ms", SLEEPS)
+def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
+    row = measure(sleep_ms, seconds=6)
+    assert (row["elections"], row["locks_lost"]) == (0, 0) and row["longest_gap"] <= 130
+
+
+def test_the_usual_ds18b20_recipe_runs_unchanged():
+    world, output = runs(sleeping_apps.DS18B20, 3)
+    term = world.nodes[1].raft.term
+    world.run(2000)
+    assert texts(output).count("21.0") == 6 and world.nodes[1].raft.term == term
+
+
+def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler():
+    world, output = runs(sleeping_apps.SPELLINGS)
+    world.run(3000)
+    assert texts(output) == sleeping_apps.SPELLINGS_OUTPUT, texts(output)
+
+
+@pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
+def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
+    world = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
+    world.run(500)
+    world.cut_off()
+    assert world.run_until_true(lambda: not world.on(), 3000)
+    left_ms = world.now_ms
+    world.await_next_holder()
+    assert world.now_ms - left_ms >= 300 and "restarts by force" not in world.lines
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        sleeping_apps.MEASURES_WHILE_LEAVING,
+        *[sleeping_apps.KEEPS_MEASURING % ms for ms in range(400, 560, 20)],
+    ],
+    ids=itertools.count(),
+)
+def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps(source):
+    world = Pumps(source)
+    world.cut_off()
+    world.await_next_holder()
+    assert "restarts by force" not in world.lines
+
+
+def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
+    def leaves_after_ms(work: str) -> float:
+        world = Pumps(lock_apps.source("careful").replace("await forever()", work))
+        world.cut_off()
+        began_ms = world.now_ms
+        assert world.run_until_true(lambda: not world.on(), 3000)
+        return world.now_ms - began_ms
+
+    assert leaves_after_ms("time.sleep(100)") <= leaves_after_ms("await forever()") + apps.STEP_MS
+
+
+def test_every_finally_runs_when_an_app_is_replaced_during_a_sleep():
+    world, output = runs(app_endings.SOURCE % "while True: time.sleep(1)")
+    world.run(500)
+    push(world, "idle", IDLE)
+    world.run(2000)
+    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
+    assert texts(output)[-1] == "idle" and boots(world) == [1]
+
+
+def test_app_that_never_yields_is_replaced(slow_chip):
+    world, output = runs("async def main(cluster):\n    while True: pass", 3)
+    assert world.run_until_true(lambda: len(output) == 6, 10_000)
+    push(world, "idle", IDLE)
+    assert world.run_until_true(lambda: texts(output).count("idle") == 3, 5000)
+
+
+@pytest.mark.parametrize("work", ["pass", "time.sleep(1)"])
+def test_holders_that_never_await_are_replaced(slow_chip, work):
+    world, output = runs(sleeping_apps.EACH_HOLDS_A_LOCK % work, 3)
+    assert world.run_until_true(lambda: texts(output).count("HOLDS") >= 3, 10_000)
+    world.push(pack("idle.py", {"idle": IDLE.encode()}).bundle)
+    assert world.run_until_true(lambda: texts(output).count("idle") == 3, 20_000), output
+    assert not any(node.outputs.get(lock_apps.OUTPUT, {}).get("level") for node in world.alive())
+
+
+@pytest.mark.parametrize(
+    "delays, wait_s",
+    [((0.5, 3.9, 2.8), 3.4), ((0.7, 1.7, 2.6), 0.4), ((1.3, 4.8, 1.8), 18.4)],
+    ids=["while it reads the members", "while it activates", "a new leader lacks the app"],
+)
+def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
+    monkeypatch.setattr(Link, "is_simulated", True)
+    (tmp_path / "idle.py").write_text(IDLE)
+    source = BLOCKS % ("%r[cluster.node.id - 1]" % (delays,), True, 20_000)
+    with DemoCluster(3) as cluster:
+        cluster.world.own_app = {"app": source.encode()}
+        cluster.sleep(wait_s)
+        words = ["app", "push", str(tmp_path / "idle.py"), "--cluster", str(cluster.cluster.path)]
+        done = CliRunner().invoke(cli.app, words)
+        assert done.exit_code == 0, done.exception
+
+
+def test_app_that_sleeps_in_a_bare_except_is_replaced():
+    world, output = runs(sleeping_apps.BARE_EXCEPT)
+    world.run(500)
+    push(world, "idle", IDLE)
+    assert world.run_until_true(lambda: "idle" in texts(output), 5000), output
+
+
+def test_finally_block_may_sleep_after_machine_reset():
+    world = Pumps(
+        lock_apps.source("resets").replace("  pump.off()", "  time.sleep(0.3); pump.off()")
+    )
+    world.await_next_holder()
+
+
+def test_power_cut_during_a_sleep_runs_no_finally():
+    world, output = runs(app_endings.SOURCE % "time.sleep(100)")
+    world.run(500)
+    world.kill(1)
+    assert output == []
+
+
+def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
+    monkeypatch.setattr(apps, "HAS_THREADS", False)
+    world, output = runs("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
+    world.run(100)
+    assert texts(output) == ["app.py line 3 blocked this node for 750 ms: " + ADVICE]
+
+
+def test_app_may_block_for_seconds_while_the_cluster_goes_on():
+    world, output = runs(BLOCKS % (3, "cluster.node.id == 1", 5000), 3)
+    world.run(5000)
+    assert world.leader() in (2, 3)
+    world.run(12_000)
+    assert "stopped" not in str(output) and boots(world) == [1, 1, 1]
+    errors = [report.error for report in reports(world)]
+    assert errors == ["app.py line 7 blocked this node for 5000 ms: " + ADVICE, "", ""]
+
+
+@pytest.mark.parametrize("seconds", [1, 5])
+def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
+    work = "while True: await asyncio.sleep(2); time.sleep_us(%d_000_000)" % seconds
+    world = Pumps(lock_apps.source("careful", 2 * seconds + 1).replace("await forever()", work))
+    world.run(2000 * (2 + seconds))
+    assert world.on() == [world.first] and all("blocked this node" in line for line in world.lines)
+
+
+def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():
+    world, output = runs(BLOCKS % (0.01, True, 3000))
+    world.run(10_000)
+    assert "app.py line 7 blocked this node for too long and was stopped" in str(output)
+
+
+@pytest.mark.parametrize(
+    "condition, changes",
+    [("cluster.node.id == {leader}", 1), ("True", 0), ("cluster.leader == cluster.node", 2)],
+    ids=["only its app", "every app", "the app of any leader"],
+)
+def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, changes):
+    world, _ = runs(IDLE, 3)
+    leader = world.leader()
+    term = world.nodes[leader].raft.term
+    source = BLOCKS % (0.5, condition.format(leader=leader), 100)  # too short for an election
+    world.own_app = {"app": source.encode()}
+    world.run(8000)
+    assert world.nodes[leader].raft.term - term == changes
+
+
+def test_sleep_ms_rejects_a_float_as_a_board_does():
+    world, output = runs(sleeping_apps.FLOAT)
+    world.run(1000)
+    assert texts(output) == ["REJECTED", "ENDS"]

@@ -1,0 +1,110 @@
+"""The simulator's checker: each property can fail, and a violation can be reproduced."""
+
+import re
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import (
+    COMMITTED,
+    LEASE,
+)
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.checks import invariants
+from raftnow.tools.sim.checks.histories import LINEARIZABILITY, check_linearizability
+from raftnow.tools.sim.checks.invariants import Checks, Violation
+from raftnow.tools.sim.world import World
+from rigs.fuzz import api_runs, campaign, expiry_runs, output_runs, settings_pushes
+from rigs.fuzz.campaign import fuzz
+from rigs.mutants.campaign import catalogue
+from rigs.mutants.killers import Killer
+from tests.sim.test_sim import led, printed, write
+from tests.support.broken import inject
+
+
+def test_each_property_is_the_killer_of_a_mutant():
+    """`make mutants` then shows that each check can fail."""
+    modules = invariants, api_runs, expiry_runs, output_runs, settings_pushes
+    tables = "".join(module.__doc__ for module in modules)
+    documented = set(re.findall(r"^    (\S+(?: \S+)*)  ", tables, re.MULTILINE))
+    killers = [Killer.parse(killer) for mutant in catalogue() for killer in mutant.killers]
+    assert {killer.violates for killer in killers if killer.violates} == documented
+
+
+def isolated_leader(seed, drift_ppm):
+    """Make lease reads on an isolated leader while the others elect a new one and write."""
+    world = led(seed, 3, drift_ppm=drift_ppm)
+    leader = world.leader()
+    others = [node_id for node_id in world.nodes if node_id != leader]
+    for value in range(4):  # their acks renew the lease
+        write(world, leader, 1, value)
+    world.partition([[leader], others])
+    for _ in range(80):
+        world.propose(others[0], set_command(0, 1))
+        world.read(leader, LEASE)
+        world.run(10)
+    return world
+
+
+@pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.slow
+def test_lease_expires_in_time_with_bounded_clock_drift(seed):
+    """Two clocks differ in rate by at most 2 %, the `drift_percent` setting."""
+    assert isolated_leader(seed, 10_000).checks.counts["reads"] > 0
+
+
+def test_caught_clock_drift_beyond_the_bound():
+    """A leader whose clock is far too slow uses its lease after the lease grants have expired."""
+    with pytest.raises(Violation) as violation:
+        for seed in range(1, 61):
+            isolated_leader(seed, 600_000)
+    assert violation.value.property == "linearizable reads"
+
+
+@pytest.mark.slow
+def test_caught_by_the_linearizability_check_alone(monkeypatch):
+    """The client history reveals the same bug, without inspecting the nodes."""
+    monkeypatch.setattr(Checks, "read_ends", lambda *_: None)
+    with pytest.raises(Violation) as violation:
+        for seed in range(1, 61):
+            check_linearizability(isolated_leader(seed, 600_000))
+    assert violation.value.property == LINEARIZABILITY
+    assert "lease read" in violation.value.facts
+
+
+@pytest.mark.real_time
+def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
+    inject("no node campaigns", monkeypatch)
+    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # threads see the injected bug
+    fuzzed = fuzz(1, 0, 2, first_seed=7)
+    assert not fuzzed["ok"] and fuzzed["violation"]["seed"] == 7
+    assert fuzzed["violation"]["property"] == "liveness"
+    assert fuzzed["violation"]["replay"] in capsys.readouterr().err
+    make, *arguments = fuzzed["violation"]["replay"].split()
+    recipe = subprocess.check_output([make, "--dry-run", *arguments], cwd=ROOT, text=True)
+    words = recipe.rpartition("-m rigs ")[2].partition("\n")[0].split()
+    assert printed(1, *words)["violation"] == fuzzed["violation"]
+
+
+@pytest.mark.parametrize("seed", (1, 2, 3))
+@pytest.mark.slow
+def test_leader_stalled_for_500_ms_serves_no_stale_read(seed):
+    """As in a garbage collection or flash erase. The checker would catch any stale read."""
+    world = World(seed, 5)
+    changes = 0
+    for number in range(10):
+        assert world.run_until_true(world.leader, 5000)
+        world.run(300)
+        stalled = world.leader() or 1
+        world.stall(stalled, 500)
+        readings = []
+        for step in range(12):  # during the stall, at its end, and after it
+            world.propose(stalled % 5 + 1, set_command(0, 12 * number + step))
+            readings.append(world.read(stalled, LEASE))
+            world.run(60)
+        world.run(500)
+        assert any(reading.code == COMMITTED for reading in readings)
+        changes += world.leader() != stalled
+    assert changes >= 5, "500 ms are longer than any election timeout"

@@ -1,0 +1,126 @@
+"""The linearizability checker accepts correct histories, and names what is wrong with others."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from raftnow.firmware.store.kvstore import KeyValueStore, add_command, cas_command, set_command
+from raftnow.firmware.store.results import FULL, MISMATCH
+from raftnow.host_ui.client.store_text import contents
+from raftnow.raft.message import BUSY, COMMITTED, INDETERMINATE, STALE
+from raftnow.tools.sim.checks.linearizability import (
+    Applied,
+    NotLinearizable,
+    OperationHistory,
+    Read,
+    Write,
+    check,
+    execute,
+)
+from raftnow.tools.sim.workload import Workload
+
+A1, A2, B1, ADD = (
+    set_command("a", 1),
+    set_command("a", 2),
+    set_command("ab", 1),
+    add_command("a", 1),
+)
+
+
+def write(command, called, applied, returned, code=COMMITTED, **more):
+    """Return a write, and its application at each of the times `applied` (also the log index)."""
+    code = INDETERMINATE if returned is None else code
+    times = {"called_us": called, "returned_us": returned, "index": min(applied, default=0)}
+    asked = Write(client="w", command=command, code=code, **times, **more)
+    return [asked, *(Applied(at, at, command) for at in applied)]
+
+
+def read(called, returned, values, **more):
+    more = {"prefix": "a"} | more
+    return [Read(client="r", called_us=called, returned_us=returned, values=values, **more)]
+
+
+def stale(called, returned, values, boot=(1, 1)):
+    return read(called, returned, values, level=STALE, boot=boot)
+
+
+def history(events):
+    def those(kind):
+        return [event for event in events if isinstance(event, kind)]
+
+    return OperationHistory(
+        sorted(those(Applied), key=lambda one: one.at_us), those(Write), those(Read)
+    )
+
+
+SET = write(A1, 10, [15], 20)
+BOTH = SET + write(B1, 10, [18], 20)
+GOOD = {
+    "nothing": [],
+    "a concurrent read sees either value": SET + read(11, 16, {}) + read(12, 16, {"a": 1}),
+    "an indeterminate write appears late": write(A1, 10, [50], None) + read(60, 70, {"a": 1}),
+    "an indeterminate write never appears": write(A1, 10, [], None) + read(60, 70, {}),
+    "a rejected write never appears": write(A1, 10, [], 20, BUSY) + read(60, 70, {}),
+    "equal writes": write(ADD, 5, [30], None) + write(ADD, 10, [15], 20, value=1),
+    "a read of one key": BOTH + read(30, 40, {"a": 1}, key="a"),
+    "a read of a prefix": BOTH + read(30, 40, {"ab": 1}, prefix="ab"),
+    "a restarted node goes back": SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}, (1, 2)),
+    "overlapping stale reads": SET + stale(30, 40, {"a": 1}) + stale(35, 60, {}),
+}
+_NONE, _NOT_PENDING = "matches none of the states", "no such write is pending"
+BAD = {
+    "a lost write": (SET + read(30, 40, {}), _NONE),
+    "an overwritten value": (SET + write(A2, 21, [22], 23) + read(30, 40, {"a": 1}), _NONE),
+    "a read from the future": (SET + read(1, 5, {"a": 1}), _NONE),
+    "a stale read from the future": (SET + stale(1, 5, {"a": 1}), _NONE),
+    "a stale read goes back": (SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}), _NONE),
+    "a read mixes two moments": (BOTH + read(1, 40, {"ab": 1}), _NONE),
+    "a read has the wrong type": (SET + read(30, 40, {"a": True}), _NONE),
+    "a committed write is not applied": (write(A1, 10, [], 20), "never applied"),
+    "a rejected write is applied": (write(A1, 10, [15], 20, BUSY), _NOT_PENDING),
+    "a write is applied before its call": (write(A1, 10, [5], 20), _NOT_PENDING),
+    "a write is applied after its return": (write(A1, 10, [25], 20), _NOT_PENDING),
+    "a write is applied twice": (write(ADD, 10, [15, 16], 20), _NOT_PENDING),
+    "an indeterminate write is applied twice": (write(ADD, 10, [15, 16], None), _NOT_PENDING),
+    "an add returns another sum": (SET + write(ADD, 10, [16], 20, value=1), "1 instead of 2"),
+    "a cas wins wrongly": (SET + write(cas_command("a", None, 2), 10, [16], 20), "should be"),
+    "a cas fails wrongly": (SET + write(cas_command("a", 1, 2), 9, [16], 20, MISMATCH), "should"),
+    "an empty store is full": (write(A1, 10, [15], 20, FULL), "should be: committed"),
+}
+
+
+@pytest.mark.parametrize("name", GOOD)
+def test_linearizable_history_is_accepted(name):
+    check(history(GOOD[name]))
+
+
+@pytest.mark.parametrize("name", BAD)
+def test_non_linearizable_history_is_rejected_with_a_reason(name):
+    events, reason = BAD[name]
+    with pytest.raises(NotLinearizable, match=reason):
+        check(history(events))
+
+
+def test_equal_writes_with_other_results_may_return_in_any_order():
+    claim = cas_command("a", None, 1)
+    winner, first = write(claim, 10, [15], 30)
+    loser, second = write(claim, 10, [16], 20, MISMATCH)
+    check(history([replace(winner, index=None), replace(loser, index=None), first, second]))
+
+
+def test_wrong_log_index_is_rejected():
+    with pytest.raises(NotLinearizable):
+        check(history([replace(SET[0], index=3), SET[1]]))
+
+
+@pytest.mark.parametrize("bytes_max", [100, 300])
+def test_specification_agrees_with_the_store_on_random_commands(bytes_max):
+    store, random = KeyValueStore(bytes_max), Random(bytes_max)
+    values, workload, codes = contents(store), Workload(store), set()
+    for number in range(3000):
+        command = workload.command(random, number)
+        values, code, _ = execute(values, command, bytes_max)
+        assert (code, values) == (store.apply(command), contents(store))
+        codes.add(code)
+    assert len(codes) == 6

@@ -1,0 +1,176 @@
+"""raftnow.testing, used as its users do."""
+
+import traceback
+
+import pytest
+
+from raftnow.testing import Simulation, SimulationFailure
+from raftnow.tools.sim.checks import histories
+
+_HEAD = "import asyncio, random, time\nfrom machine import ADC, Pin\nasync def main(cluster):\n"
+DICE = (
+    "while True:",
+    "    print(random.random(), time.ticks_ms())",
+    "    await asyncio.sleep(random.uniform(0.1, 0.3))",
+)
+
+
+@pytest.fixture
+def app(tmp_path):
+    def write(*lines):
+        (tmp_path / "app.py").write_text(_HEAD + "".join("    %s\n" % line for line in lines))
+        return tmp_path / "app.py"
+
+    return write
+
+
+def test_exception_fails_with_the_traceback_of_the_app(app):
+    with pytest.raises(SimulationFailure, match=r"ZeroDivision.*seed 7, at 1\.\d+ s") as failure:
+        with Simulation(app("await asyncio.sleep(1)", "1 / 0"), seed=7) as sim:
+            sim.run(2)
+    assert 'app.py", line 5' in "".join(traceback.format_exception(failure.value))
+
+
+def test_blocking_app_fails(app):
+    advice = "blocked.*await asyncio.sleep"
+    path = app("time.sleep_us(20_000_000)")
+    with pytest.raises(SimulationFailure, match=advice), Simulation(path) as sim:
+        sim.run(1)
+
+
+def test_allowed_exception_restarts_the_app_and_pins_last_until_power_off(app):
+    path = app("print('up')", "Pin(2, Pin.OUT).on()", "1 / 0")
+    with Simulation(path, 1, allow=ZeroDivisionError) as sim:
+        node = sim.nodes[0]
+        sim.run(0.8)
+        assert node.pin(2) == 1
+        sim.run_until(lambda: node.output.count("up") == 2)
+        sim.kill(node)
+        assert node.pin(2) == 0 and not node.alive
+
+
+def test_always_sees_a_pulse_within_one_step(app):
+    with pytest.raises(SimulationFailure, match=r"test_testing.py:\d+ is not always true"):
+        with Simulation(app("Pin(2, Pin.OUT).on()", "Pin(2).off()")) as sim:
+            sim.always(lambda: not sim.nodes[0].pin(2))
+            sim.run(1)
+
+
+def test_always_sees_a_change_of_the_store(app):
+    with pytest.raises(SimulationFailure, match="not always"), Simulation(app("pass")) as sim:
+        sim.always(lambda: sim.get("a") != 2)
+        sim.set("a", 2)
+
+
+def test_key_that_the_test_sets_with_a_ttl_expires_after_its_last_write(app):
+    with Simulation(app("await asyncio.sleep(60)")) as sim:
+        for _ in range(2):
+            sim.set("boost", True, ttl=2)
+            sim.run(1.9)
+            assert sim.get("boost")
+        sim.run_until(lambda: sim.get("boost") is None, timeout=1)
+
+
+def test_sensor_reaches_the_app(app):
+    with Simulation(app("print(ADC(32).read_u16())"), 1) as sim:
+        sim.node(1).set_sensor(32, 1)
+        sim.run_until(lambda: sim.node(1).output == ["65535"])
+
+
+def test_partition_holds_back_writes_until_it_heals(app):
+    with Simulation(app("pass"), ["a", "b", "c"]) as sim:
+        sim.partition(["a"])
+        sim.set("x", 1)
+        with pytest.raises(SimulationFailure, match="still false after 1 s"):
+            sim.run_until(lambda: sim.node("a").get("x"), timeout=1)
+        sim.cut("b", "c")
+        with pytest.raises(SimulationFailure, match="quorum"):
+            sim.delete("y", timeout=1)
+        sim.heal()
+        sim.run_until(lambda: sim.node("a").get("x") == 1)
+
+
+def test_ends_of_a_row_depend_on_the_node_between_them(app):
+    with Simulation(app("pass")) as sim:
+        sim.row()
+        sim.set("x", 1)
+        sim.kill(2)
+        with pytest.raises(SimulationFailure, match="quorum"):
+            sim.set("x", 2, timeout=1)
+
+
+def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
+    path = app(*DICE)
+    with Simulation(path) as one, Simulation(path) as same, Simulation(path, seed=2) as other:
+        for _ in range(2):
+            for sim in (one, same, other):
+                sim.chaos(1)
+    outputs = [[node.output for node in sim.nodes] for sim in (one, same, other)]
+    assert outputs[0] == outputs[1] != outputs[2] and outputs[0][0] != outputs[0][1]
+
+
+def test_chaos_restarts_nodes_and_leaves_the_store_to_the_app(app):
+    with Simulation(app("print('up')")) as sim:
+        sim.chaos(8)
+        assert not sim._world.proposals
+        assert any(node.output.count("up") > 1 for node in sim.nodes), "no node restarted"
+
+
+def test_writes_of_the_app_are_checked_for_linearizability(app):
+    with pytest.raises(SimulationFailure, match="linearizability"):
+        with Simulation(app("await asyncio.sleep(1)", "await cluster.add('n', 1)")) as sim:
+            sim.run_until(lambda: sim.get("n") == 3)
+            histories.check_linearizability(sim._world)
+            sim._world.proposals.pop()
+
+
+@pytest.mark.parametrize("method", ["always", "run_until"])
+def test_condition_that_is_not_a_function_is_rejected(app, method):
+    with Simulation(app("pass"), 1) as sim:
+        with pytest.raises(TypeError, match="lambda"):
+            getattr(sim, method)(sim.get("x") is None)
+        sim.run(0.1)
+
+
+def test_partition_takes_a_single_node_as_a_group(app):
+    with Simulation(app("pass"), ["hall", "shed", "porch"]) as sim:
+        sim.partition("hall")
+        sim.set("x", 1)
+        sim.run(0.5)
+        assert [node.get("x") for node in sim.nodes] == [None, 1, 1]
+
+
+def test_adc_input_outside_its_range_fails(app):
+    with pytest.raises(SimulationFailure, match="from 0 to 1, not 6000"):
+        with Simulation(app("ADC(Pin(34)).read_u16()"), 1) as sim:
+            sim.nodes[0].set_sensor(34, 6000)
+            sim.run(0.5)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "asyncio.wait_for(fail(), 5)",
+        "asyncio.wait_for_ms(fail(), 5000)",
+        "asyncio.wait_for(asyncio.wait_for(fail(), 5), 5)",
+        "asyncio.wait_for(asyncio.gather(fail()), 5)",
+        "asyncio.gather(asyncio.wait_for(fail(), 5))",
+        "asyncio.create_task(fail())",
+    ],
+)
+def test_exception_that_the_app_catches_from_another_task_is_no_failure(tmp_path, call):
+    source = """
+import asyncio
+async def fail():
+    await asyncio.sleep(0.1)
+    raise ValueError
+async def main(cluster):
+    try:
+        await %s
+    except ValueError:
+        print("caught")
+"""
+    (tmp_path / "app.py").write_text(source % call)
+    with Simulation(tmp_path / "app.py", nodes=1) as sim:
+        sim.run(1)
+        assert sim.nodes[0].output == ["caught"]

@@ -1,0 +1,13 @@
+"""What reads, checks and compiles a user's app.
+
+It reads the app's files, but never runs them, and it reaches no node.
+
+    source.py       checks and compiles one module
+    modules.py      finds the modules that the app imports
+    portability.py  finds the names in them that MicroPython lacks
+    subset.py       the names that MicroPython has; `make regen` writes subset.txt
+    packing.py      bundles the modules for the nodes
+    mpy.py          parses compiled modules
+    budget.py       estimates the heap that the app takes
+    chips.py        lists the heap that an app may hold on each chip
+"""

@@ -1,0 +1,147 @@
+"""Estimates of the heap that an app's code takes, compared with what an app may hold.
+
+They cover the imported modules, not the buffers and other data that the app creates when it runs.
+tests/image/test_frozen_apps.py compares them with the official MicroPython image.
+"""
+
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from raftnow.firmware.storage.app_files import loaded_bytes
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.node_names import node_names
+from raftnow.tools.app import chips, modules, mpy, packing
+
+WARNING = "warning: "  # starts each line about something that will probably not work
+# Frozen code stays in flash. Its function objects, classes and global variables do not.
+_FUNCTION_BYTES = 37
+_TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import runs
+_POOL_BYTES = 100  # a module that is not frozen also makes the pool of interned strings grow
+_TLS = ("ssl", "ussl", "tls")
+_LARGEST = 3  # modules that a warning names
+
+
+class Target(NamedTuple):
+    """What decides whether an app fits on a node.
+
+    Attributes:
+        model: The chip, as a name for `chips.model`.
+        may_be_gateway: Whether the node may be the MQTT gateway.
+        frozen: The digests of the code that is frozen on its board.
+        app_wifi: The node's setting of that name.
+    """
+
+    model: str = chips.ESP32
+    may_be_gateway: bool = False
+    frozen: Collection[str] = ()
+    app_wifi: bool = False
+
+    @classmethod
+    def of(cls, cluster: ClusterConfig, node: int) -> "Target":
+        """Return the Target for `node`, as `raftnow flash` last saw its board."""
+        board = next((board for board in cluster.boards if board.id == node), None)
+        model, frozen = (board.model, board.frozen.split()) if board else ("", ())
+        app_wifi = cluster.settings.get("app_wifi", False)
+        return cls(model or chips.ESP32, cluster.may_be_gateway(node), frozen, app_wifi)
+
+    @property
+    def app_bytes(self) -> int:
+        """The heap that an app may hold."""
+        return 1024 * chips.model(self.model).app_kb(self.may_be_gateway, self.app_wifi)
+
+    def __str__(self) -> str:
+        if self.may_be_gateway:
+            return "an %s that may be the gateway" % self.model
+        return "an " + self.model + " with app_wifi" * self.app_wifi
+
+
+class Footprint:
+    """The heap that the code of the app in the file or folder `path` takes.
+
+    Raises:
+        UserError: A board could not run the app. The message names the file and line.
+    """
+
+    def __init__(self, path: Path):
+        found, self._suspicions = modules.checked(path)
+        self._name = found[0].file.name
+        self._compiled = {module.name: module.compiled() for module in found}
+        self._digests = packing.freezable(self._compiled)
+        self._tls_import = modules.first_import(found, _TLS)
+
+    @property
+    def flashed_bytes(self) -> int:
+        """The heap that the code takes after `raftnow flash --app`."""
+        return sum(self.module_bytes(self._digests.values()).values())
+
+    @property
+    def pushed_bytes(self) -> int:
+        """The heap that the code takes on a board on which none of it is frozen."""
+        return sum(self.module_bytes(()).values())
+
+    def module_bytes(self, frozen: Collection[str]) -> dict[str, int]:
+        """Return {module path: bytes of heap} on a board with the digests `frozen`."""
+        return {
+            name: _frozen_bytes(mpy.Module(name, data))
+            if self._digests.get(name) in frozen
+            else loaded_bytes(len(data)) + _POOL_BYTES
+            for name, data in self._compiled.items()
+        }
+
+    def describe_nodes(self, cluster: ClusterConfig, nodes: Collection[int]) -> Iterator[str]:
+        """Yield what the code takes on `nodes`, and warnings. Equal nodes share their lines."""
+        groups: dict[tuple[str, ...], list[int]] = {}
+        for node in nodes:
+            groups.setdefault(tuple(self.describe(Target.of(cluster, node))), []).append(node)
+        for lines, group in groups.items():
+            whose = node_names(group, len(nodes), cluster.names)
+            yield from ("%s: %s" % (whose, line) for line in lines)
+
+    def describe(self, target: Target) -> Iterator[str]:
+        """Yield what the code takes on `target`, and warnings."""
+        sizes = self.module_bytes(target.frozen)
+        text = "the code of %s takes about %s of heap, and an app may hold %d KB on %s"
+        yield text % (self._name, _kb(sum(sizes.values())), target.app_bytes // 1024, target)
+        yield from self._warnings(target, sizes)
+
+    def forecast(self, may_be_gateway: bool = False) -> Iterator[str]:
+        """Yield what the code would take on a plain ESP32, and warnings if flashing cannot help."""
+        target = Target(may_be_gateway=may_be_gateway, frozen=self._digests.values())
+        text = "the code of %s takes about %s of heap if it is flashed, and up to %s if it is"
+        text += " pushed; an app may hold %d KB on %s"
+        sizes = _kb(self.flashed_bytes), _kb(self.pushed_bytes), target.app_bytes // 1024
+        yield text % (self._name, *sizes, target)
+        if self.flashed_bytes <= target.app_bytes < self.pushed_bytes:
+            yield "so use 'raftnow flash --app' once: a push then loads only the changed modules"
+        yield from self._warnings(target, self.module_bytes(target.frozen))
+
+    def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
+        yield from (WARNING + text for text in self._suspicions)
+        excess = sum(sizes.values()) - target.app_bytes
+        if 0 < excess <= 1024 * chips.FEW_TASKS_KB:
+            yield "that leaves room for only a few tasks: watch the free memory in 'raftnow status'"
+        elif excess > 0:
+            largest = sorted(sizes, key=sizes.__getitem__, reverse=True)[:_LARGEST]
+            listed = ", ".join("%s.py (%s)" % (name, _kb(sizes[name])) for name in largest)
+            advice = "use fewer modules, or a chip with more memory"
+            if self.flashed_bytes <= target.app_bytes:
+                advice = "'raftnow flash --app' reduces that to " + _kb(self.flashed_bytes)
+            text = "the code of %s is too large for %s, mostly because of %s: %s"
+            yield WARNING + text % (self._name, target, listed, advice)
+        if self._tls_import and not chips.model(target.model).has_tls:
+            able = ", ".join(name for name, model in chips.MODELS.items() if model.has_tls)
+            text = "%s, line %d: an %s has too little memory for TLS: use an %s or a chip%s"
+            yield WARNING + text % (*self._tls_import, target.model, able, chips.WITH_PSRAM)
+
+
+def _frozen_bytes(module: mpy.Module) -> int:
+    return _TOP_LEVEL_FACTOR * len(module.code[0]) + _FUNCTION_BYTES * _count_functions(module.code)
+
+
+def _count_functions(code: tuple) -> int:
+    return 1 + sum(map(_count_functions, code[1]))
+
+
+def _kb(size: int) -> str:
+    return "%.1f KB" % max(0.1, size / 1024)

@@ -1,0 +1,310 @@
+"""Finds the modules of a user's app: the one with `main`, and all that it imports from its folder.
+
+Modules that nothing imports are left out, so a folder may also hold tests and host scripts, and a
+library costs only the parts that the app uses.
+"""
+
+import ast
+import io
+import os
+import re
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools import build
+from raftnow.tools.app import portability, source, subset
+from raftnow.tools.app.portability import Reach
+
+_LIB = "lib"
+_SUFFIXES = (".py", ".mpy")
+_INIT = "__init__"
+# The .mpy format of MicroPython 1.23 and later (py/persistentcode.h).
+_MPY_VERSION, _MPY_SUB_VERSION, _SMALL_INT_BITS = 6, 3, 31
+_ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # of the ESP32 chips
+_NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
+_FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
+_ADD_MODULE = "make the app a folder, with that module in it or in its lib/"
+_NO_THREADS = "a thread would outlive the app, as it cannot be stopped: use asyncio.create_task"
+
+
+class AppModule(NamedTuple):
+    """One module of an app.
+
+    Attributes:
+        name: Its path below the import root, without the extension, like "microdot/__init__".
+        file: Its .py or .mpy file.
+        is_library: Whether it is in `lib`.
+    """
+
+    name: str
+    file: Path
+    is_library: bool = False
+
+    @property
+    def is_compiled(self) -> bool:
+        return self.file.suffix == ".mpy"
+
+    def compiled(self) -> bytes:
+        """Return its .mpy data. Raises UserError if boards could not load it."""
+        if self.is_compiled:
+            return _checked_mpy(self.file)
+        return source.compiled(self.file, self.name + ".py")
+
+
+class _Import(NamedTuple):
+    name: str  # absolute and dotted
+    line: int = 0
+    is_required: bool = False  # the module cannot do without it
+
+
+def find(path: Path) -> list[AppModule]:
+    """Return the modules of the app in the file or folder `path`, the one with `main` first.
+
+    Raises:
+        UserError: A board could not run the app. The message names the file and line.
+    """
+    return checked(path)[0]
+
+
+def checked(path: Path) -> tuple[list[AppModule], list[str]]:
+    """Return what `find` does, and warnings about code that will probably fail on a board."""
+    main = _main_module(path)
+    folder = path if path.is_dir() else None
+    found = {main: True}  # module -> whether it is required
+    pending = [main]
+    while pending:
+        module = pending.pop()
+        for name, line, is_required in _imports(module, folder):
+            is_required = is_required and found[module]
+            files = _resolve(name, folder)
+            if is_required and files is None and not _is_on_board(name):
+                advice = ", or ".join(filter(None, [subset.replacement(name), _ADD_MODULE]))
+                text = "boards have no module %s: %s" % (name, advice)
+                raise source.error_at(module.file, line, text)
+            if name == "_thread" and (is_required or not module.is_library):
+                raise source.error_at(module.file, line, _NO_THREADS)
+            for other in files or ():
+                if other not in found or (is_required and not found[other]):
+                    found[other] = is_required
+                    pending.append(other)
+    for module in found:
+        if not (module.is_library or module.is_compiled):
+            source.check_api_use(module.file)
+    return sorted(found, key=lambda module: (module != main, module.name)), _check_names(found)
+
+
+def _check_names(found: dict[AppModule, bool]) -> list[str]:
+    """Apply `portability.check` to {module: whether it is required}."""
+    files, compiled_names = {}, set()
+    for module, is_required in found.items():
+        if module.is_compiled:
+            compiled_names |= _names_in_mpy(_checked_mpy(module.file))
+        else:
+            reach = Reach.CERTAIN if is_required else Reach.POSSIBLE
+            # A library often has functions for other platforms.
+            files[module.file] = reach, Reach.POSSIBLE if module.is_library else reach
+    return portability.check(files, compiled_names)
+
+
+def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
+    """Return (file, line) of an import of one of `names`, unless a library can do without it."""
+    for module in found:
+        for name, line, is_required in () if module.is_compiled else _imports(module, None):
+            if name in names and (is_required or not module.is_library):
+                return module.file, line
+    return None
+
+
+def _main_module(path: Path) -> AppModule:
+    files = sorted(path.glob("[!.]*.py")) if path.is_dir() else [path]
+    mains = {
+        file: node
+        for file in files
+        for node in source.parsed(file).body
+        if isinstance(node, ast.AsyncFunctionDef) and node.name == "main"
+    }
+    # A host script in the same folder may have a `main` too, without a parameter.
+    mains = {file: node for file, node in mains.items() if node.args.args} or mains
+    if len(mains) != 1:
+        what = "more than one" if mains else "no"
+        raise UserError("%s has %s 'async def main(cluster)'" % (path, what))
+    ((file, function),) = mains.items()
+    if not re.fullmatch(r"[\w-]+\.py", file.name):
+        raise UserError("%s: rename it: use letters and digits, and .py at the end" % file)
+    _check_name(file.stem, file)
+    if path.is_dir() and _locate(path / file.stem) != file:
+        raise UserError("%s: the package of the same name would hide it: rename one" % file)
+    for node, context in _walk(source.parsed(file)):
+        if isinstance(node, ast.Call) and _starts_event_loop(node) and not context & _FUNCTIONS:
+            text = "remove `%s`: the node runs the event loop, and calls `async def main(cluster)`"
+            raise source.error_at(file, node.lineno, text % ast.unparse(node))
+    if not (function.args.args or function.args.vararg):
+        raise source.error_at(file, function.lineno, "write `async def main(cluster):`")
+    return AppModule(file.stem, file)
+
+
+def _starts_event_loop(call: ast.Call) -> bool:
+    pattern = r"u?asyncio\.run|.*\.(run_forever|run_until_complete)"
+    return re.fullmatch(pattern, ast.unparse(call.func)) is not None
+
+
+def _check_name(name: str, file: Path) -> None:
+    if _is_on_board(name):
+        raise UserError("%s: boards already have a module of this name: rename yours" % file)
+
+
+def _is_on_board(name: str) -> bool:
+    if name.split(".")[0] == "raftnow":
+        path = "/" + name.replace(".", "/")
+        return not {path + ".py", path + "/__init__.py"}.isdisjoint(build.firmware_files())
+    return subset.module_named(name) is not None
+
+
+def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
+    """Return the files that `import name` runs, or None if the app has no such module.
+
+    As in MicroPython, a package comes before a .py file and that before an .mpy file, and the
+    modules in the image come before those in `lib`.
+    """
+    parts = name.split(".")
+    if folder is None or not all(part.isidentifier() for part in parts):
+        return None
+    root = folder
+    if own := _locate(folder / parts[0]):
+        _check_name(parts[0], own)
+    elif _is_on_board(parts[0]):
+        return None
+    else:
+        root = folder / _LIB
+    modules = []
+    for count in range(1, len(parts) + 1):
+        module = "/".join(parts[:count])
+        file = _locate(root / module)
+        if file is None:
+            return None
+        if file.is_dir():
+            module += "/" + _INIT
+            file = _locate(root / module)
+        if file is not None:
+            modules.append(AppModule(module, file, file.is_relative_to(folder / _LIB)))
+    return modules
+
+
+def _locate(path: Path) -> Path | None:
+    """Return the package or file of the module at `path`, which has no extension."""
+    # Compare with a listing, because the file systems of macOS and Windows ignore case.
+    names = os.listdir(path.parent) if path.parent.is_dir() else []
+    if path.name in names and any(file.suffix in _SUFFIXES for file in path.rglob("*py")):
+        return path
+    files = (path.with_suffix(suffix) for suffix in _SUFFIXES)
+    return next((file for file in files if file.name in names), None)
+
+
+def _imports(module: AppModule, folder: Path | None) -> Iterator[_Import]:
+    """Yield what `module` may import, including names that turn out not to be modules."""
+    package = module.name.split("/")[:-1]
+    if module.is_compiled:
+        # Without decoding the bytecode, any of its names may be that of a module.
+        names = _names_in_mpy(_checked_mpy(module.file))
+        roots = {".".join(package[:count]) for count in range(len(package) + 1)}
+        guesses = {_join(root, name) for root in roots for name in names}
+        packages = {guess for guess in guesses if _resolve(guess, folder) is not None}
+        guesses = packages | {_join(parent, name) for parent in packages for name in names}
+        yield from map(_Import, sorted(guesses))
+        return
+    # A library often has functions for other platforms, which are never called on a board.
+    optional = {ast.Try, ast.If, *(_FUNCTIONS if module.is_library else ())}
+    nodes = list(_walk(source.parsed(module.file)))
+    attributes = {node.attr for node, _ in nodes if isinstance(node, ast.Attribute)}
+    for node, context in nodes:
+        is_required = not context & optional
+        if isinstance(node, ast.Import):
+            for alias in node.names:
+                yield _Import(alias.name, node.lineno, is_required)
+                yield from _lazy_imports(alias.name, attributes, folder)
+        elif isinstance(node, ast.ImportFrom):
+            if node.level > len(package) and is_required:
+                text = "a relative import works only inside a package: use the module's name"
+                raise source.error_at(module.file, node.lineno, text)
+            parents = package[: len(package) + 1 - node.level] if node.level else []
+            name = _join(*parents, node.module or "")
+            yield _Import(name, node.lineno, is_required)
+            yield from _lazy_imports(name, {alias.name for alias in node.names}, folder)
+            for alias in node.names:
+                if _resolve(_join(name, alias.name), folder) is not None:
+                    yield _Import(_join(name, alias.name), node.lineno, is_required)
+
+
+def _lazy_imports(package: str, names: set[str], folder: Path | None) -> Iterator[_Import]:
+    """Yield the modules that `package` may load when one of its `names` is first used.
+
+    As in MicroPython's asyncio, its `__getattr__` finds them in a dict of {name: module}.
+    """
+    for module in (_resolve(package, folder) or [])[-1:]:
+        is_package = module.file.name == _INIT + ".py"
+        if not is_package or b"__getattr__" not in source.read(module.file):
+            return
+        for node in ast.walk(source.parsed(module.file)):
+            for pair in (
+                zip(node.keys, node.values, strict=True) if isinstance(node, ast.Dict) else ()
+            ):
+                match pair:
+                    case ast.Constant(value=name), ast.Constant(value=str(child)) if name in names:
+                        yield _Import(_join(package, child))
+
+
+def _join(*names: str) -> str:
+    return ".".join(filter(None, names))
+
+
+def _walk(node: ast.AST, context: frozenset = frozenset()) -> Iterator[tuple[ast.AST, frozenset]]:
+    """Yield (node, the types of its ancestors) for all code that an import may run or define."""
+    yield node, context
+    children = ast.iter_child_nodes(node)
+    if isinstance(node, ast.If) and ast.unparse(node.test) in _NEVER_TRUE:
+        children = node.orelse
+    for child in children:
+        yield from _walk(child, context | {type(node)})
+
+
+def _checked_mpy(file: Path) -> bytes:
+    """Read an .mpy file, and check its header as MicroPython does (py/persistentcode.c)."""
+    data = source.read(file)
+    magic, version, features, int_bits = data[:4].ljust(4, b"\0")
+    architecture, sub_version = features >> 2 & 0x0F, features & 3
+    if magic != ord("M"):
+        problem = "it is not an .mpy file"
+    elif version != _MPY_VERSION or (architecture and sub_version != _MPY_SUB_VERSION):
+        problem = "it has .mpy version %d.%d, and boards need %d.%d"
+        problem %= (version, sub_version, _MPY_VERSION, _MPY_SUB_VERSION)
+    elif int_bits > _SMALL_INT_BITS or (architecture and architecture not in _ARCHITECTURES):
+        problem = "it was compiled for another processor than %s"
+        problem %= " or ".join(_ARCHITECTURES.values())
+    else:
+        return data
+    raise UserError("%s: %s: install it again, with 'mip install --no-mpy'" % (file, problem))
+
+
+def _names_in_mpy(data: bytes) -> set[str]:
+    """Return the names in the qstr table of .mpy `data`, except MicroPython's built-in ones."""
+    stream = io.BytesIO(data[4:])
+
+    def read_uint() -> int:
+        value = 0
+        while byte := stream.read(1):
+            value = value << 7 | byte[0] & 0x7F
+            if byte[0] < 0x80:
+                break
+        return value
+
+    if data[2] & 0x40:
+        read_uint()  # architecture flags
+    count, _ = read_uint(), read_uint()
+    names = set()
+    for _ in range(min(count, len(data))):
+        size, is_built_in = divmod(read_uint(), 2)
+        if not is_built_in:
+            names.add(stream.read(size + 1)[:-1].decode(errors="replace"))
+    return names

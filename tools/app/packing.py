@@ -1,0 +1,110 @@
+"""Checking and bundling of a user's app."""
+
+import hashlib
+from pathlib import Path
+from typing import NamedTuple
+
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.firmware.storage.app_files import APP_CHUNKS_MAX, number_of
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.app import modules, mpy, source
+
+SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # of a bundle, in bytes
+_DIGEST_DIGITS = 12
+
+
+class PackedApp(NamedTuple):
+    """An app that is ready to be pushed.
+
+    Attributes:
+        name: The name of its main file.
+        bundle: All its modules, concatenated after a header line.
+        number: Its identifier on the nodes, derived from the bundle's hash.
+    """
+
+    name: str
+    bundle: bytes
+    number: int
+
+
+def load(path: Path, is_source: bool = False) -> PackedApp:
+    """Check and bundle an app.
+
+    Args:
+        path: A Python file, or a folder in which exactly one file defines `main`. The folder may
+            have packages, and libraries in `lib`.
+        is_source: Bundle source code, for simulated nodes. The app must still compile for boards.
+
+    Raises:
+        UserError: The nodes could not run the app. The message names the file and line.
+    """
+    if not is_source:
+        return _compile(modules.find(path))
+    app = _pack_app(sources(path))
+    if len(app.bundle) > SIZE_MAX:
+        text = "%s: it has %.1f KB of source code, and simulated nodes accept %d KB by radio:"
+        text += " start it with 'raftnow demo --app'"
+        raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024))
+    return app
+
+
+def sources(path: Path) -> dict[str, bytes]:
+    """Check an app as `load` does, and return {module path: source} for simulated nodes."""
+    found = modules.find(path)
+    for module in found:
+        if module.is_compiled:
+            text = "%s: simulated nodes cannot run .mpy files: install it with 'mip install"
+            raise UserError(text % module.file + " --no-mpy', or put its .py file next to it")
+    _compile(found)
+    return {module.name: source.read(module.file) for module in found}
+
+
+def _compile(found: list[modules.AppModule]) -> PackedApp:
+    compiled = {module.name: module.compiled() for module in found}
+    app = _pack_app(compiled)
+    advice = "shorten its strings and tables, or remove some code"
+    if len(found) > 1:
+        largest = sorted(found, key=lambda module: -len(compiled[module.name]))[:3]
+        sizes = ["%s (%.1f KB)" % (one.file, len(compiled[one.name]) / 1024) for one in largest]
+        advice += ". Its largest modules are " + ", ".join(sizes)
+    source.check_size(app.name, len(app.bundle), SIZE_MAX, advice)
+    return app
+
+
+def _pack_app(contents: dict[str, bytes]) -> PackedApp:
+    return pack(next(iter(contents)) + ".py", contents)
+
+
+def pack(name: str, contents: dict[str, bytes]) -> PackedApp:
+    """Bundle modules, given as {module path: .mpy data}."""
+    digest = digests(contents)
+    head = " ".join("%s %d:%s" % (one, len(data), digest[one]) for one, data in contents.items())
+    bundle = head.encode() + b"\n" + b"".join(contents.values())
+    return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
+
+
+def digests(contents: dict[str, bytes]) -> dict[str, str]:
+    """Return {module path: the digest under which it is frozen}, for {module path: .mpy data}.
+
+    The modules of a package share one digest, because MicroPython looks for them in one folder.
+    """
+    hashes = {_top(name): hashlib.sha256() for name in contents}
+    for name, data in sorted(contents.items()):
+        hashes[_top(name)].update(b"%s %d\n%s" % (name.encode(), len(data), data))
+    return {name: hashes[_top(name)].hexdigest()[:_DIGEST_DIGITS] for name in contents}
+
+
+def freezable(contents: dict[str, bytes]) -> dict[str, str]:
+    """Return the `digests` of those modules that can be frozen, with their whole package."""
+    found = digests(contents)
+    unfit = set()
+    for name, data in contents.items():
+        try:
+            mpy.Module(name, data)
+        except (ValueError, IndexError):
+            unfit.add(found[name])
+    return {name: digest for name, digest in found.items() if digest not in unfit}
+
+
+def _top(name: str) -> str:
+    return name.partition("/")[0]

@@ -1,0 +1,204 @@
+"""The subset of Python that boards have, and what to write instead of the rest.
+
+The names come from subset.txt, which is generated from the official MicroPython images. They are
+used to check an app before it runs (tools.app.portability), and while it runs on a simulated
+node (tools.sim.board.stdlib). A name counts if any chip has it.
+"""
+
+import array
+import asyncio
+import collections
+import hashlib
+import io
+import re
+from collections.abc import Collection
+from functools import cache
+from pathlib import Path
+
+TABLE = Path(__file__).with_name("subset.txt")
+MODULE, TYPE, ALIAS, VERSION = "module", "type", "alias", "version"  # the kinds of its lines
+POSITIONAL, UNKNOWN = "/", "*"
+BUILTINS = "builtins"
+
+# {a class of CPython: its counterpart in the table}, the most common ones first
+HOST_TYPES: dict[type, str] = {
+    **{kind: kind.__name__ for kind in (str, int, float, bytes, bytearray, memoryview, range)},
+    **{kind: kind.__name__ for kind in (list, tuple, dict, set, frozenset, BaseException, OSError)},
+    array.array: "array.array",
+    asyncio.BaseEventLoop: "asyncio.Loop",
+    asyncio.Event: "asyncio.Event",
+    asyncio.Lock: "asyncio.Lock",
+    asyncio.Task: "asyncio.Task",
+    collections.OrderedDict: "collections.OrderedDict",
+    collections.deque: "collections.deque",
+    type(hashlib.sha256()): "hashlib.sha256",
+    io.BytesIO: "io.BytesIO",
+    io.StringIO: "io.StringIO",
+    re.Match: "re.Match",
+    re.Pattern: "re.Pattern",
+}
+DEQUE = "collections.deque"
+STRUCT_FUNCTIONS = ("calcsize", "pack", "pack_into", "unpack", "unpack_from")
+_STRUCT_FORMAT = re.compile(r"[@<>!]?[\dbBhHiIlLqQefdsxPOS]*")
+# An image shows whether a function takes keyword arguments, but not which ones.
+_KEYWORDS = {
+    "print": ("sep", "end", "file"),
+    "json.dump": ("separators",),
+    "json.dumps": ("separators",),
+    "int": (),
+    "zip": (),
+}
+_FOR_HINTS = "import it under `if TYPE_CHECKING:`, after `TYPE_CHECKING = False`"
+# {modules or names that boards lack: what to write instead}
+REPLACEMENTS = {
+    "asyncio.Queue": "use a `collections.deque((), size)` and an `asyncio.Event`, or from an"
+    " interrupt an `asyncio.ThreadSafeFlag`",
+    "asyncio.Future asyncio.Condition asyncio.Semaphore": "use `asyncio.Event` or `asyncio.Lock`",
+    "asyncio.TaskGroup asyncio.wait": "use `asyncio.gather`",
+    "asyncio.timeout": "use `asyncio.wait_for`",
+    "asyncio.ensure_future": "use `asyncio.create_task`",
+    "asyncio.get_running_loop": "use `asyncio.get_event_loop`",
+    "asyncio.Task.result asyncio.Task.exception asyncio.Task.add_done_callback": "await the task",
+    "asyncio.Loop.time time.monotonic time.perf_counter": "use `time.ticks_ms` and `ticks_diff`",
+    "time.strftime datetime": "format the fields of `cluster.localtime()` with `%`",
+    "collections.defaultdict collections.Counter": "use `get` or `setdefault` of a dict",
+    "collections.deque.clear": "call `popleft` until it is empty",
+    "random.shuffle random.sample random.choices": "use `random.choice` or `random.randrange`",
+    "math.hypot": "use `math.sqrt(x * x + y * y)`",
+    "struct.Struct": "use `struct.pack` and `struct.unpack`",
+    "struct.error json.JSONDecodeError UnicodeDecodeError": "catch `ValueError`",
+    "re.findall re.finditer": "call `re.search` in a loop",
+    "re.fullmatch": "use `re.match`, with `$` at the end of the pattern",
+    "re.split": "use `re.compile(pattern).split`",
+    "str.zfill": 'use `"%02d" % number`',
+    "str.ljust str.rjust": 'use `"%-8s" % text` or `"%8s" % text`',
+    "str.capitalize str.title": "use `text[:1].upper() + text[1:]`",
+    "str.removeprefix str.removesuffix": "use a slice",
+    "str.isnumeric str.isdecimal": "use `isdigit`",
+    "str.isalnum": "use `isalpha` and `isdigit`",
+    "int.bit_length": "use `len(bin(number)) - 2`",
+    "float.is_integer": "use `number == int(number)`",
+    "hashlib.sha256.hexdigest": "use `digest().hex()`",
+    "format": 'use `"{:.1f}".format(value)`',
+    "TimeoutError": "catch `asyncio.TimeoutError`, or `OSError` for a socket",
+    "IOError ConnectionError FileNotFoundError PermissionError": "use `OSError`",
+    "ModuleNotFoundError": "use `ImportError`",
+    "typing collections.abc": _FOR_HINTS,
+    "__future__": "remove the import, as MicroPython never evaluates type hints",
+    "dataclasses": "use a plain class or `collections.namedtuple`",
+    "enum": "use constants",
+    "logging": "use `print`",
+    "threading": "use `asyncio.create_task`",
+    "traceback": "use `sys.print_exception`",
+    "base64": "use `binascii.b2a_base64` and `a2b_base64`",
+}
+
+
+@cache
+def _table() -> dict[str, dict[str, dict[str, bool]]]:
+    """Return {kind of line: {owner: {name: whether it takes no keyword arguments}}}."""
+    table = collections.defaultdict(dict)
+    for line in TABLE.read_text("utf-8").splitlines():
+        if not line.startswith("#"):
+            kind, owner, *names = line.replace(":", "").split()
+            table[kind][owner] = {name.rstrip(POSITIONAL): POSITIONAL in name for name in names}
+    return table
+
+
+def version() -> tuple[int, ...]:
+    """Return the version of MicroPython, like (1, 27, 0)."""
+    (text,) = _table()[VERSION]
+    return tuple(map(int, text.split(".")))
+
+
+def module_named(name: str) -> str | None:
+    """Return the module that `import name` gives on a board, like "time" for "utime", or None."""
+    (name,) = _table()[ALIAS].get(name, [name])
+    return name if name in _table()[MODULE] else None
+
+
+def names_in(owner: str) -> dict[str, bool]:
+    """Return {name: whether it takes no keyword arguments} of a module or class; {} if unknown."""
+    names = _table()[MODULE].get(owner) or _table()[TYPE].get(owner, {})
+    return {} if UNKNOWN in names else names
+
+
+def lacks(owner: str, name: str) -> bool:
+    """Return True if it is certain that the module or class `owner` has no such attribute."""
+    is_known = owner in _table()[TYPE] or bool(names_in(owner))
+    return is_known and name not in names_in(owner) and not name.startswith("__")
+
+
+def raises_attribute_error(module: str, name: str) -> bool:
+    """Return True if `from module import name` raises AttributeError on a board, not ImportError.
+
+    MicroPython does not convert the error of a module's `__getattr__`.
+    """
+    return lacks(module, name) and "__getattr__" in names_in(module)
+
+
+@cache
+def methods_of_boards() -> dict[str, set[str]]:
+    """Return {name: the classes and modules that have it on a board}."""
+    owners = collections.defaultdict(set)
+    for owner, names in [*_table()[TYPE].items(), *_table()[MODULE].items()]:
+        for name in names:
+            owners[name].add(owner)
+    return dict(owners)
+
+
+@cache
+def methods_of_hosts_only() -> dict[str, list[str]]:
+    """Return {name: those of HOST_TYPES that have it in CPython, but not on a board}."""
+    owners = collections.defaultdict(list)
+    for kind, owner in HOST_TYPES.items():
+        for name in dir(kind):
+            if not name.startswith("_") and lacks(owner, name):
+                owners[name].append(owner)
+    return dict(owners)
+
+
+def path_of(owner: str, name: str) -> str:
+    """Return a name as a program spells it, like "time.sleep" or "print"."""
+    return name if owner == BUILTINS else "%s.%s" % (owner, name)
+
+
+def replacement(path: str) -> str | None:
+    """Return what to write instead of the module or name `path`, if there is a usual way."""
+    return next((text for paths, text in REPLACEMENTS.items() if path in paths.split()), None)
+
+
+def why_missing(owner: str, name: str) -> str:
+    """Return the error for a name that `lacks` has found."""
+    path = path_of(owner, name)
+    return ": ".join(filter(None, ["MicroPython has no `%s`" % path, replacement(path)]))
+
+
+def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[str]) -> str | None:
+    """Return why a board rejects a call of a function or class, or None if nothing is known.
+
+    Args:
+        owner: Its module or class.
+        name: Its name.
+        count: The number of positional arguments, or None if that is unknown.
+        keywords: The names of the other arguments.
+    """
+    path = path_of(owner, name)
+    if path == DEQUE and (keywords or count not in (None, 2, 3)):
+        return "MicroPython's `deque` needs its items and its size, by position: `deque((), 20)`"
+    allowed = _KEYWORDS.get(path, () if names_in(owner).get(name) else keywords)
+    for keyword in keywords:
+        if keyword == "signed" and owner == "int":
+            return "MicroPython's `%s` has no `signed`: use `struct.pack` or `unpack`" % path
+        if keyword not in allowed:
+            advice = "remove it" if allowed else "pass its arguments by position"
+            return "MicroPython's `%s` does not take `%s=`: %s" % (path, keyword, advice)
+    return None
+
+
+def why_bad_struct_format(layout: str) -> str | None:
+    """Return why a board rejects this format of `struct`, or None if it does not."""
+    if not (rest := _STRUCT_FORMAT.sub("", layout, count=1)):
+        return None
+    advice = {"?": "use `B`", "c": "use `s`", "=": "use `<`", " ": "remove it"}.get(rest[0])
+    return ": ".join(filter(None, ["MicroPython's `struct` has no format %r" % rest[0], advice]))

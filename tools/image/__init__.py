@@ -1,0 +1,24 @@
+"""What builds a flash image: official MicroPython, with the firmware and an app frozen in.
+
+It may download an image and cache it. It touches no board.
+
+    images.py       loads an official image from a file, the cache or micropython.org
+    partitions.py   encodes and decodes the partition table
+    application.py  reads and patches the ESP-IDF application in an image
+    freeze.py       freezes modules into that application
+    firmware.py     builds the image that a board gets
+"""
+
+from raftnow.host_ui.client.errors import UserError
+
+
+class ImageError(UserError):
+    """A MicroPython image is missing, unsupported or damaged. The message says what to do."""
+
+    def __init__(
+        self,
+        why: str,
+        instead: str = "raftnow works with the official images of MicroPython v1.27.0 for the"
+        " ESP32, S2, S3, C3, C5 and C6, from micropython.org/download",
+    ):
+        super().__init__("%s: %s" % (why, instead))

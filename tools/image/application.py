@@ -1,0 +1,92 @@
+"""Read and write access, by memory address, to the ESP-IDF application in an image."""
+
+import struct
+from collections.abc import Iterator
+
+from esptool.bin_image import ELFSection, LoadFirmwareImage
+
+from raftnow.tools.image import ImageError
+from raftnow.tools.image.images import KINDS
+
+_DAMAGED = "the application in this image is damaged"
+
+
+class Application:
+    """The application from an official MicroPython image.
+
+    The constructor raises ImageError if the data is damaged, and the methods if an address is
+    unmapped.
+
+    Attributes:
+        start: The first address of the read-only data segment.
+        end: The first address after that segment, before any `add`.
+    """
+
+    def __init__(self, data: bytes):
+        number = int.from_bytes(data[12:14], "little")
+        chip = next((kind.name for kind in KINDS.values() if kind.number == number), "")
+        try:
+            self._image = LoadFirmwareImage(chip, data)
+        except (RuntimeError, KeyError, struct.error):
+            raise ImageError(_DAMAGED) from None
+        segments = [
+            ELFSection(b"", segment.addr, bytearray(segment.data), 0)
+            for segment in self._image.segments
+        ]
+        self._constants = segments[0]
+        # esptool writes the segment with this name first.
+        self._constants.name = ".flash.appdesc"
+        self._image.segments = sorted(segments, key=lambda segment: segment.addr)
+        # The RAM segments were split to fill the gaps between the flash-mapped segments.
+        self._image.merge_adjacent_segments()
+        if self.pack() != data:
+            raise ImageError(_DAMAGED)
+        self.start = self._constants.addr
+        self.end = self.start + len(self._constants.data)
+
+    def pack(self) -> bytes:
+        """Serialize the application in the bootloader's format."""
+        data = self._image.save(None)
+        assert isinstance(data, bytes)  # esptool returns them if it gets no file name
+        return data
+
+    @property
+    def segments(self) -> dict[int, bytes]:
+        """The contents of the chip's memory, as {segment address: bytes}."""
+        return {segment.addr: bytes(segment.data) for segment in self._image.segments}
+
+    @property
+    def constants(self) -> bytearray:
+        return self._constants.data
+
+    def add(self, data: bytes | bytearray) -> None:
+        """Append `data` to the read-only data segment."""
+        self._constants.data += data
+
+    def set_flash_to_80_mhz(self) -> None:
+        """Change the header, from which a plain ESP32's application sets the flash clock."""
+        self._image.flash_size_freq |= 0x0F
+
+    def read(self, address: int, form: str) -> tuple:
+        """Unpack the values at `address`, using the `struct` format `form`."""
+        data, at = self._locate(address, struct.calcsize(form))
+        return struct.unpack_from(form, data, at)
+
+    def write(self, address: int, data: bytes) -> None:
+        held, at = self._locate(address, len(data))
+        held[at : at + len(data)] = data
+
+    def find(self, data: bytes, step: int = 4) -> Iterator[int]:
+        """Yield each address, aligned to `step` bytes, at which `data` occurs."""
+        for segment in self._image.segments:
+            at = segment.data.find(data)
+            while at >= 0:
+                if (segment.addr + at) % step == 0:
+                    yield segment.addr + at
+                at = segment.data.find(data, at + 1)
+
+    def _locate(self, address, size):
+        for segment in self._image.segments:
+            if 0 <= address - segment.addr <= len(segment.data) - size:
+                return segment.data, address - segment.addr
+        raise ImageError("a table in this image points to 0x%08x, where there is no data" % address)

@@ -1,0 +1,104 @@
+"""Official MicroPython images with the raftnow firmware frozen in.
+
+    python -m raftnow.tools.image.firmware build/release/raftnow-0.1.0
+
+writes one file per chip model, such as build/release/raftnow-0.1.0-esp32.bin.
+"""
+
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from raftnow.firmware.storage.app_files import FROZEN
+from raftnow.tools import build
+from raftnow.tools.app import packing
+from raftnow.tools.image import images, partitions
+from raftnow.tools.image.application import Application
+from raftnow.tools.image.freeze import freeze
+from raftnow.tools.image.images import KINDS, Image
+
+# MicroPython calls `setup` on the first boot of a blank board, to create the file system.
+BLANK = """
+from official_inisetup import setup as begin
+
+def setup():
+    begin()
+    with open("main.py", "w") as file:
+        file.write("print('raftnow: this board is in no cluster yet. To add it, use the"
+            " page Install, or raftnow flash')")
+"""
+
+
+def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> Image:
+    """Freeze modules into an official image.
+
+    Args:
+        official: The official MicroPython image.
+        modules: {path such as "raftnow/raft/core.py": .mpy data}. Defaults to
+            tools.build.modules().
+
+    Returns:
+        An image with the raftnow partition table, whose `data` can be written to a blank board.
+
+    Raises:
+        ImageError: The image is unsupported, or the result does not fit its partition.
+    """
+    kind, (start, application) = official.kind, official.application
+    begin = {"inisetup.py": build.compiled("inisetup.py", BLANK.encode())}
+    frozen = freeze(application, begin | (build.modules() if modules is None else modules))
+    before = official.data[: start - kind.offset]
+    at = partitions.TABLE_ADDRESS - kind.offset
+    data = before[:at] + official.table[1] + before[at + partitions.TABLE_BYTES :] + frozen
+    return Image(kind, data, "this image with our firmware in it")
+
+
+def with_fast_flash(image: Image) -> Image:
+    """Return `image` with the flash at 80 MHz. Only the plain ESP32's official image has 40 MHz.
+
+    esptool's `--flash-freq` changes only the bootloader's header, which the application overrules.
+    """
+    if image.kind != KINDS["ESP32"]:
+        return image
+    application = Application(image.application[1])
+    application.set_flash_to_80_mhz()
+    return Image(image.kind, image.data[: -len(image.application[1])] + application.pack())
+
+
+def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
+    """Return the modules to freeze for an app, given as {module path: .mpy data}.
+
+    firmware.board.board_runner.mount finds them. Those that cannot be frozen are left out.
+    """
+    digests = packing.freezable(app)
+    if not digests:
+        return {}
+    index, source = FROZEN + "/__init__.py", "DIGESTS = %r" % (tuple(sorted({*digests.values()})),)
+    modules = {"%s/%s/%s.py" % (FROZEN, digests[name], name): app[name] for name in digests}
+    return modules | {index: build.compiled(index, source.encode())}
+
+
+def file_name(start: str, kind: images.Kind) -> str:
+    """Return the image file name for chip model `kind`, with the prefix `start`."""
+    return "%s-%s.bin" % (start, kind.name.lower())
+
+
+def describe_dry_run() -> Iterator[str]:
+    """Yield one line per chip model that describes what `raftnow flash` would write.
+
+    This dry run needs no board and no network. If the official image is cached, the new image is
+    built and checked, and a failure raises ImageError.
+    """
+    version = images.RELEASE.partition("-")[2]
+    for kind in KINDS.values():
+        if images.is_cached(kind):
+            size = len(firmware_image(images.get(kind)).application[1])
+            text = "%s: MicroPython %s with our firmware, %d KB"
+            yield text % (kind.name, version, size // 1024)
+        else:
+            text = "%s: would fetch MicroPython %s from micropython.org, and add our firmware"
+            yield text % (kind.name, version)
+
+
+if __name__ == "__main__":
+    for kind in KINDS.values():
+        Path(file_name(sys.argv[1], kind)).write_bytes(firmware_image(images.get(kind)).data)

@@ -1,0 +1,163 @@
+"""Official MicroPython images, loaded from a file, the cache or micropython.org.
+
+An image contains the bootloader, the partition table and the application. The table is replaced
+with raftnow's (partitions.py).
+"""
+
+import contextlib
+import hashlib
+import http.client
+import os
+import pathlib
+import re
+import struct
+import urllib.request
+from typing import NamedTuple
+
+from raftnow.tools.build import DATA
+from raftnow.tools.image import ImageError, partitions
+
+CACHE = DATA / "official"
+URL = "https://micropython.org/resources/firmware/"
+RELEASE = "20251209-v1.27.0"
+OLDEST = (1, 27)
+MAGIC = 0xE9  # the first byte of a bootloader or an application
+
+
+class Kind(NamedTuple):
+    """A supported chip model.
+
+    Attributes:
+        name: Its name in esptool.
+        release: The name of its MicroPython build.
+        offset: The flash address at which an image starts.
+        number: Its chip id in an image header.
+    """
+
+    name: str
+    release: str
+    offset: int
+    number: int
+
+
+KINDS = {
+    kind.name: kind
+    for kind in (
+        Kind("ESP32", "ESP32_GENERIC", 0x1000, 0),
+        Kind("ESP32-S2", "ESP32_GENERIC_S2", 0x1000, 2),
+        Kind("ESP32-S3", "ESP32_GENERIC_S3", 0, 9),
+        Kind("ESP32-C3", "ESP32_GENERIC_C3", 0, 5),
+        Kind("ESP32-C5", "ESP32_GENERIC_C5", 0x2000, 23),
+        Kind("ESP32-C6", "ESP32_GENERIC_C6", 0, 13),
+    )
+}
+WIFI_6 = (KINDS["ESP32-C5"].number, KINDS["ESP32-C6"].number)  # they send at 1 Mbit/s only
+# The digests of the official images of RELEASE.
+SHA256 = {
+    "ESP32": "aa4be80ec695911ba0f13f7558e559ce540f90efbf40c23b853ca49162136b9f",
+    "ESP32-S2": "c3fc7922a28014345b5105ad125bd54a63007c17070c64c8c8caa00bec8cf141",
+    "ESP32-S3": "f533115edca660863b1308445d5c08e3fa108b34c39229a53c2f984a8186a9cd",
+    "ESP32-C3": "41388c500efaed40ca912e4917421f3fc44a99b708dcb4f68f0892df0425ecf4",
+    "ESP32-C5": "de6a767f8c77196dfc4c7ba6bff783542941a4875ffc7a12bac501d2fc33f4c4",
+    "ESP32-C6": "111ca6322520f56ca44c41b6993d56ff75d7c1c0c3939991e53463024bb0e183",
+}
+
+
+class Image:
+    """A complete flash image for one chip model.
+
+    Args:
+        kind: The chip model.
+        data: The contents of the image file.
+        source: The image's name in error messages.
+
+    Attributes:
+        bootloader: (flash address, bytes) of the bootloader.
+        table: The same for the raftnow partition table.
+        application: The same for the application.
+
+    Raises:
+        ImageError: The image is for another chip, is too old, or has an unsupported layout.
+    """
+
+    def __init__(self, kind: Kind, data: bytes, source: object = "this file"):
+        if len(data) < 0x20000 or data[0] != MAGIC:
+            raise ImageError("%s is not an image of MicroPython for the ESP32" % source)
+        number = struct.unpack_from("<H", data, 12)[0]
+        if number != kind.number:
+            names = {other.number: other.name for other in KINDS.values()}
+            raise ImageError(
+                "%s is for the %s, and this board has an %s"
+                % (source, names.get(number, "chip %d" % number), kind.name),
+                "download %s from micropython.org/download" % kind.release,
+            )
+        version = re.search(rb"v(\d+)\.(\d+)\.[^ \0]* on \d{4}-", data)
+        if version is None or tuple(map(int, version.groups())) < OLDEST:
+            raise ImageError("%s is older than MicroPython %d.%d" % (source, *OLDEST))
+        table = data[partitions.TABLE_ADDRESS - kind.offset :][: partitions.TABLE_BYTES]
+        applications = [one for one in partitions.unpack(table) if one.type == partitions.TYPE_APP]
+        if applications not in ([partitions.STOCK_APPLICATION], [partitions.APPLICATION]):
+            raise ImageError("%s has its application at another offset" % source)
+        start, size = partitions.APPLICATION.address, partitions.APPLICATION.size
+        self.kind = kind
+        self.data = data
+        self.bootloader = (kind.offset, data[: partitions.TABLE_ADDRESS - kind.offset])
+        self.table = (partitions.TABLE_ADDRESS, partitions.pack(partitions.RAFTNOW))
+        self.application = (start, data[start - kind.offset :])
+        excess = len(self.application[1]) - size
+        if excess > 0:
+            raise ImageError("%s is %d bytes too long for its partition" % (source, excess))
+
+
+def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
+    """Load the image in `file`, or else the official image, which is downloaded once.
+
+    Raises:
+        ImageError: The image cannot be read, downloaded or used.
+    """
+    if not file:
+        return Image(kind, _official(kind))
+    try:
+        return Image(kind, pathlib.Path(file).read_bytes(), file)
+    except OSError as error:
+        raise ImageError("cannot read %s" % file, str(error.strerror))
+
+
+def is_cached(kind: Kind) -> bool:
+    """Return whether the official image is cached, so that `get` needs no network."""
+    path = cache_path(kind)
+    return path.exists() and _is_official(kind, path.read_bytes())
+
+
+def cache_path(kind: Kind) -> pathlib.Path:
+    """Return the file in which the official image for `kind` is cached."""
+    return CACHE / ("%s-%s.bin" % (kind.release, RELEASE))
+
+
+def _official(kind):
+    path = cache_path(kind)
+    if is_cached(kind):
+        return path.read_bytes()
+    why = "the checksum does not match"  # a captive portal's page, for example
+    try:
+        with urllib.request.urlopen(URL + path.name, timeout=30) as answer:
+            data = answer.read()
+    except (OSError, http.client.HTTPException) as error:
+        data, why = b"", str(error)
+    if not _is_official(kind, data):
+        advice = "go online"
+        # Python from python.org has no root certificates on a Mac by default.
+        if "CERTIFICATE" in why:
+            advice = "on a Mac, open 'Install Certificates.command' in Python's folder"
+        raise ImageError(
+            "MicroPython cannot be downloaded from micropython.org (%s)" % why,
+            "%s, or fetch %s elsewhere and pass it with --image" % (advice, path.name),
+        )
+    with contextlib.suppress(OSError):  # if the disk is full, the next run downloads it again
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(data)
+    return data
+
+
+def _is_official(kind, data):
+    return hashlib.sha256(data).hexdigest() == SHA256[kind.name]

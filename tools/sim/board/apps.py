@@ -1,0 +1,410 @@
+"""Runs an app on a simulated node.
+
+The app life cycle is implemented in firmware.api.runner. This module is its Platform for CPython:
+each run has its own fake chip, and its own asyncio loop on the simulated clock.
+"""
+
+import asyncio
+import contextlib
+import operator
+import re
+import sys
+from collections import deque
+from collections.abc import Callable
+from traceback import walk_tb
+from types import CoroutineType
+
+from raftnow.firmware.api.cluster import wake_tasks
+from raftnow.firmware.api.runner import BLOCKED, IDLE_APP_MS, SLOW_MS, Run, Runner, must_serve
+from raftnow.tools.sim.board import stdlib
+from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
+from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset
+
+STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
+_ROUNDS = 8  # maximum number of asyncio loop iterations per step
+_CALLS_MAX = 8  # below `main`: in a deeper sleep, a board may lack the stack to step its node
+_OUTPUT_KINDS = ("lamp", "lights", "display")
+_NAMES_TIME = re.compile(rb"\bu?time\b")  # no other app can sleep
+
+
+class Loop(asyncio.BaseEventLoop):
+    """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
+
+    def __init__(self, now_s: Callable[[], float]):
+        super().__init__()
+        self.time = now_s
+        self._selector = self
+        self._is_idle = False
+
+    def select(self, timeout):
+        """Act as the selector: instead of waiting for I/O, stop the loop and note if it is idle."""
+        self._is_idle = timeout != 0
+        self.stop()
+        return ()
+
+    def _process_events(self, events):
+        pass
+
+    def _write_to_self(self):
+        pass
+
+    def is_due(self, now_us: int) -> bool:
+        """Return True if a callback is ready, or a timer expires by `now_us`."""
+        ready, timers = vars(self)["_ready"], vars(self)["_scheduled"]
+        return bool(ready or timers and timers[0].when() <= now_us / 1_000_000)
+
+    def step(self) -> None:
+        """Run what is due. After a round that has taken a step's time, the node is due instead."""
+        began_s = self.time()
+        outer = asyncio._get_running_loop()  # in a browser, another loop is already running
+        asyncio._set_running_loop(None)
+        try:
+            for _ in range(_ROUNDS):
+                self.run_forever()
+                if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
+                    return
+        finally:
+            asyncio._set_running_loop(outer)
+
+
+class SimulatedPlatform:
+    """Runs the current app on `node`, a tools.demo.world.LiveNode.
+
+    Attributes:
+        chip: The fake chip while an app is running, else None.
+    """
+
+    def __init__(self, node):
+        self.chip: FakeChip | None = None
+        self._node = node
+        self._runner: Runner | None = None
+        self._is_boot = True
+        self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
+        self._sources: dict[str, bytes] = {}
+        self._can_pause = False  # the app may sleep, so its time slices get a thread
+        self._tasks: PausableCall | None = None  # that thread; between steps, only if it sleeps
+        self._handlers: dict[Callable, asyncio.TimerHandle] = {}  # of pins and timers, pending
+        self._seen: tuple = ()  # the `_surroundings` that the app's tasks have seen
+        self._idle_until_us = 0
+        self._wake_buttons: dict[int, dict] = {}  # the parts that stay after the app has ended
+        self._loop: Loop  # set by open(), as is _modules
+        self._modules: Modules
+
+    @property
+    def _chip(self) -> FakeChip:
+        """The chip. Only valid between open() and close()."""
+        assert self.chip is not None
+        return self.chip
+
+    def parts(self) -> list[dict]:
+        """Return the app's peripherals (lamps, buttons, ...) by pin, then the user's controls."""
+        circuit = self._node.circuit
+        parts = self._wake_buttons if self.chip is None else self.chip.parts
+        return [
+            part | {"value": circuit.hands[part["pin"]]}
+            if part["pin"] in circuit.hands and part["kind"] not in _OUTPUT_KINDS
+            else part
+            for part in [*(parts[pin] for pin in sorted(parts)), *circuit.controls.values()]
+        ]
+
+    def is_idle(self, own: dict[str, bytes], now_us: int) -> bool:
+        """Return True if the app needs no `step` at `now_us`. A board skips the same steps."""
+        if now_us >= self._idle_until_us or self._tasks or self._seen != self._surroundings(own):
+            return False
+        run = self._runner and self._runner.run
+        return bool(run) and not (self._loop.is_due(now_us) or run.needs_polling())
+
+    def _surroundings(self, own: dict[str, bytes]) -> tuple:
+        """Return what may wake or stop an app, apart from its own timers."""
+        driver = self._node.driver
+        state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
+        return state, self._node.apps.running_app, self._node.apps.must_restart, own
+
+    def step(self, own: dict[str, bytes]) -> None:
+        """Run one step of the deployed app, or else of the node's built-in app.
+
+        Args:
+            own: The built-in app as {module name: source}. Its first module defines `main`.
+        """
+        self._seen = () if self._tasks else self._surroundings(own)  # a sleep wakes no other task
+        self._idle_until_us = self._node.now_us + 1000 * IDLE_APP_MS
+        runner = self._current_runner(own)
+        if runner is None or not (runner.run or runner.start_if_due()):
+            return
+        if not (self._tasks or runner.supervise()):
+            runner.finish()
+            return
+        assert runner.run is not None
+        run, had_failed = runner.run, runner.run.error is not None
+        with self._restarting_by_force():
+            self._run_tasks(runner)
+            if (took_ms := self._chip.slice_ms()) >= SLOW_MS:
+                runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
+            # sys.exit(), a reset and deep sleep end a run too, but are not failures.
+            if not had_failed and (run.violation or isinstance(run.error, Exception)):
+                stdlib.explain(run.error)
+                self._node.world.app_failed(self._node, run.error)
+            if self._chip.held_us:
+                self._node.world.stall(self._node.id, self._chip.held_us / 1000)
+                self._chip.held_us = 0
+
+    def halt(self, crash: Exception | None) -> None:
+        """Stop the app, as in Runner.halt. The node is off afterwards if that has taken force.
+
+        Only the node's own clock advances meanwhile.
+        """
+        node, runner = self._node, self._runner
+        if runner is None or runner.run is None:
+            return
+        runner.halt(crash)
+        with self._restarting_by_force():
+            with contextlib.suppress(Exception, SystemExit):  # the crash may happen again
+                while self._tasks or runner.supervise():
+                    self._run_tasks(runner)
+                    node.wake_up(node.now_us + self._chip.held_us + 1000 * STEP_MS)
+            runner.confirm_stopped()
+
+    @contextlib.contextmanager
+    def _restarting_by_force(self):
+        node = self._node
+        try:
+            yield
+        except Reset as error:
+            node.world.app_failed(node, error)
+            node.world.on_output(node.id, "restarts by force")
+            node.world.sleep(node.id, 0)
+
+    def power_off(self) -> None:
+        """Drop the app without running any more of its code."""
+        if self._runner is not None and self._runner.run is not None:
+            self._runner.run.close()
+        self._runner, self._is_boot = None, True
+
+    def _current_runner(self, own: dict[str, bytes]) -> Runner | None:
+        """Return the Runner to step. It is replaced only after the previous app has stopped."""
+        runner = self._runner
+        if runner is not None:
+            if own != self._own and not self._node.apps.running_app:
+                runner.retire()  # the built-in app was edited in the browser
+            if runner.run or not runner.is_replaced():
+                return runner
+        self._own, self._runner = own, None
+        if self._node.apps.running_app or own:
+            replica = self._node.world.recorded(self._node)
+            self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
+        else:
+            self._node.apps.started("")
+        self._is_boot = False
+        return self._runner
+
+    def _run_tasks(self, runner: Runner) -> None:
+        """Run the tasks that are due, or the one that sleeps. Raises Reset if that takes force."""
+        run = runner.run
+        assert run is not None
+        self._chip.begin_step(self._modules.names, self._node.clock_ms())
+        if self._tasks is None:
+            wake_tasks(run.cluster)
+            is_due = self._loop.is_due(self._chip.ticks_us())
+            if is_due and self._can_pause:
+                self._tasks = PausableCall(lambda: self._guarded(run, self._step_loop))
+            elif is_due:
+                self._guarded(run, self._step_loop)
+        self._resume_tasks()
+        if self._chip.interrupts:
+            run.fail(Blocked(), BLOCKED)  # the app may have caught it
+        if self._tasks is None:
+            runner.check_locks()
+
+    def _resume_tasks(self) -> None:
+        is_sleeping = False
+        try:
+            is_sleeping = self._tasks is not None and self._tasks.resume()
+        finally:
+            if not is_sleeping:
+                self._tasks = None
+
+    def _step_loop(self) -> None:
+        self._chip.resume_counting()
+        self._loop.step()
+
+    def _guarded(self, run: Run, call: Callable[[], object]) -> None:
+        """Call `call()`, and restore the trace function. An error of a handler fails the app."""
+        before = sys.gettrace()
+        try:
+            call()
+        except BaseException as error:
+            run.fail(error, self.classify(error))
+        finally:
+            sys.settrace(before)
+
+    def _sleep_ms(self, ms: int) -> None:
+        """Implement time.sleep_ms as a board does: the node runs meanwhile, if that is needed."""
+        chip, runner = self._chip, self._runner
+        assert runner is not None and runner.run is not None
+        end_us = chip.ticks_us() + 1000 * operator.index(ms)
+        is_safe = not (chip.is_in_handler or chip.interrupts or chip.halted)
+        tasks, run = self._tasks, runner.run
+        is_needed = must_serve(ms, chip.slice_ms())
+        if tasks and is_safe and is_needed and len(chip.frames()) <= 1 + _CALLS_MAX:
+            run.cancel_if_late(chip.now_ms())
+            while True:
+                runner.check_sleep(chip.now_ms() + (end_us - chip.ticks_us()) // 1000)
+                tasks.pause()
+                if chip.halted is not None:
+                    raise chip.halted
+                self._run_handlers(run)
+                if end_us - chip.ticks_us() < 1000 * STEP_MS:
+                    break
+        chip.is_sleeping_in_handler = chip.is_in_handler and is_needed
+        try:
+            chip.sleep_us(end_us - chip.ticks_us())
+        finally:
+            chip.is_sleeping_in_handler = False
+
+    def _run_handlers(self, run: Run) -> None:
+        """Run the handlers that are due. As in MicroPython, none interrupts another."""
+        if not (self._chip.is_in_handler or self._chip.halted):
+            for handler, handle in list(self._handlers.items()):
+                if handle.when() <= self._loop.time():
+                    self._guarded(run, handler)
+
+    def _later(self, ms: float, call: Callable[[], object]) -> None:
+        """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
+
+        def handler():
+            self._handlers.pop(handler).cancel()
+            self._chip.is_in_handler = True
+            try:
+                call()
+            finally:
+                self._chip.is_in_handler = False
+
+        self._handlers[handler] = self._loop.call_later(ms / 1000, handler)
+
+    # Platform interface.
+
+    def log(self, error: BaseException, prefix: str):
+        frames = [frame for frame in self.traceback(error) if frame[0][:-3] in self._sources]
+        lines = ['  File "%s", line %d\n' % frame for frame in frames]
+        text = "Traceback (most recent call last):\n" + "".join(lines)
+        text += "%s: %s" % (type(error).__name__, error)
+        self._node.print(text)
+        return self._node.log(prefix + type(error).__name__, text.encode(errors="replace") + b"\n")
+
+    def log_line(self, text: str) -> None:
+        deque(self._node.log(text, b""), maxlen=0)
+
+    def on_stable(self) -> None:
+        pass
+
+    def load(self, number: int) -> list[str]:
+        self._sources = self._node.modules() if number else self._own
+        return list(self._sources)
+
+    def open(self, run: Run) -> None:
+        node = self._node
+        loop = self._loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
+
+        def task_factory(loop, coroutine, **options):
+            task = run.create_task(coroutine)
+            task.add_done_callback(lambda task: loop.call_soon(check_done, task, coroutine))
+            return task
+
+        def check_done(task, coroutine):
+            coroutine.close()  # avoids a warning if the task was cancelled before it started
+            if not task.cancelled() and task._log_traceback:  # no other task has awaited it
+                run.fail(task.exception())
+
+        def on_error(loop, context):
+            if "exception" in context:
+                run.fail(context["exception"])
+
+        loop.set_task_factory(task_factory)
+        loop.set_exception_handler(on_error)
+        self._can_pause = HAS_THREADS and any(map(_NAMES_TIME.search, self._sources.values()))
+        self._handlers = {}
+        self.chip = FakeChip(node.mac, node.circuit, node.rtc, lambda: node.now_us, self._later)
+        self.chip.sleep_ms = self._sleep_ms
+        self.chip.runner, self.chip.run_handlers = self._runner, lambda: self._run_handlers(run)
+        self.chip.unix_offset_us = lambda: node.world.unix_offset_us
+        self.chip.settings["uptime_us"] = node.now_us - node.woke_us
+        self.chip.rtc_time = node.rtc_time
+        self.chip.random, self.chip.on_output = node.app_random, node.set_output
+        self.chip.settings["high_pins"] = [
+            pin for pin, output in node.outputs.items() if output.get("level") == 1
+        ]
+        self._modules = Modules(self.chip, self._sources, self.print_line)
+        vars(self._modules.load("machine")).update(run.power_functions())
+
+    def close(self) -> None:
+        # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
+        # never does, so they are unwound now, on a halted chip.
+        self._chip.halted = GeneratorExit()
+        self._chip.begin_step(self._modules.names, 0)
+        before = sys.gettrace()
+        for unwind in (self._resume_tasks, self._step_loop):
+            with contextlib.suppress(BaseException):
+                unwind()
+        sys.settrace(before)
+        self._loop.close()
+        circuit, parts = self._node.circuit, self._chip.parts
+        circuit.stop_watching()
+        self._wake_buttons = {pin: parts[pin] for pin in circuit.wake_pins() if pin in parts}
+        self.chip = None
+
+    def free_memory(self) -> int:
+        return sys.maxsize  # CPython's objects say nothing about a board's heap
+
+    def is_heap_full(self) -> bool:
+        return False
+
+    def create_task(self, coroutine) -> asyncio.Task:
+        return asyncio.Task(coroutine, loop=self._loop)
+
+    def import_module(self, name: str):
+        module = self._modules.load(name)
+        self._chip.begin_slice()  # as on a board, a slow import causes no warning
+        return module
+
+    def classify(self, error: BaseException) -> str | None:
+        if isinstance(error, Reset):
+            raise error
+        self._chip.resume_counting()
+        return BLOCKED if isinstance(error, Blocked) else None
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
+        if isinstance(error, SyntaxError) and error.filename and error.lineno:
+            frames.append((error.filename, error.lineno))
+        return frames
+
+    def suspended_at(self, task: asyncio.Task) -> list[tuple[str, int]]:
+        while isinstance(awaited := getattr(task, "_fut_waiter", None), asyncio.Task):
+            task = awaited
+        frames, coroutine = [], task.get_coro()
+        while isinstance(coroutine, CoroutineType) and coroutine.cr_frame is not None:
+            frames.append((coroutine.cr_code.co_filename, coroutine.cr_frame.f_lineno))
+            coroutine = coroutine.cr_await
+        return frames
+
+    def print_line(self, text: str) -> None:
+        self._node.print(text)
+        self._node.world.on_output(self._node.id, text)
+
+    def rtc_memory(self, *data: bytes):
+        node = self._node
+        chip = FakeChip(node.mac, Circuit(), node.rtc, lambda: node.now_us, lambda ms, call: None)
+        return Modules(chip, {}, self.print_line).load("machine").RTC().memory(*data)
+
+    def force_restart(self, why: str) -> None:
+        self._chip.halted = Reset(why)
+        raise self._chip.halted
+
+    def reset(self) -> None:
+        self._node.world.reset(self._node.id, "after machine.reset()")
+
+    def deepsleep(self, *time_ms: int) -> None:
+        ms = max(0, operator.index(*time_ms)) if time_ms else None
+        self._node.circuit.check_wake_sources()
+        self._node.world.sleep(self._node.id, ms)

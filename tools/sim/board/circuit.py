@@ -1,0 +1,112 @@
+"""The state of a simulated board that outlasts a run of its app: pins, wiring and deep sleep."""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftnow.tools.sim.board.fakes._models import MODELS
+
+# The results of machine.reset_cause() and machine.wake_reason().
+PWRON_RESET, HARD_RESET, DEEPSLEEP_RESET = 1, 2, 4
+TIMER_WAKE = 4
+_PIN_WAKES = {"ext0": 2, "ext1": 3, "gpio": 7}
+_UNUSED = None, 0
+
+
+class Circuit:
+    """A chip's pins, and what is connected to them. Users fill it through hardware.Board.
+
+    Attributes:
+        chip: A key of MODELS.
+        hands: Maps a pin to the input value set by the user; 1 while a button is pressed.
+        controls: The user's own buttons and sliders, as parts. Their pins are negative.
+        drivers: Maps a pin to the user's function that returns its value, or None.
+        i2c: The user's I2C devices, by address.
+        modules: The user's fakes, by dotted name.
+        pads: Maps a pin to (the level that the chip drives or None, the level of its pull).
+        wake_sources: Maps "ext0", "ext1" or "gpio" to (pins, the level that wakes the chip).
+        reset_cause: Why the chip has booted, or will next.
+        wake_reason: What has ended the deep sleep before that boot, or 0.
+    """
+
+    def __init__(self) -> None:
+        self.chip = "ESP32"
+        self.hands: dict[int, float] = {}
+        self.controls: dict[int, dict] = {}
+        self.drivers: dict[int, Callable[[], float | None]] = {}
+        self.i2c: dict[int, Any] = {}
+        self.modules: dict[str, Any] = {}
+        self.pads: dict[int, tuple[float | None, int]] = {}
+        self.wake_sources: dict[str, tuple[tuple[int, ...], bool]] = {}
+        self.reset_cause, self.wake_reason = PWRON_RESET, 0
+        self._watchers: dict[int, tuple[int, Callable[[int], object]]] = {}  # with the last level
+
+    # Pins
+
+    def output(self, pin: int) -> float | None:
+        """Return the level or duty cycle with which the chip drives `pin`, or None."""
+        return self.pads.get(pin, _UNUSED)[0]
+
+    def level(self, pin: int) -> int:
+        """Return the digital level at `pin`. A pressed button pulls it away from its resistor."""
+        output, pull = self.pads.get(pin, _UNUSED)
+        if output is not None:
+            return int(output > 0)
+        if pin in self.drivers:
+            driven = self.driven(pin)
+            return pull if driven is None else int(driven >= 0.5)
+        return pull ^ bool(self.hands.get(pin))
+
+    def driven(self, pin: int) -> float | None:
+        """Return the result of the user's function for `pin`. Raises TypeError if it is invalid."""
+        value = self.drivers[pin]()
+        if not (value is None or hasattr(value, "__float__")):
+            raise TypeError(
+                "the function of pin %d must return a number or None, not %r" % (pin, value)
+            )
+        return value
+
+    def watch(self, pin: int, on_edge: Callable[[int], object]) -> None:
+        """Have `settle` call `on_edge(new level)` for each edge at `pin`."""
+        self._watchers[pin] = self.level(pin), on_edge
+
+    def stop_watching(self) -> None:
+        self._watchers.clear()
+
+    def settle(self) -> None:
+        """Let the user's hardware see the outputs, and report the edges since the last call."""
+        for pin in list(self.drivers):
+            self.driven(pin)
+        for pin, (before, on_edge) in self._watchers.items():
+            if (level := self.level(pin)) != before:
+                self._watchers[pin] = level, on_edge
+                on_edge(level)
+
+    # Power
+
+    def stop(self, cause: int) -> None:
+        """Stop the chip until a boot with this `cause`. Only a reset leaves the outputs on."""
+        self.reset_cause, self.wake_reason = cause, 0
+        if cause == DEEPSLEEP_RESET:
+            self.pads = {pin: (None, pull) for pin, (_, pull) in self.pads.items()}
+        elif cause == PWRON_RESET:
+            self.pads = {}
+
+    def wake_pins(self) -> list[int]:
+        return [pin for pins, _ in self.wake_sources.values() for pin in pins]
+
+    def check_wake_sources(self) -> None:
+        """Raise the ValueError of machine.deepsleep if a pin cannot wake this chip."""
+        pins, valid = self.wake_sources.get("gpio", ((), False))[0], MODELS[self.chip].gpio
+        if pins and not valid:
+            raise ValueError("DEEPSLEEP with gpio pins not supported on this chip")
+        if not set(pins) <= set(valid):
+            raise ValueError("wake-up pin not supported")
+
+    def pin_wake_reason(self) -> int:
+        """Return the wake reason if the levels of the pins end a deep sleep now, or else 0."""
+        for source, (pins, level) in self.wake_sources.items():
+            # On the other chips, WAKEUP_ALL_LOW means that any pin is low.
+            needs_all = source == "ext1" and not level and self.chip == "ESP32"
+            if pins and (all if needs_all else any)(self.level(pin) == level for pin in pins):
+                return _PIN_WAKES[source]
+        return 0

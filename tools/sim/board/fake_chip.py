@@ -1,0 +1,430 @@
+"""The fake chip and the modules available to an app on a simulated node.
+
+Each node has its own module instances, so `machine.Pin(2)` is a pin of that node. Virtual boards
+also use the modules in `fakes/`, with a different `_chip` (rigs.virtual).
+"""
+
+import __future__
+
+import ast
+import calendar
+import importlib.util
+import io
+import sys
+import time
+from collections.abc import Callable
+from functools import cache, lru_cache
+from pathlib import Path
+from random import Random
+from traceback import walk_stack
+from types import CodeType, ModuleType, SimpleNamespace
+from typing import Any
+
+from raftnow.firmware.api.runner import BLOCKED, INTERRUPTS_MAX, LOCK_OVERDUE, WATCH_MS, Runner
+from raftnow.firmware.services.time_of_day import check_board_time
+from raftnow.tools.app import subset
+from raftnow.tools.sim.board import framebuf, stdlib
+from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.part_names import name_in_caller
+
+FAKES = Path(__file__).parent / "fakes"
+RTC_BYTES = 2050
+_SCHEDULER_DEPTH = 8  # MicroPython drops an interrupt if this many handlers are waiting
+_LINE_US = 10  # a real chip executes about 100 lines per ms
+_FREE_US = 10_000  # of each step, lines take no simulated time: it is the interval between steps
+OURS = ("raftnow.raft.", "raftnow.firmware.")  # the parts of raftnow that a board has
+_CHECKPOINT = "__checkpoint__"  # the name of FakeChip.checkpoint in an app
+
+
+class Blocked(KeyboardInterrupt):
+    """Raised in an app that has run for too long without yielding."""
+
+
+class Reset(KeyboardInterrupt):
+    """Raised, with the reason, when an app is ended by force. It propagates through asyncio."""
+
+
+class FakeChip:
+    """The `_chip` module on which the fakes of one simulated node are built.
+
+    Args:
+        mac: The node's MAC address.
+        circuit: The pins, and the user's hardware.
+        rtc: The backing file of the RTC memory.
+        now_us: Returns the node's clock.
+        later: `later(ms, call)` schedules `call()` between two steps of the app.
+
+    Attributes:
+        random: The source of the app's `random` module.
+        on_output: Called with the message of `tell` after an output has changed.
+        sources: The app, in which parts get their names.
+        run_handlers: Runs the pin and timer handlers that are due, unless one is running.
+        unix_offset_us: Returns the true Unix time minus `ticks_us`.
+        rtc_time: Once the RTC has been set, its "offset_us" from `ticks_us`.
+        runner: The supervisor of the app, if there is one.
+        sleep_ms: Implements time.sleep_ms and time.sleep.
+    """
+
+    def __init__(
+        self,
+        mac: bytes,
+        circuit: Circuit,
+        rtc: io.BytesIO,
+        now_us: Callable[[], int],
+        later: Callable[[float, Callable], Any],
+    ):
+        self.link = SimpleNamespace(mac=mac)
+        self.rtc = rtc
+        self.random = Random()
+        self.on_output: Callable[[dict], object] = lambda message: None
+        self.sources: dict[str, bytes] = {}
+        self.circuit, self.i2c, self.wake_sources = circuit, circuit.i2c, circuit.wake_sources
+        self.read_pin, self.watch = circuit.level, circuit.watch
+        self.run_handlers: Callable[[], object] = lambda: None
+        self.unix_offset_us: Callable[[], int] = lambda: 0
+        self.rtc_time: dict[str, int] = {}
+        self.runner: Runner | None = None
+        self.sleep_ms: Callable[[int], object] = lambda ms: self.sleep_us(1000 * ms)
+        self.settings: dict = {"chip": circuit.chip}
+        self.settings |= {"reset_cause": circuit.reset_cause, "wake_reason": circuit.wake_reason}
+        self.words: dict = {}
+        self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
+        self.held_us = 0  # how long this step has blocked the node
+        self.interrupts = 0  # number of times that Blocked was raised during this step
+        self.is_in_handler = False  # of a pin or timer
+        self.is_sleeping_in_handler = False
+        self.halted: BaseException | None = None  # raised in app code that must not run
+        self._app_files: set[str] = set()
+        self._began_ms = 0  # the step, on the clock of the firmware
+        self.busy_us = 0  # what the step would have taken on a chip so far
+        self.busy_at: list[tuple[str, int]] = []  # the app's `frames` when it was last checked
+        self._slice_began_us = 0  # the value of `busy_us` then
+        self._now_us = now_us
+        self._later = later
+        self._waiting = 0  # the number of pin handlers that have not begun
+
+    def tell(self, message: dict) -> None:
+        """Handle a message from the fakes. Only changes of an output are recorded."""
+        if "pin" in message:
+            kind = "lights" if "colours" in message else "display" if "rows" in message else "lamp"
+            self._put(kind, **message)
+            self.on_output(message)
+
+    def _put(self, kind, pin, **how):
+        part = self.parts.get(pin)
+        if part is None:
+            # The app names only the bus of a display.
+            part = {"name": kind if kind == "display" else name_in_caller(self.sources)}
+        self.parts[pin] = {"kind": kind, "pin": pin, "name": part["name"], **how}
+
+    def read_input(self, pin: int, kind: str, usual: float) -> float:
+        """Register an input of this `kind` at `pin`. Return its value, by default `usual`."""
+        if pin in self.circuit.drivers:
+            value = self.circuit.driven(pin)
+            return usual if value is None else value
+        value = type(usual)(self.circuit.hands.get(pin, usual))
+        self._put(kind, pin, value=value)
+        return value
+
+    def set_pad(self, pin: int, output: float | None, pull: int) -> None:
+        """Set a pin (Circuit.pads). As on a chip, the handlers that this triggers run at once."""
+        self.circuit.pads[pin] = output, pull
+        self.circuit.settle()
+        if self._waiting:
+            self.run_handlers()
+
+    def interrupt(self, handler: Callable[[Any], object], pin: Any) -> None:
+        """Schedule `handler(pin)`, unless the scheduler's queue is full."""
+
+        def run():
+            self._waiting -= 1
+            handler(pin)
+
+        if self._waiting < _SCHEDULER_DEPTH:
+            self._waiting += 1
+            self._later(0, run)
+
+    def explain(self, text: str, advice: str) -> str:
+        """Return a chip's error `text`, with the `advice` on how to change the simulation."""
+        return "%s: %s %s" % (text, advice, stdlib.HOW_TO_SUPPLY)
+
+    def count(self, timer, run: int) -> None:
+        """Schedule a machine.Timer's callback. It is skipped if the generation `run` is stale."""
+
+        def ring():
+            if run == timer._run:
+                if timer._mode:  # PERIODIC
+                    self.count(timer, run)
+                timer._callback(timer)
+
+        self._later(timer._period, ring)
+
+    def ticks_us(self) -> int:
+        return self._now_us() + self.held_us
+
+    def sleep_us(self, us: int) -> None:
+        """Block the entire node for `us` microseconds."""
+        while us > 0:
+            part_us = min(us, self._until_watch_us())
+            us -= part_us
+            self.held_us += part_us
+            self._spend(part_us)
+
+    # The counterpart of firmware.board.stopper. It counts lines, because simulated time does not
+    # advance during a step.
+
+    def begin_step(self, app_files: set[str], now_ms: int) -> None:
+        """Begin a time slice, in which `resume_counting` counts the lines of `app_files`."""
+        self._app_files, self._began_ms = app_files, now_ms
+        self.held_us = self.interrupts = self.busy_us = self._slice_began_us = 0
+
+    def begin_slice(self) -> None:
+        """Begin a new time slice within the step, as Stopper.begin_slice does."""
+        self._slice_began_us = self.busy_us
+
+    def slice_ms(self) -> int:
+        """Return the time since the latest time slice began."""
+        return (self.busy_us - self._slice_began_us) // 1000
+
+    def resume_counting(self) -> None:
+        """Reinstall the trace function, which Python removes whenever it raises."""
+        sys.settrace(self._on_call)
+
+    def checkpoint(self) -> None:
+        """Re-raise a pending halt, and resume line counting.
+
+        Every `except` and `finally` block of an app starts with this call. An app therefore cannot
+        catch a reset or a power cut, or evade the line limit by catching Blocked.
+        """
+        if self.halted is not None:
+            raise self.halted
+        self.resume_counting()
+        sys._getframe(1).f_trace = self._on_line
+
+    def _on_call(self, frame, event, argument):
+        return self._on_line if frame.f_code.co_filename in self._app_files else None
+
+    def _on_line(self, frame, event, argument):
+        if self.busy_us >= _FREE_US:
+            self.held_us += _LINE_US
+        self._spend(_LINE_US)
+        return self._on_line
+
+    def now_ms(self) -> int:
+        """Return the time that the step has reached, on the clock of the firmware."""
+        return self._began_ms + self.busy_us // 1000
+
+    def frames(self) -> list[tuple[str, int]]:
+        """Return the (file, line) of each of the app's calls that is running, outermost first."""
+        calls = [(frame.f_code.co_filename, line) for frame, line in walk_stack(sys._getframe())]
+        return [call for call in reversed(calls) if call[0] in self._app_files]
+
+    def _until_watch_us(self) -> int:
+        return 1000 * WATCH_MS - self.busy_us % (1000 * WATCH_MS)
+
+    def _spend(self, us: int) -> None:
+        """Let `us` pass in the step, and check the app as often as a board's timer does."""
+        is_due = us >= self._until_watch_us()
+        self.busy_us += us
+        if not is_due or self.runner is None:
+            return
+        if self.halted is not None:
+            raise self.halted
+        self.busy_at = self.frames()
+        # A board's timer cannot interrupt a handler. Only a sleep in it still watches the locks.
+        is_watched = not self.is_in_handler or self.is_sleeping_in_handler
+        is_overdue = is_watched and self.runner.watch_locks(self.now_ms())
+        assert self.runner.run is not None
+        if self.slice_ms() >= self.runner.run.allowed_ms(self._began_ms):
+            self._interrupt(BLOCKED)
+        if is_overdue and not self.is_in_handler:
+            self._interrupt(LOCK_OVERDUE)
+
+    def _interrupt(self, violation: str) -> None:
+        assert self.runner is not None and self.runner.run is not None
+        self.begin_slice()
+        self.interrupts += 1
+        if self.interrupts > INTERRUPTS_MAX:
+            self.runner.stop_by_force(violation)
+        self.runner.run.on_interrupt(violation, self.now_ms())
+        raise Blocked
+
+
+class StandardOutput:
+    """An app's `sys.stdout` and `sys.stderr`. It passes each complete line to `print_line`."""
+
+    def __init__(self, print_line: Callable[[str], object]):
+        self._print_line = print_line
+        self._begun = ""
+
+    def write(self, text: str | bytes) -> int:
+        self._begun += text if isinstance(text, str) else bytes(text).decode(errors="replace")
+        *lines, self._begun = self._begun.split("\n")
+        for line in lines:
+            self._print_line(line)
+        return len(text)
+
+
+class Modules:
+    """The import system of one app: its own modules, and those that a board provides.
+
+    Args:
+        chip: The node's fake chip.
+        sources: The app as {module path: source}, with paths like "microdot/__init__".
+        on_output: Called with each line that the app prints.
+    """
+
+    def __init__(
+        self, chip: FakeChip, sources: dict[str, bytes], on_output: Callable[[str], object]
+    ):
+        self.names = {name + ".py" for name in sources}
+        self._sources = chip.sources = sources
+        self._chip = chip
+        self._stdout = StandardOutput(on_output)
+        self._supplied = chip.circuit.modules
+        own = {"__import__": self._import, "print": self._print, "open": _no_files}
+        own[_CHECKPOINT] = chip.checkpoint
+        self._builtins = stdlib.builtins_of_app() | own | self._supplied_in(subset.BUILTINS)
+        clock = _module(
+            "utime",
+            ticks_us=chip.ticks_us,
+            sleep_us=chip.sleep_us,
+            gmtime=time.gmtime,
+            mktime=lambda fields: calendar.timegm(tuple(fields)),
+        )
+        self._loaded = {"_chip": chip, "utime": clock}
+        # The fake is built on that `utime`. For the app, both names are the same module.
+        self._loaded["utime"] = self.load("time")
+        _as_for_apps(self._loaded["time"], chip)
+
+    def load(self, name: str) -> Any:
+        """Import and return the module `name`. Exceptions from its code propagate."""
+        if name in self._supplied:
+            return self._supplied[name]
+        if name in self._loaded:
+            return self._loaded[name]
+        if self._is_own(name):
+            return self._load_own(name)
+        if (FAKES / (name + ".py")).exists():
+            return self._run(_module(name), _fake(name))
+        if name == "raftnow" or (name + ".").startswith(OURS):
+            return importlib.import_module(name)
+        if (full_name := subset.module_named(name)) not in (None, name):
+            return self.load(full_name)  # without the legacy prefix "u"
+        names = self._library(name) | self._supplied_in(name)
+        if not names:
+            raise ImportError(stdlib.why_no_module(name))
+        return self._loaded.setdefault(name, _module(name, **names))
+
+    def _library(self, name: str) -> dict[str, Any]:
+        """Return the contents of a module that needs no hardware, or {} if there is none."""
+        if name == "framebuf":
+            return stdlib.offered(name, vars(framebuf))
+        names = stdlib.contents(name, self._chip.random, self._schedule, self._builtins)
+        return names | {"stdout": self._stdout, "stderr": self._stdout} if name == "sys" else names
+
+    def _schedule(self, call: Callable[[Any], object], argument: object) -> None:
+        self._chip._later(0, lambda: call(argument))
+
+    def _supplied_in(self, name: str) -> dict[str, Any]:
+        """Return the user's fakes of single names in the module `name`."""
+        paths = {key.rpartition("."): fake for key, fake in self._supplied.items()}
+        return {child: fake for (parent, _, child), fake in paths.items() if parent == name}
+
+    def _is_own(self, name: str) -> bool:
+        path = name.replace(".", "/") + "/"
+        return any((source + "/").startswith(path) for source in self._sources)
+
+    def _load_own(self, name: str) -> ModuleType:
+        package, _, child = name.rpartition(".")
+        parent = self.load(package) if package else None
+        if name in self._loaded:  # by its package
+            return self._loaded[name]
+        path = name.replace(".", "/")
+        if path not in self._sources:
+            package, path = name, path + "/__init__"  # a package need not have that file
+        code = _compile_app(self._sources.get(path, b""), path + ".py")
+        module = self._run(_module(name, __package__=package), code)
+        if parent is not None:
+            setattr(parent, child, module)
+        return module
+
+    def _run(self, module: ModuleType, code: CodeType) -> ModuleType:
+        vars(module)["__builtins__"] = self._builtins
+        self._loaded[module.__name__] = module
+        try:
+            exec(code, vars(module))
+        except BaseException:
+            del self._loaded[module.__name__]
+            raise
+        vars(module).update(self._supplied_in(module.__name__))
+        return module
+
+    def _import(self, name, globals=None, locals=None, fromlist=(), level=0):
+        if level:
+            package = (globals or sys._getframe(1).f_globals).get("__package__")
+            name = importlib.util.resolve_name("." * level + name, package)
+        module = self.load(name)
+        # MicroPython also takes True, as its own lazy loaders pass.
+        for child in () if fromlist is True else fromlist or ():
+            if hasattr(module, child):
+                continue
+            if self._is_own(name + "." + child):
+                setattr(module, child, self.load(name + "." + child))
+            else:
+                stdlib.check_import(name, child)
+        return module if fromlist else self.load(name.split(".")[0])  # `import a.b` binds `a`
+
+    def _print(self, *values, sep=" ", end="\n", file=None):
+        (self._stdout if file is None else file).write(sep.join(map(str, values)) + end)
+
+
+def _as_for_apps(clock: Any, chip: FakeChip) -> None:
+    """Change the fake module `time` as firmware.board.app_time changes the real one."""
+    convert = clock.gmtime
+
+    def gmtime(*seconds: int):
+        check_board_time(*seconds)
+        return convert(*seconds)
+
+    clock.sleep_ms, clock.gmtime, clock.localtime = chip.sleep_ms, gmtime, gmtime
+
+
+@lru_cache(maxsize=64)
+def _compile_app(source: bytes, file: str) -> CodeType:
+    """Compile a module of an app, with a checkpoint in each `except` and `finally` block.
+
+    As in MicroPython, type hints are not evaluated.
+    """
+    tree = stdlib.Checks().visit(ast.parse(source, file))
+    for node in ast.walk(tree):
+        blocks = []
+        if isinstance(node, ast.Try):
+            blocks = [node.finalbody, *(handler.body for handler in node.handlers)]
+        elif isinstance(node, ast.While) and node.lineno == node.end_lineno:
+            blocks = [node.body]  # `while True: pass` is one instruction, and is never traced
+        for block in filter(None, blocks):
+            call = ast.Expr(ast.Call(ast.Name(_CHECKPOINT, ast.Load()), [], []))
+            block.insert(0, ast.copy_location(call, block[0]))
+    flags = __future__.annotations.compiler_flag
+    try:
+        return compile(ast.fix_missing_locations(tree), file, "exec", flags)
+    except SyntaxError as error:  # as for `await` in a generator; mpy-cross has accepted it
+        text = "%s: only boards can run this module. Supply a fake %s"
+        raise SyntaxError(text % (error.msg, stdlib.HOW_TO_SUPPLY), error.args[1]) from None
+
+
+def _no_files(*arguments, **options):
+    raise OSError(stdlib.not_simulated("builtins.open"))
+
+
+def _module(name, **names):
+    module = ModuleType(name)
+    vars(module).update(names)
+    return module
+
+
+@cache
+def _fake(name) -> CodeType:
+    path = FAKES / (name + ".py")
+    return compile(path.read_bytes(), str(path), "exec")

@@ -1,0 +1,170 @@
+"""The user's own simulated hardware: `attach(board)`, in a test and in the demo."""
+
+import runpy
+import sys
+from collections.abc import Callable, Iterable
+from inspect import iscoroutinefunction
+from os import PathLike
+from pathlib import Path
+from traceback import walk_tb
+from typing import TYPE_CHECKING, Any
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.sim.board.fakes._models import MODELS
+
+if TYPE_CHECKING:
+    from raftnow.tools.demo.world import LiveNode
+
+_I2C_ADDRESSES = range(0x80)
+
+
+class Board:
+    """The hardware of one simulated node, as `attach(board)` gets it.
+
+    What you add stays through restarts, deep sleep and power cuts.
+
+    Attributes:
+        id: The node id, from 1.
+        name: The node's name, by default `node1`, `node2` and so on.
+        i2c: Your I2C devices, by address. A device has `write(data: bytes)` and
+            `read(count: int) -> bytes`, which are called once for each transfer.
+        modules: Your fakes, by name: any object for a module such as `"hx711"`, or for one name in
+            a module, such as `"machine.TouchPad"`. The app imports them instead of the originals.
+    """
+
+    def __init__(self, node: "LiveNode"):
+        self.id: int = node.id
+        self.name: str = node.config.name or "node%d" % node.id
+        self.i2c: dict[int, Any] = node.circuit.i2c
+        self.modules: dict[str, Any] = node.circuit.modules
+        self._node = node
+        self._circuit = node.circuit
+        self._now_us = 0
+
+    @property
+    def now_us(self) -> int:
+        """The simulated time in microseconds. It also advances while the app blocks."""
+        chip = self._node.platform.chip
+        self._now_us = max(self._now_us, self._node.world.now_us, chip.ticks_us() if chip else 0)
+        return self._now_us
+
+    def set_chip(self, name: str) -> None:
+        """Give the board the pins, timers and wake-up sources of another chip than the `"ESP32"`.
+
+        Raises:
+            ValueError: `name` is not one of the supported chips, such as `"ESP32-S3"`.
+        """
+        if name not in MODELS:
+            raise ValueError("there is no chip %r: choose one of %s" % (name, ", ".join(MODELS)))
+        self._circuit.chip = name
+        for pin in self._circuit.drivers:
+            self._check_pin(pin)
+
+    def output(self, pin: int) -> float | None:
+        """Return what the chip drives at `pin`: 0, 1, or the duty cycle of a PWM from 0 to 1.
+
+        It is None for an input, for an open drain that is high, in deep sleep and without power.
+        """
+        return self._circuit.output(pin)
+
+    def drive(self, pin: int, value: Callable[[], float | None]) -> None:
+        """Connect the input at `pin` to your function `value()`.
+
+        It is called whenever the app reads the pin, after every change of an output or a control,
+        and every 10 ms. A change of its result triggers the pin's interrupt, or wakes the chip.
+
+        Args:
+            pin: The pin's number.
+            value: Returns 0 or 1, or None to leave the pin to its pull resistor. For an ADC it
+                returns 0 to 1, and for a DHT or a DS18X20 degrees Celsius.
+
+        Raises:
+            ValueError: The chip has no such pin.
+            TypeError: `value` is not a function.
+        """
+        self._check_pin(pin)
+        if not callable(value):
+            raise TypeError("the value of pin %d must be a function: write `lambda:` first" % pin)
+        self._circuit.drivers[pin] = value
+        self._node.poll_inputs()
+
+    def button(self, name: str, latching: bool = False) -> Callable[[], float]:
+        """Add a button, and return a function that returns 1 while it is pressed, and else 0.
+
+        The demo shows it below the node. A test passes `name` to `press`, `release` or `click`.
+
+        Args:
+            name: Its caption, which no other control of this board may have.
+            latching: In the demo, one click presses it and the next releases it, as for a door.
+        """
+        return self._add_control(name, 0, kind="button", latching=latching)
+
+    def slider(self, name: str, value: float, low: float, high: float) -> Callable[[], float]:
+        """Add a slider from `low` to `high`, and return a function that returns its value.
+
+        It starts at `value`. The demo shows it below the node. A test passes `name` to
+        `set_sensor`.
+        """
+        if not low <= value <= high or low == high:
+            raise ValueError("the slider %r needs low <= value <= high, and low < high" % name)
+        return self._add_control(name, value, kind="slider", range=[low, high])
+
+    def _check_pin(self, pin: int) -> None:
+        if pin not in MODELS[self._circuit.chip].pins:
+            text = "an %s has no pin %r: for another chip, call `board.set_chip` first"
+            raise ValueError(text % (self._circuit.chip, pin))
+
+    def _add_control(self, name: str, value: float, **how: object) -> Callable[[], float]:
+        controls, hands = self._circuit.controls, self._circuit.hands
+        if not isinstance(name, str) or not name:
+            raise TypeError("the name of a control must be a string, not %r" % (name,))
+        if any(control["name"] == name for control in controls.values()):
+            raise ValueError("%s already has a control named %r" % (self.name, name))
+        pin = -1 - len(controls)
+        controls[pin], hands[pin] = {"pin": pin, "name": name, **how}, value
+        return lambda: hands[pin]
+
+
+def load(file: str | PathLike[str]) -> Callable[[Board], object]:
+    """Run `file`, and return its `attach`. Raises UserError if it has none.
+
+    Like a script, it can import the files beside it.
+    """
+    if (folder := str(Path(file).resolve().parent)) not in sys.path:
+        sys.path.append(folder)
+    function = runpy.run_path(str(file)).get("attach")
+    if function is None:
+        raise UserError("%s has no `def attach(board)`, which adds your hardware" % file)
+    return function
+
+
+def attach_to(board: Board, function: Callable[[Board], object]) -> None:
+    """Call the user's `function(board)`. Raises TypeError or ValueError for its mistakes."""
+    if iscoroutinefunction(function):
+        raise TypeError("`attach` must be a plain function: remove `async`")
+    i2c, modules = board.i2c, board.modules
+    function(board)
+    if board.i2c is not i2c or board.modules is not modules:
+        raise TypeError("do not replace `board.i2c` or `board.modules`: assign to their items")
+    for address in i2c:
+        if address not in _I2C_ADDRESSES:
+            raise ValueError("%r is no I2C address: use an integer of 7 bits, like 0x76" % address)
+
+
+def attach(file: Path, nodes: Iterable["LiveNode"]) -> None:
+    """Call the `attach(board)` of `file` for each node of a demo.
+
+    Raises:
+        UserError: The file has no such function, or has raised an exception.
+    """
+    try:
+        function = load(file)
+        for node in nodes:
+            attach_to(Board(node), function)
+    except UserError:
+        raise
+    except Exception as error:
+        frames = walk_tb(error.__traceback__)
+        lines = [line for frame, line in frames if frame.f_code.co_filename == str(file)]
+        where = "%s, line %d" % (file, lines[-1]) if lines else file
+        raise UserError("%s: %s: %s" % (where, type(error).__name__, error)) from None

@@ -1,0 +1,360 @@
+"""MicroPython's standard library for an app on a simulated node, made from that of CPython.
+
+An app gets only the names that a board has (tools.app.subset). The built-in types cannot be
+changed, so `Checks` adds a test to the few expressions that may use what only CPython's types have.
+"""
+
+import array
+import ast
+import asyncio
+import builtins
+import collections
+import importlib
+import operator
+import struct
+import sys
+from collections.abc import Callable, Mapping
+from random import Random
+from types import AsyncGeneratorType, ModuleType, SimpleNamespace
+from typing import Any
+
+from raftnow.tools.app import subset
+
+HOW_TO_SUPPLY = "in your `attach(board)`: see docs/how-to/simulate-hardware.md"
+_FREE_HEAP = 100_000
+# CPython's modules of these names behave as those of a board do.
+_ALIKE = ("array", "binascii", "cmath", "errno", "hashlib", "heapq", "io", "json", "math", "re")
+_ALIKE_IN_ASYNCIO = ("CancelledError", "TimeoutError", "Event", "Lock", "Task", "current_task")
+_ALIKE_IN_ASYNCIO += ("get_event_loop", "run")
+_SLEEP_MAX_MS = (1 << 29) - 1  # half the period of the ticks
+_WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)  # in a slice
+_32_BITS = str.maketrans("lLP", "iII")  # formats of `struct` that have 64 bits on a host
+# The names of the tests in an app.
+_ATTRIBUTE, _SLICE, _ASYNC_FOR = "__attribute__", "__slice__", "__async_for__"
+
+
+def not_simulated(path: str, supplied: str = "") -> str:
+    """Return the error for what only real boards have. A user can supply it, or `supplied`."""
+    text = 'boards have `%s`, but it is not simulated: supply `board.modules["%s"]` %s'
+    return text % (path.removeprefix("builtins."), supplied or path, HOW_TO_SUPPLY)
+
+
+def why_absent(owner: str, name: str) -> str | None:
+    """Return why a simulated module or class lacks `name`, or None if the table cannot tell."""
+    if subset.lacks(owner, name):
+        return subset.why_missing(owner, name)
+    if name not in subset.names_in(owner):
+        return None
+    return not_simulated("%s.%s" % (owner, name), "" if subset.module_named(owner) else owner)
+
+
+def check_import(module: str, name: str) -> None:
+    """Raise an error that says why `from module import name` fails, if the table can tell."""
+    module = subset.module_named(module) or module
+    if why := name != "*" and why_absent(module, name):
+        raise (AttributeError if subset.raises_attribute_error(module, name) else ImportError)(why)
+
+
+def why_no_module(name: str) -> str:
+    """Return the error for a module that a simulated node does not have."""
+    if subset.module_named(name):
+        return not_simulated(name)
+    return ": ".join(filter(None, ["no module named '%s'" % name, subset.replacement(name)]))
+
+
+def explain(error: BaseException | None) -> None:
+    """If an app has failed for lack of a name, make `error` say whether a board has that name."""
+    why = None
+    if isinstance(error, NameError) and hasattr(builtins, error.name or ""):
+        why = why_absent(subset.BUILTINS, error.name or "")
+    elif isinstance(error, AttributeError) and error.name:
+        value = error.obj
+        owners = [value.__name__] if isinstance(value, ModuleType) else map(_owner, _classes(value))
+        why = next(filter(None, (why_absent(owner, error.name or "") for owner in owners)), None)
+    if error is not None and why:
+        error.args = (why,)
+
+
+def _classes(value: object) -> tuple[type, ...]:
+    return (value if isinstance(value, type) else type(value)).__mro__
+
+
+def _owner(kind: type) -> str:
+    """Return the name under which the table may have the class `kind`."""
+    module = "machine" if kind.__module__ == "_buses" else kind.__module__
+    return subset.HOST_TYPES.get(kind, "%s.%s" % (module, kind.__name__))
+
+
+# Modules
+
+
+def builtins_of_app() -> dict[str, Any]:
+    """Return the built-in names of an app."""
+    names = offered(subset.BUILTINS, vars(builtins))
+    names |= {"__build_class__": builtins.__build_class__, "getattr": _getattr, "hasattr": _hasattr}
+    names["const"] = _unchanged  # MicroPython's compiler knows it without an import
+    return names | {
+        _ATTRIBUTE: _check_attribute,
+        _SLICE: _check_slice,
+        _ASYNC_FOR: _check_async_for,
+    }
+
+
+def contents(
+    name: str, random: Random, schedule: Callable, built_in: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return {name: value} of the module `name`, or {} if it is not one of this library.
+
+    Args:
+        name: Its name, without the legacy prefix "u".
+        random: The source of the node's random numbers.
+        schedule: Implements `micropython.schedule`.
+        built_in: The app's built-in names.
+    """
+    names: dict[str, Any]
+    match name:
+        case "asyncio":
+            names = {each: getattr(asyncio, each) for each in _ALIKE_IN_ASYNCIO} | _ASYNCIO
+        case "builtins":
+            names = dict(built_in)
+        case "collections":
+            names = vars(collections) | {"deque": deque}
+        case "gc":
+            names = dict.fromkeys(("collect", "disable", "enable", "threshold"), _nothing)
+            names |= dict.fromkeys(("mem_alloc", "mem_free"), lambda: _FREE_HEAP)
+        case "micropython":
+            names = {"const": _unchanged, "schedule": schedule}
+            names["alloc_emergency_exception_buf"] = _nothing
+        case "random":
+            names = {each: getattr(random, each) for each in subset.names_in(name)}
+        case "struct":  # MicroPython's `unpack` accepts a longer buffer, and drivers rely on that
+            names = {each: _like_boards(getattr(struct, each)) for each in subset.STRUCT_FUNCTIONS}
+            names["unpack"] = names["unpack_from"]
+        case "sys":
+            names = vars(sys) | _identity()
+            names |= {"path": [], "modules": {}}  # an app that changes them must not harm the host
+            names["print_exception"] = lambda error, file=None: built_in["print"](
+                "%s: %s" % (type(error).__name__, error), file=file
+            )
+        case _ if name in _ALIKE:
+            names = vars(importlib.import_module(name)) | {"open": built_in["open"]}
+        case _:
+            return {}
+    return offered(name, names)
+
+
+def offered(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
+    """Return those of `names` that the module `owner` has on a board."""
+    return {name: names[name] for name in subset.names_in(owner) if name in names}
+
+
+def _identity() -> dict[str, object]:
+    """Return the names in `sys` by which a library chooses its code for a board."""
+    implementation = SimpleNamespace(name="micropython", version=(*subset.version(), ""))
+    return {"implementation": implementation, "platform": "esp32", "maxsize": (1 << 31) - 1}
+
+
+def _unchanged(value: object) -> object:
+    return value
+
+
+def _nothing(*arguments: object) -> None:
+    pass
+
+
+def _like_boards(function: Callable) -> Callable:
+    """Give a function of `struct` the formats, the sizes and the errors of a board."""
+
+    def call(layout: str | bytes, *arguments: Any) -> Any:
+        layout = layout if isinstance(layout, str) else layout.decode()
+        if why := subset.why_bad_struct_format(layout):
+            raise ValueError(why)
+        values = [each.encode() if isinstance(each, str) else each for each in arguments]
+        try:
+            return function(layout.translate(_32_BITS), *values)
+        except struct.error as error:
+            raise ValueError(str(error)) from None
+
+    return call
+
+
+class deque(collections.deque):
+    """MicroPython's deque, which needs a size. With the flag 1, it raises when it is full."""
+
+    def __init__(self, *arguments: Any, **keywords: Any):
+        if why := subset.why_rejected("collections", "deque", len(arguments), keywords):
+            raise TypeError(why)
+        items, size, *flags = arguments
+        super().__init__((), size)
+        self._is_checked = any(flag & 1 for flag in flags)
+        self.extend(items)
+
+    def append(self, item: object, /) -> None:
+        self._check_room()
+        super().append(item)
+
+    def appendleft(self, item: object, /) -> None:
+        self._check_room()
+        super().appendleft(item)
+
+    def extend(self, items: Any, /) -> None:
+        for item in items:
+            self.append(item)
+
+    def _check_room(self) -> None:
+        if self._is_checked and len(self) == self.maxlen:
+            raise IndexError("full")
+
+
+# asyncio
+
+
+class _Sleep:
+    """The result of asyncio.sleep_ms. As on a board, it can be awaited, but is not a coroutine."""
+
+    def __init__(self, ms: int):
+        if operator.index(ms) > _SLEEP_MAX_MS:
+            text = "MicroPython cannot sleep for over %d s: use a loop, or `asyncio.Event().wait()`"
+            raise OverflowError(text % (_SLEEP_MAX_MS // 1000))
+        self._seconds = ms / 1000
+
+    def __await__(self):
+        return asyncio.sleep(self._seconds).__await__()
+
+
+class ThreadSafeFlag:
+    """An event that `wait` clears."""
+
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+        self.set, self.clear = self._event.set, self._event.clear
+
+    async def wait(self) -> None:
+        await self._event.wait()
+        self._event.clear()
+
+
+def _create_task(coro: Any) -> asyncio.Task:
+    if isinstance(coro, _Sleep):
+        raise TypeError("MicroPython's `asyncio.sleep` is no coroutine: put it in an `async def`")
+    return asyncio.create_task(coro)
+
+
+def _as_task(awaitable: Any) -> asyncio.Task:
+    return awaitable if isinstance(awaitable, asyncio.Task) else _create_task(awaitable)
+
+
+async def _gather(*awaitables: Any, return_exceptions: bool = False) -> list:
+    """As MicroPython's, which starts nothing until it is awaited."""
+    return await asyncio.gather(*map(_as_task, awaitables), return_exceptions=return_exceptions)
+
+
+async def _wait_for(aw: Any, timeout: float | None) -> Any:
+    """As MicroPython's, which always starts a task. CPython's differs between versions."""
+    task = _as_task(aw)
+    if timeout is None:
+        return await task
+    task.add_done_callback(lambda task: task.cancelled() or task.exception())  # it is awaited
+    try:
+        await asyncio.wait([task], timeout=timeout)
+    finally:
+        is_late = task.cancel()
+    if is_late:
+        await asyncio.wait([task])
+        raise TimeoutError
+    return task.result()
+
+
+_ASYNCIO = {
+    "ThreadSafeFlag": ThreadSafeFlag,
+    "create_task": _create_task,
+    "gather": _gather,
+    "sleep": lambda t: _Sleep(int(1000 * t)),
+    "sleep_ms": _Sleep,
+    "wait_for": _wait_for,
+    "wait_for_ms": lambda aw, timeout: _wait_for(aw, timeout / 1000),
+}
+
+
+# The built-in types
+
+
+class Checks(ast.NodeTransformer):
+    """Adds a test of the value to each expression that a board may reject, like `text.zfill`."""
+
+    def visit_Attribute(self, node: ast.Attribute) -> ast.AST:
+        self.generic_visit(node)
+        if isinstance(node.ctx, ast.Load) and node.attr in subset.methods_of_hosts_only():
+            node.value = _tested(_ATTRIBUTE, node.value, node.attr)
+        return node
+
+    def visit_Call(self, node: ast.Call) -> ast.AST:
+        self.generic_visit(node)
+        keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
+        if keywords and isinstance(node.func, ast.Attribute):
+            node.func.value = _tested(_ATTRIBUTE, node.func.value, node.func.attr, *keywords)
+        return node
+
+    def visit_AsyncFor(self, node: ast.AsyncFor) -> ast.AST:
+        self.generic_visit(node)
+        node.iter = _tested(_ASYNC_FOR, node.iter)
+        return node
+
+    def visit_Subscript(self, node: ast.Subscript) -> ast.AST:
+        self.generic_visit(node)
+        match node.slice:
+            case ast.Slice(step=ast.Constant() | ast.UnaryOp(operand=ast.Constant()) as step):
+                node.value = _tested(_SLICE, node.value)
+                node.value.args.append(step)
+        return node
+
+
+def _tested(test: str, value: ast.expr, *details: str) -> ast.Call:
+    arguments = [value, *map(ast.Constant, details)]
+    return ast.copy_location(ast.Call(ast.Name(test, ast.Load()), arguments, []), value)
+
+
+def _check_attribute(value: object, name: str, *keywords: str) -> object:
+    """Return `value`, unless a board rejects its attribute `name`, or these keywords for it."""
+    for kind in _classes(value):
+        owner = subset.HOST_TYPES.get(kind)
+        if owner is not None:
+            may_set = not isinstance(value, type | asyncio.BaseEventLoop)  # as the app may
+            is_own = may_set and name in getattr(value, "__dict__", ())
+            if is_own or not hasattr(kind, name):
+                break
+            if subset.lacks(owner, name):
+                raise AttributeError(subset.why_missing(owner, name))
+            if why := keywords and subset.why_rejected(owner, name, None, keywords):
+                raise TypeError(why)
+            break
+        if name in vars(kind):  # the app's own class has it
+            break
+    return value
+
+
+def _check_slice(value: object, step: object) -> object:
+    if type(value) in _WITHOUT_STEPS and step not in (None, 1):
+        text = "MicroPython cannot slice `%s` with a step: use `reversed`, or a list"
+        raise NotImplementedError(text % type(value).__name__)
+    return value
+
+
+def _check_async_for(value: object) -> object:
+    if isinstance(value, AsyncGeneratorType):
+        text = "MicroPython has no asynchronous generators: use a class with `__aiter__` and"
+        raise AttributeError(text + " `__anext__`")
+    return value
+
+
+def _getattr(value: object, name: str, /, *default: object) -> object:
+    try:
+        return getattr(_check_attribute(value, name), name)
+    except AttributeError:
+        if not default:
+            raise
+        return default[0]
+
+
+def _hasattr(value: object, name: str, /) -> bool:
+    return _getattr(value, name, _hasattr) is not _hasattr

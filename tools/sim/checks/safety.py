@@ -1,0 +1,206 @@
+"""Raft's safety invariants: Figure 3 of the paper, and single-server membership changes.
+
+The simulator (invariants.py) and the state space explorer (rigs.explore) share this checker. It
+inspects a core after each step, and compares each committed entry only once.
+"""
+
+from collections import Counter
+
+from raftnow.host_ui.client.names import ROLE_NAMES
+from raftnow.host_ui.model.trace_checker import format_identity
+from raftnow.raft import membership
+from raftnow.raft.core import Raft
+from raftnow.raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER
+
+_NOBODY = membership.Configuration()
+
+
+class Seen:
+    """The state of a core after its last step. `entries` is its log, starting at index 1."""
+
+    def __init__(self, term=0, role=FOLLOWER, commit_index=0, entries=()):
+        self.term = term
+        self.role = role
+        self.commit_index = commit_index
+        self.entries = list(entries)
+        self.configuration = _NOBODY
+
+
+class SafetyChecks:
+    """The safety checker, with the history of all cores.
+
+    A subclass provides access to the nodes by defining `broken`, `holders` and `others`.
+    """
+
+    def __init__(self):
+        self.leaders = {}  # term -> leader id
+        self.committed = []  # all committed entries; the first node to commit one defines it
+        self.committed_in = []  # for each committed entry, the term in which it was committed
+        self.entries = {}  # (index, term) -> (entry, term of the entry before it)
+        self.counts = Counter()  # how often each kind of event has happened
+        self._known_changes = set()  # (index, term) of configurations that were checked
+
+    def broken(self, name, template, *facts):
+        """Raise an exception: property `name` is violated, as `template % facts` describes."""
+        raise NotImplementedError
+
+    def holders(self, index, term):
+        """Return the identities of the nodes that have this entry on flash."""
+        raise NotImplementedError
+
+    def others(self):
+        """Return (id, core) for each running node."""
+        raise NotImplementedError
+
+    def check_step(self, node_id, raft, seen, durable_term):
+        """Check a core after a step.
+
+        Args:
+            node_id: The node's id.
+            raft: Its core.
+            seen: Its state before the step; updated in place.
+            durable_term: The term on its flash.
+        """
+        log = raft.log
+        if raft.term < seen.term:
+            template = "the term of node %d fell from %d to %d"
+            self.broken("monotonicity", template, node_id, seen.term, raft.term)
+        if raft.commit_index < seen.commit_index:
+            template = "the commit index of node %d fell from %d to %d"
+            self.broken("monotonicity", template, node_id, seen.commit_index, raft.commit_index)
+        if raft.commit_index > log.last_index:
+            template = "node %d commits up to %d, its log ends at %d"
+            self.broken(
+                "state machine safety", template, node_id, raft.commit_index, log.last_index
+            )
+        leads = raft.role == LEADER
+        still_leads = leads and seen.role == LEADER and raft.term == seen.term
+        if raft.role == seen.role == CANDIDATE and raft.term == seen.term:
+            self._stable_candidate(node_id, raft, seen)
+        self._append_only(node_id, raft, seen, still_leads)
+        self._log_matching(node_id, raft, seen, durable_term)
+        if leads and not still_leads:
+            self.leads(raft.term, node_id)
+            for index, term in enumerate(self.committed_in, 1):
+                if term < raft.term:
+                    self._complete(node_id, raft, index)
+        for index in range(seen.commit_index + 1, raft.commit_index + 1):
+            self.commits(node_id, raft, seen, index)
+        seen.term = raft.term
+        seen.configuration = raft.configuration
+        seen.role = raft.role
+        seen.commit_index = raft.commit_index
+
+    def leads(self, term, node_id):
+        """Record that node `node_id` leads `term`, and check election safety."""
+        if self.leaders.setdefault(term, node_id) != node_id:
+            template = "nodes %d and %d both lead term %d"
+            self.broken("election safety", template, self.leaders[term], node_id, term)
+
+    def _stable_candidate(self, node_id: int, raft: Raft, seen: Seen) -> None:
+        """Check that a candidate keeps the log, and so the configuration, it campaigned with.
+
+        This fails long before election safety does, whose violation also needs two voter changes.
+        """
+        before = (len(seen.entries), seen.entries[-1][0] if seen.entries else 0)
+        after = (raft.log.last_index, raft.log.last_term)
+        if after != before:
+            template = (
+                "candidate %d campaigned with last (index, term) %s in term %d, and now has %s"
+            )
+            self.broken("stable candidate", template, node_id, before, raft.term, after)
+
+    def _append_only(self, node_id, raft, seen, still_leads):
+        """Check that no node removes a committed entry, and that a leader removes none at all."""
+        log = raft.log
+        keeps = len(seen.entries) if still_leads else seen.commit_index
+        name = "leader append-only" if still_leads else "state machine safety"
+        if log.last_index < keeps:
+            template = "%s %d shortens its log from %d to %d entries, commit index %d"
+            facts = (ROLE_NAMES[raft.role], node_id, len(seen.entries), log.last_index)
+            self.broken(name, template, *facts, raft.commit_index)
+        for index in range(max(seen.commit_index, log.base_index) + 1, keeps + 1):
+            if log.entry(index) != seen.entries[index - 1]:
+                template = "leader %d replaces %s at index %d by %s"
+                self.broken(
+                    name, template, node_id, seen.entries[index - 1], index, log.entry(index)
+                )
+
+    def _log_matching(self, node_id, raft, seen, durable_term):
+        """Check that index and term determine an entry and the preceding term.
+
+        By induction they determine the entire prefix. Committed entries were checked earlier.
+        """
+        log = raft.log
+        first = max(seen.commit_index, log.base_index) + 1
+        held = seen.entries[first - 1 :]
+        del seen.entries[first - 1 :]
+        before = log.term_at(first - 1)
+        for index in range(first, log.last_index + 1):
+            entry = log.entry(index)
+            known = (entry, before)
+            if entry[0] <= durable_term:
+                # An entry of a newer term is not durable yet: a power cut may remove it, and no
+                # other node has received it.
+                known = self.entries.setdefault((index, entry[0]), known)
+            if known != (entry, before):
+                template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
+                self.broken("log matching", template, node_id, entry, before, index, *known)
+            if entry[1] == CONFIGURATION and (index, entry[0]) not in self._known_changes:
+                self._known_changes.add((index, entry[0]))
+                self._one_voter_changes(node_id, raft, index, entry)
+            if entry[0] > raft.term or entry[0] < before:
+                template = "node %d in term %d holds an entry of term %d after one of %d, index %d"
+                self.broken("log matching", template, node_id, raft.term, entry[0], before, index)
+            before = entry[0]
+            seen.entries.append(entry)
+        if seen.entries[first - 1 : first - 1 + len(held)] != held:
+            self.counts["truncations"] += 1
+
+    def _one_voter_changes(self, node_id, raft, index, entry):
+        before = membership.find_newest(raft, index - 1)[1].voters
+        after = membership.decode(entry[2]).voters
+        changed = [who for who in before + after if (who in before) != (who in after)]
+        if len(changed) > 1:
+            template = (
+                "node %d holds a configuration at index %d that changes the voters %s at once"
+            )
+            self.broken(
+                "membership", template, node_id, index, [format_identity(who) for who in changed]
+            )
+
+    def _complete(self, node_id, raft, index):
+        """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
+        log, entry = raft.log, self.committed[index - 1]
+        if index > log.base_index and (log.last_index < index or log.entry(index) != entry):
+            held = log.entry(index) if index <= log.last_index else "nothing"
+            template = "node %d leads term %d with %s at index %d, but term %d committed %s"
+            facts = (node_id, raft.term, held, index, self.committed_in[index - 1], entry)
+            self.broken("leader completeness", template, *facts)
+
+    def commits(self, node_id, raft, seen, index):
+        """Check and record that core `raft` commits the entry at `index`."""
+        entry = seen.entries[index - 1]
+        if index <= len(self.committed):
+            if self.committed[index - 1] != entry:
+                template = "node %d commits %s at index %d, elsewhere %s is committed there"
+                facts = (node_id, entry, index, self.committed[index - 1])
+                self.broken("state machine safety", template, *facts)
+            return
+        holders = self.holders(index, entry[0])
+        # One step may commit an entry and then change the configuration, so a majority of either
+        # configuration suffices.
+        for counted in (seen.configuration, raft.configuration):
+            voters = [who for who in counted.voters if who in holders]
+            if counted.voters and len(voters) >= counted.majority:
+                break
+        else:
+            template = "node %d commits entry %d of term %d, which is on the flash of %s only"
+            facts = (node_id, index, entry[0], ", ".join(map(format_identity, holders)) or "nobody")
+            self.broken("durable majority", template, *facts)
+        self.committed.append(entry)
+        self.committed_in.append(raft.term)
+        for number, other in self.others():
+            # There may be a leader of a later term already.
+            if other.role == LEADER and other.term > raft.term:
+                self._complete(number, other, index)

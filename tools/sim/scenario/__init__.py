@@ -1,0 +1,9 @@
+"""Scenarios: text files with commands for a simulated cluster, and their expected output.
+
+They drive a World from outside. Nothing else in the simulator imports this folder.
+
+    scenario.py  reads, plays and rewrites a file
+    runner.py    executes its commands
+    output.py    the commands that print the state of nodes
+    lessons/     the scenarios that ship, for `raftnow play`
+"""

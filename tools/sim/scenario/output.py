@@ -1,0 +1,259 @@
+"""The scenario commands that print node state, and the frame names that scenarios use."""
+
+from abc import ABC, abstractmethod
+from itertools import groupby
+
+from raftnow.firmware.store.results import RESULT_TEXTS
+from raftnow.host_ui.client.names import ROLE_NAMES, TYPE_NAMES
+from raftnow.host_ui.client.store_text import natural_order
+from raftnow.host_ui.model import frames
+from raftnow.host_ui.model.node_state import CRASHED
+from raftnow.host_ui.model.trace_checker import format_identity
+from raftnow.raft.message import (
+    ACK,
+    APPEND,
+    CANDIDATE,
+    COMMITTED,
+    EVERYONE,
+    FOLLOWER,
+    LEADER,
+    PRE_CANDIDATE,
+    VOTE,
+    VOTE_REQUEST,
+)
+from raftnow.tools.sim.actions import Proposal
+from raftnow.tools.sim.checks.histories import check_linearizability
+from raftnow.tools.sim.forms import CommandError, form
+from raftnow.tools.sim.world import World
+
+_GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
+_LONG_LOG = 24  # entries; longer logs are printed as 1x40
+# Frame names. Some types have several: an Append without entries is a Heartbeat.
+_KINDS = ["AppendEntries", "Append", "Heartbeat", "Ack", "Refusal"]
+_KINDS += ["RequestPreVote", "RequestVote", "PreVote", "Vote"]
+_KINDS += [
+    name for kind, name in TYPE_NAMES.items() if kind not in (APPEND, ACK, VOTE_REQUEST, VOTE)
+]
+
+
+class SentFrame:
+    """A transmitted frame: its `raw` bytes, `src`, `dst`, `kind`, and a description in `text`."""
+
+    def __init__(self, raw, message):
+        self.raw = raw
+        self.type = message.type
+        self.src = message.src
+        self.dst = message.dst
+        self.kind = frames.kind_of(message)
+        self.text = frames.described(message)
+
+    def fits(self, kind):
+        return kind in ("*", self.kind) or kind == "AppendEntries" and self.type == APPEND
+
+    def is_for(self, node_id):
+        return self.dst in (node_id, EVERYONE)
+
+
+def check_kind(word: str):
+    """Raise CommandError unless `word` is a frame name or `*`."""
+    if word != "*" and word not in _KINDS:
+        raise CommandError("there are no frames '%s'; there are %s" % (word, ", ".join(_KINDS)))
+
+
+class ScenarioOutput(ABC):
+    """The output commands of ScenarioRunner. Each returns the lines to print."""
+
+    _frames: list[SentFrame]
+    _proposed: list[tuple[str, list[Proposal]]]
+
+    @property
+    @abstractmethod
+    def world(self) -> World: ...
+
+    @form("logs")
+    def logs(self):
+        """Print the entry terms of each node's log. Committed entries are in brackets, and `s` is
+        an entry compacted into a snapshot. `*` marks the leader, `.` a follower, `?` a candidate,
+        `~` a pre-candidate, and `x` a powered-off node, whose flash is shown. Long logs are
+        abbreviated as `1x40`.
+        """
+        rows = [(b, *_terms(b)) for b in self.world.nodes.values()]
+        label = _runs if max(len(terms) for _, terms, _ in rows) > _LONG_LOG else _each
+        lines = []
+        for node, terms, commit in rows:
+            glyph = _GLYPHS[node.raft.role] if node.alive else "x"
+            committed = "[%s]" % label(terms[:commit]) if commit else " "
+            line = "%d %s %s%s" % (node.id, glyph, committed, label(terms[commit:]))
+            lines.append(line.rstrip())
+        return lines
+
+    @form("state")
+    def state(self):
+        """Print role, term, vote, leader, commit index, applied index and last index of each
+        node."""
+        lines = ["  role           term  vote  leader  commit  applied  last"]
+        for node in self.world.nodes.values():
+            if not node.alive:
+                lines.append("%d off" % node.id)
+                continue
+            raft = node.raft
+            facts = (raft.term, raft.vote & 0xFF or "-", raft.leader or "-", raft.commit_index)
+            facts = (node.id, ROLE_NAMES[raft.role]) + facts
+            facts += (raft.applied_index, raft.log.last_index)
+            lines.append("%d %-14s %4d  %4s  %6s  %6d  %7d  %4d" % facts)
+        return lines
+
+    def picture(self) -> list[str]:
+        """Return what a step of a lesson shows: the role, term, vote and log of each node."""
+        lines = ["  role           term  vote  log, [committed]"]
+        committed = [entry[0] for entry in self.world.checks.committed]
+        for node in self.world.nodes.values():
+            role = ROLE_NAMES[node.raft.role] if node.alive else CRASHED
+            state = node.raft if node.alive else node.durable
+            terms, _ = _terms(node)
+            count = sum(term in ("s", known) for term, known in zip(terms, committed, strict=False))
+            log = ("[%s]" % _each(terms[:count]) if count else " ") + _each(terms[count:])
+            facts = node.id, role, state.term, state.vote & 0xFF or "-", log
+            lines.append(("%d %-14s %4d  %4s  %s" % facts).rstrip())
+        return lines
+
+    @form("progress")
+    def progress(self):
+        """Print the leader's match index for each follower."""
+        node_id = self.world.leader()
+        if node_id is None:
+            return ["no leader"]
+        raft = self.world.nodes[node_id].raft
+        lines = ["%d leads, its log ends at %d" % (node_id, raft.log.last_index)]
+        for who, follower in raft.followers.items():
+            behind = ", catching up" if follower.is_behind() else ""
+            lines.append("%d matches %d%s" % (who & 0xFF, follower.match_index, behind))
+        return lines
+
+    @form("results")
+    def results(self):
+        """Print the result of each proposal."""
+        lines = []
+        for label, several in self._proposed:
+            codes = [proposal.code for proposal in several]
+            for code in sorted(set(codes), key=codes.index):
+                count = "%d of them " % codes.count(code) if len(set(codes)) > 1 else ""
+                lines.append("%s: %s%s" % (label, count, _result(code)))
+        return lines or ["no proposals"]
+
+    @form("reads")
+    def reads(self):
+        """Print the result of each read."""
+        lines = []
+        for read in self.world.readings:
+            text = _result(read.code)
+            if read.code == COMMITTED:
+                text = "%s, entry %d applied" % (_listed(read.values), read.index)
+            lines.append("%d: %s" % (read.node, text))
+        return lines or ["no reads"]
+
+    @form("members")
+    def members(self):
+        """Print each node's configuration: voters, then learners in brackets. `3.2` is the second
+        incarnation of node 3. `x`: the node is powered off; `!`: it has not joined.
+        """
+        return _together(
+            (
+                b.id,
+                "x"
+                if not b.alive
+                else "!"
+                if b.running.persistence.lost
+                else _spelled(b.raft.configuration),
+            )
+            for b in self.world.nodes.values()
+        )
+
+    @form("store")
+    def store(self):
+        """Print the store of each running node: the values from key 0 up; `7=1` is key 7."""
+        stores = self.world.stores()
+        return _together((node_id, _listed(values)) for node_id, values in stores.items())
+
+    @form("frames", "frames WORDS")
+    def frames(self, kinds=()):
+        """Print the frames sent since the last `frames`, optionally only those of the given kinds.
+        An Append has entries, a Heartbeat has none. A Refusal is a negative Ack.
+        """
+        for kind in kinds:
+            check_kind(kind)
+        counts = {}
+        for frame in self._frames[self._shown :]:
+            if not kinds or any(frame.fits(kind) for kind in kinds):
+                counts[frame.text] = counts.get(frame.text, 0) + 1
+        self.forget()
+        lines = [text + ("  (%d times)" % n if n > 1 else "") for text, n in counts.items()]
+        return lines or ["none"]
+
+    @form("forget")
+    def forget(self):
+        """Omit the frames sent so far from the next `frames`."""
+        self._shown = len(self._frames)
+
+    @form("check")
+    def check(self):
+        """Check that every property in docs/design/reliability.md has held so far, and that the
+        client history is linearizable. Prints the leaders and the number of committed entries.
+        Every scenario ends with this command.
+        """
+        checks = self.world.checks
+        check_linearizability(self.world)
+        if checks.all_equal():
+            checks.finish()
+        led = ", ".join("%d by %d" % pair for pair in sorted(checks.leaders.items()))
+        return ["safe; %d committed; terms led: %s" % (len(checks.committed), led or "none")]
+
+
+def _listed(values):
+    items = sorted(values.items(), key=lambda item: natural_order(item[0]))
+    return (
+        " ".join(
+            str(value) if key == str(at) else "%s=%s" % (key, value)
+            for at, (key, value) in enumerate(items)
+        )
+        or "empty"
+    )
+
+
+def _result(code):
+    return "no answer yet" if code is None else RESULT_TEXTS[code]
+
+
+def _together(label):
+    """Format (node, text) pairs as lines like `1 2 3: text`, grouping nodes with equal text."""
+    nodes = {}
+    for node_id, text in label:
+        nodes.setdefault(text, []).append(str(node_id))
+    return ["%s: %s" % (" ".join(ids), text) for text, ids in nodes.items()]
+
+
+def _spelled(configuration):
+    voters = " ".join(map(format_identity, configuration.voters))
+    learners = " ".join(map(format_identity, configuration.learners))
+    return voters + (" [%s]" % learners if learners else "") or "nobody"
+
+
+def _terms(node) -> tuple[list[int | str], int]:
+    """Return (entry terms, commit index) of the node's log, or of its flash if it is off.
+
+    A compacted entry is "s".
+    """
+    if not node.alive:
+        return ["s"] * node.durable.base + node.durable.terms, 0
+    raft = node.raft
+    terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
+    return ["s" if term is None else term for term in terms], raft.commit_index
+
+
+def _each(terms):
+    return " ".join(map(str, terms))
+
+
+def _runs(terms):
+    runs = [(term, len(list(run))) for term, run in groupby(terms)]
+    return " ".join("%sx%d" % run if run[1] > 1 else str(run[0]) for run in runs)

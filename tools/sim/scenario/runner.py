@@ -1,0 +1,419 @@
+"""The interpreter for scenario commands (docs/how-to/teaching.md).
+
+Each method with a `form` is a command, and its docstring is the help text. Commands that act on
+nodes or the radio are in tools.sim.actions; output commands are in tools.sim.scenario.output.
+"""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
+from raftnow.host_ui.client.cluster_config import check_size
+from raftnow.raft.message import (
+    CANDIDATE,
+    COMMAND,
+    FOLLOWER,
+    LEADER,
+    VOTER,
+    identity,
+)
+from raftnow.tools.sim.actions import Actions, Proposal
+from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.forms import ALL, LAST, CommandError, find, form, read_settings
+from raftnow.tools.sim.scenario.output import ScenarioOutput, SentFrame, check_kind
+from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.world import World
+
+LIMIT_MS = 5000  # default timeout of `until`
+ELECTION_LIMIT_MS = 2000
+_OF_WORLD = ("seed", "boot_spread_ms", "drift_ppm")  # settings of the World, not of its nodes
+_FLASHED = r"(?:term (\d+) )?(?:vote (\d+) )?log((?: \d+(?:x\d+)?)*)"
+_CHANGES = {"set": set_command, "add": add_command, "cas": cas_command}
+
+
+def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
+    """Run one command and return its output lines. Raises CommandError if the line is invalid."""
+    name = line.split()[0]
+    if name not in COMMANDS:
+        raise CommandError(
+            "unknown command '%s'; there are %s" % (name, ", ".join(sorted(COMMANDS)))
+        )
+    command, found = find(COMMANDS[name], line, runner.given and list(runner.given.nodes))
+    target = runner.world if command in vars(Actions).values() else runner
+    printed = []
+    for arguments in found:
+        try:
+            text = command(target, *arguments)
+        except (TypeError, ValueError) as error:
+            raise CommandError(str(error))
+        if text is False:
+            printed.append("rejected")
+        elif isinstance(text, list):
+            printed += text
+    return runner.events.take() + printed
+
+
+class _Events:
+    """A log of node events: campaigns, elections won, step-downs and power cuts in a write.
+
+    Attributes:
+        on_change: Called whenever the state of a node may have changed.
+    """
+
+    def __init__(self):
+        self.on_change: Callable[[], None] = lambda: None
+        self._lines = []
+        self._before = {}  # node -> (role, term), once it has changed
+
+    def take(self):
+        lines, self._lines = self._lines, []
+        return lines
+
+    def changed(self, node):
+        self.on_change()
+        now = (node.raft.role, node.raft.term)
+        before = self._before.get(node.id, (FOLLOWER, 0))
+        self._before[node.id] = now
+        if now == before:
+            return
+        campaign_line = "%d campaigns for term %d" % (node.id, now[1])
+        if now[0] == CANDIDATE:
+            self._lines.append(campaign_line)
+        elif now[0] == LEADER:
+            if campaign_line in self._lines:
+                self._lines.remove(campaign_line)
+            self._lines.append("%d leads term %d" % (node.id, now[1]))
+        elif before[0] == LEADER:
+            self._lines.append("%d steps down" % node.id)
+
+    def died(self, node, how):
+        self.on_change()
+        self._before.pop(node.id, None)
+        if how != "power off":
+            self._lines.append("%d: %s" % (node.id, how))
+
+
+@dataclass
+class _Rule:
+    """A filter that intercepts frames of `kind` from `src` to `dst` (None: any node).
+
+    It applies to the next `count` frames, or to all if `count` is None.
+    """
+
+    keep: bool  # True: the frame can be released later; False: it is lost
+    kind: str
+    src: int | None
+    dst: int | None
+    count: int | None = None
+
+    def takes(self, frame, node_id):
+        return (
+            self.count != 0
+            and frame.fits(self.kind)
+            and self.src in (None, frame.src)
+            and self.dst in (None, node_id)
+            and frame.is_for(node_id)
+        )
+
+
+# The conditions of `until` and `answer`.
+_CONDITIONS = {
+    "leader": lambda runner: runner.world.leader() is not None,
+    "answered": lambda runner: all(
+        a.code is not None for _, all_ in runner._proposed for a in all_
+    ),
+    "equal": lambda runner: _all_equal(runner.world),
+    "A leads": lambda runner, a: _has_role(runner.world.nodes[a], LEADER),
+    "A campaigns": lambda runner, a: _has_role(runner.world.nodes[a], CANDIDATE),
+    "A votes": lambda runner, a: all(
+        b.driver.persistence.lost or b.raft.configuration.find(a)[1] == VOTER
+        for b in runner.world.alive()
+    ),
+    "A belongs": lambda runner, a: (
+        runner.world.nodes[a].alive and not runner.world.nodes[a].driver.persistence.lost
+    ),
+    "A commits N": lambda runner, a, index: (
+        runner.world.nodes[a].alive and runner.world.nodes[a].raft.commit_index >= index
+    ),
+    "A holds N of T": lambda runner, a, *entry: runner.world.nodes[a].durable.holds(*entry),
+}
+
+
+def _has_role(node, role):
+    return node.alive and node.raft.role == role
+
+
+def _all_equal(world):
+    rafts = [node.raft for node in world.alive()]
+    ends = {(r.log.last_index, r.log.last_term, r.applied_index) for r in rafts}
+    equal = len(ends) == 1 and rafts[0].applied_index == rafts[0].log.last_index
+    return equal and world.leader() is not None
+
+
+class ScenarioRunner(ScenarioOutput):
+    """The nodes of one scenario, and its commands."""
+
+    def __init__(self):
+        self.given = None  # the World; its nodes may not have started yet
+        self.events = _Events()
+        self._frames = []
+        self._shown = 0  # how many of _frames the command `frames` has printed
+        self._held = []  # (SentFrame, receiver), the oldest first
+        self._rules = []
+        self._proposed = []  # ("node, command", a Proposal for each value)
+
+    @property
+    def world(self) -> World:
+        """The World, with its nodes started."""
+        world = self._world
+        if not world.events:
+            world.run(0)
+        return world
+
+    @property
+    def _world(self) -> World:
+        """The World, whose nodes may not have started yet."""
+        if self.given is None:
+            raise CommandError("there are no nodes yet: begin with 'nodes 5'")
+        return self.given
+
+    # The nodes.
+
+    @form("nodes N", "nodes N WORDS", "boards N", "boards N WORDS")
+    def nodes(self, count, words=()):
+        """Create N nodes, which boot at the first command other than `flash`. They are members with
+        empty logs; with `blank`, they are new nodes that have never booted. Further `name=value`
+        words set a node config option, or `seed`, `boot_spread_ms` (0: all boot at once),
+        `drift_ppm` (0: no clock drift) or `mhz` (work takes as long as on such an ESP32).
+        """
+        check_size(count)
+        joined = "blank" not in words[:1]
+        settings = read_settings(words[0 if joined else 1 :])
+        given = {name: settings.pop(name) for name in _OF_WORLD if name in settings}
+        given = {"seed": 1, "boot_spread_ms": 0, **given}
+        if "mhz" in settings:
+            given["timing"] = Timing(settings.pop("mhz"), has_partition=False)
+        self.given = World(
+            **given, nodes=count, settings=settings, joined=joined, watcher=self.events
+        )
+        self.given.air.reach = self._reached
+
+    @form("flash A WORDS")
+    def flash(self, node_id, words):
+        """`flash A [term T] [vote V] log 1 1 2x40`: node A starts with this log on its flash. The
+        numbers are the terms of the entries; `2x40` is forty entries of term 2. Without `term`, the
+        term is that of the last entry."""
+        node = self._world.nodes[node_id]
+        if node.boots:
+            raise CommandError("node %d has started: put 'flash' right after 'nodes'" % node_id)
+        match = re.fullmatch(_FLASHED, " ".join(words))
+        if match is None:
+            raise CommandError("write 'flash A [term T] [vote V] log' and the terms of the entries")
+        terms = []
+        for word in match[3].split():
+            term, _, times = word.partition("x")
+            terms += [int(term)] * int(times or 1)
+        if terms != sorted(terms):
+            raise CommandError("terms in a log must not decrease: sort them")
+        journal = Journal(node.open_storage())
+        journal.recover()
+        vote = match[2] and identity(int(match[2]), 1)
+        journal.hard_state(max([int(match[1] or 0)] + terms), vote or 0)
+        for index, term in enumerate(terms, 1):
+            command = set_command(index % 5, 1000 * term + index)
+            journal.entry(index, (term, COMMAND, command))
+            # The linearizability check needs a proposal for every entry.
+            self._world.proposals.append(Proposal(node_id, command, 0))
+        journal.sync()
+
+    # Time and timers.
+
+    @form("run TIME")
+    def run(self, ms):
+        """Advance virtual time. Prints which nodes campaign, lead and step down."""
+        self.world.run(ms)
+
+    @form("until WORDS within TIME", "until WORDS")
+    def until(self, words, limit_ms=LIMIT_MS):
+        """Run until the condition holds, by default for at most 5 s. `leader`: there is a leader.
+        `A leads`. `A campaigns`. `A holds N of T`: entry N of term T is on A's flash. `A commits
+        N`. `answered`: all proposals have a result. `equal`: all running nodes have applied the
+        same log. `A votes`: A is a voter in all logs. `A belongs`: A is a member.
+        """
+        if not self.world.run_until_true(self._condition(words), limit_ms):
+            return ["not within %d ms" % limit_ms]
+
+    @form("explain")
+    def explain(self):
+        """Pause a lesson, and show the comment above this line. Prints the nodes."""
+        return self.picture()
+
+    @form("guess")
+    def guess(self):
+        """Pause a lesson, and ask the header's `Question:`. Prints the nodes."""
+        return self.picture()
+
+    @form("answer WORDS")
+    def answer(self, words):
+        """Pause a lesson, and show the header's `Moral:`. Prints `yes` if the condition holds now,
+        else `no`, and then the nodes. Conditions are as for `until`.
+        """
+        return ["yes" if self._condition(words)() else "no", *self.picture()]
+
+    def _condition(self, words):
+        condition, (found,) = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
+        return lambda: condition(self, *found)
+
+    @form("elect A")
+    def elect(self, node_id):
+        """Make A the leader by expiring only its election timer. Waits at most 2 s."""
+        chosen = self._alive(node_id)
+        for node in self.world.alive():
+            self.timer(node.id, 0 if node is chosen else ELECTION_LIMIT_MS)
+        if not self.world.run_until_true(lambda: _has_role(chosen, LEADER), ELECTION_LIMIT_MS):
+            return ["%d does not lead within %d ms" % (node_id, ELECTION_LIMIT_MS)]
+
+    @form("timeout A..")
+    def timeout(self, node_id):
+        """Expire the node's election timer now."""
+        self.timer(node_id, 0)
+
+    @form("timer A.. TIME")
+    def timer(self, node_id, ms):
+        """Set the node's election timer to expire after this time, unless it is reset."""
+
+        self.world.touch(self._alive(node_id).id, lambda raft: raft.set_election_timer(int(ms)))
+
+    # Clients.
+
+    @form("propose A WORDS")
+    def propose(self, node_id, words):
+        """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: write to the store from
+        the app on node A. `set 2 1..9` and `set 1..9 2` each make nine consecutive writes.
+        """
+        if len(words) < 2 or words[0] not in _CHANGES:
+            raise CommandError("write 'propose A set KEY VALUE', or add, or cas")
+        spans = [[int(end) for end in word.split("..")] for word in words[1:]]
+        count = max(span[-1] - span[0] for span in spans) + 1
+        commands = [
+            _CHANGES[words[0]](*(span[0] + step * (len(span) > 1) for span in spans))
+            for step in range(count)
+        ]
+        text = "%d, %s" % (self._alive(node_id).id, " ".join(words))
+        self._proposed.append(
+            (text, [self.world.propose(node_id, command) for command in commands])
+        )
+
+    # The radio.
+
+    @form("latency TIME")
+    def latency(self, ms):
+        """Make every frame take exactly this long, so that a lesson can show it in flight."""
+        self._world.air.set_delay(ms, ms)
+
+    @form("mend A - B")
+    def mend(self, a, b):
+        """Restore the link between A and B in both directions."""
+        self.world.mend(a, b)
+        self.world.mend(b, a)
+
+    @form("settle")
+    def settle(self):
+        """Clear all radio, flash and power faults, and stop all clients. Then require a leader, a
+        successful write and converged stores.
+        """
+        settle(self.world)
+
+    @form("drop KIND FROM -> TO", "drop COUNT KIND FROM -> TO")
+    def drop(self, *frames):
+        """`drop Ack 3 -> 1`, `drop next Ack 3 -> *`, `drop next 2 Ack * -> *`: drop the matching
+        frames. `*` matches any kind or any node.
+        """
+        self._rule(False, *frames)
+
+    @form("hold KIND FROM -> TO", "hold COUNT KIND FROM -> TO")
+    def hold(self, *frames):
+        """Hold the matching frames until `release`. The syntax is that of `drop`."""
+        self._rule(True, *frames)
+
+    def _rule(self, keep, *frames):
+        *count, kind, src, dst = frames
+        check_kind(kind)
+        self._rules.append(_Rule(keep, kind, src, dst, *count))
+
+    @form("let pass")
+    def let_pass(self):
+        """Cancel every `drop` and `hold`. Frames already held stay held."""
+        self._rules.clear()
+
+    @form("release", "release WHICH")
+    def release(self, which=ALL):
+        """Deliver all held frames now, or only the `first` or `last` one."""
+        self.world.run(0)
+        if not self._held:
+            raise CommandError("no frame is held: 'hold' one before 'release'")
+        for one in self._held[which]:
+            self._held.remove(one)
+            self.world.deliver(one[1], one[0].raw)
+
+    @form("play back KIND FROM -> TO", "play back WHICH KIND FROM -> TO")
+    def play_back(self, *frames):
+        """`play back Ack 3 -> 1`: replay the last Ack from node 3 to node 1. `play back all * * ->
+        *`: replay all frames to all nodes.
+        """
+        *which, kind, src, dst = frames
+        check_kind(kind)
+        found = [f for f in self._frames if f.fits(kind) and src in (None, f.src)]
+        if not found:
+            raise CommandError("no such frame was sent yet")
+        for frame in found[which[0] if which else LAST]:
+            for node_id in [dst] if dst else self.world.nodes:
+                if node_id != frame.src:
+                    self.world.deliver(node_id, frame.raw)
+
+    # Helpers
+
+    def _alive(self, node_id):
+        node = self.world.nodes[node_id]
+        if not node.alive:
+            raise CommandError("node %d has no power: 'restart %d' first" % (node_id, node_id))
+        return node
+
+    def _reached(self, sent, stations):
+        """Record a node's frame, apply `drop` and `hold`, and return the remaining receivers."""
+        nodes = self._world.by_mac
+        if sent.sender.mac not in nodes:
+            return stations  # a client sent it
+        frame = SentFrame(sent.token, self._world.message_of(sent.token))
+        self._frames.append(frame)
+        for rule in self._rules:
+            taken = [s for s in stations if s.mac in nodes and rule.takes(frame, nodes[s.mac].id)]
+            if taken:
+                if rule.count:
+                    rule.count -= 1
+                stations = [station for station in stations if station not in taken]
+                if rule.keep:
+                    self._held += [(frame, nodes[station.mac].id) for station in taken]
+        return stations
+
+
+METHODS = [
+    method
+    for owner in (ScenarioRunner, Actions, ScenarioOutput)
+    for method in vars(owner).values()
+    if hasattr(method, "forms")
+]
+
+
+def _commands():
+    """Return {command: {form: method}}. Forms with WORDS match any line, so they come last."""
+    commands = {}
+    found = [(written, method) for method in METHODS for written in method.forms]
+    for written, method in sorted(found, key=lambda one: "WORDS" in one[0]):
+        commands.setdefault(written.split()[0], {})[written] = method
+    return commands
+
+
+COMMANDS = _commands()

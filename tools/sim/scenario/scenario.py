@@ -1,0 +1,171 @@
+"""Scenario files: commands for simulated nodes, with their expected output.
+
+docs/how-to/teaching.md is the introduction.
+
+    scenario = Scenario(path)
+    scenario.played() == scenario.text      # what the test asserts
+    scenario.rewrite()                      # what `make regen` does
+
+An invalid line and a violated property both raise ScenarioError, which names the file and line.
+`rewrite` then leaves the file unchanged.
+"""
+
+import pathlib
+import re
+
+from raftnow.host_ui.client.files import read_text
+from raftnow.host_ui.model.recording import ANSWER, QUESTION, STEP
+from raftnow.tools.build import ROOT
+from raftnow.tools.sim.checks.invariants import Violation
+from raftnow.tools.sim.forms import CommandError
+from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.scenario.runner import METHODS, ScenarioRunner, run_line
+
+LESSONS_FOLDER = pathlib.Path(__file__).with_name("lessons")
+_DIVIDER = "----"
+
+
+class ScenarioError(ValueError):
+    """A scenario failed. The message begins with the file and line."""
+
+
+def found(name):
+    """Return the path of the lesson `name`, or `name` itself as a path if there is none."""
+    scenario = LESSONS_FOLDER / (name + ".txt")
+    return scenario if scenario.exists() else pathlib.Path(name)
+
+
+def run_scenario(name):
+    """Run the scenario `name` and return its frames and events, as `Scenario.frames_and_events`
+    does."""
+    return Scenario(found(name)).frames_and_events()
+
+
+class Scenario:
+    """A scenario file.
+
+    `title`, `question` (lessons only), `moral` and `source` are parsed from its header comment.
+    """
+
+    def __init__(self, path):
+        self.path = pathlib.Path(path)
+        self.text = read_text(self.path)
+        self.title = self.text.partition("\n")[0].removeprefix("# ")
+        self.question, self.moral, self.source = map(
+            self._header_field, ("Question", "Moral", "Source")
+        )
+
+    def _header_field(self, head):
+        """Return the header field `head`, joined with its indented continuation lines."""
+        found = re.search(r"^# %s: (.+(?:\n#   .+)*)" % head, self.text, re.M)
+        return re.sub(r"\n# +", " ", found[1]) if found else ""
+
+    @property
+    def answer(self):
+        """The recorded answer to the lesson's question: `Yes` or `No`."""
+        found = re.search(r"^(yes|no)$", self.text, re.M)
+        assert found is not None, "the scenario has no answer"
+        return found[1].capitalize()
+
+    def played(self, before=None):
+        """Run the scenario and return the file's text with the actual output.
+
+        Args:
+            before: Called as `before(runner, line)` before each command, comment and empty line.
+
+        Raises:
+            ScenarioError: A line is invalid, or a property is violated.
+        """
+        runner = ScenarioRunner()
+        made, output = [], []
+        expected = False
+        for number, line in enumerate(self.text.splitlines(), 1):
+            if expected and line:
+                continue  # the old output
+            expected = False
+            made.append(line)
+            if before is not None and line != _DIVIDER:
+                before(runner, line)
+            if line == _DIVIDER:
+                made += output or ["ok"]
+                output = []
+                expected = True
+            elif line and not line.startswith("#"):
+                output += self._run_line(runner, number, line)
+        if output:
+            raise ScenarioError(
+                "%s: the last command prints something: add a line '%s'"
+                % (self._location(number), _DIVIDER)
+            )
+        return "\n".join(made) + "\n"
+
+    def rewrite(self):
+        """Update the expected output in the file. On ScenarioError, the file is unchanged."""
+        self.path.write_text(self.played(), "utf-8", newline="\n")
+
+    def frames_and_events(self):
+        """Run the scenario and record it.
+
+        Returns:
+            A host_ui.model.timeline.Live with all frames sent, the nodes' true state, and the
+            commands as events.
+
+        Raises:
+            ScenarioError: A line is invalid, a property is violated, or there are no nodes.
+        """
+        recorder = None
+        comment = []  # the words of the comment above the line
+
+        def before_line(runner, line):
+            nonlocal recorder
+            if recorder is None and runner.given is not None and not line.startswith("flash"):
+                recorder = Recorder(runner.world)
+                recorder.note(self.title)
+                runner.events.on_change = recorder.report
+            if recorder is None or not line:
+                return
+            command, *words = line.split()
+            if command == "#":
+                comment.extend(words)
+                return
+            recorder.report()
+            if comment or command == "explain":
+                recorder.note(STEP * (command == "explain") + " ".join(comment))
+                comment.clear()
+            self._note_command(recorder, runner, command, words)
+
+        self.played(before_line)
+        if recorder is None:
+            raise ScenarioError("%s has no nodes: begin with 'nodes 5'" % self.path)
+        return recorder.live
+
+    def _note_command(self, recorder, runner, command, words):
+        """Add a command to the recorded events."""
+        if command == "guess":
+            recorder.note(QUESTION + self.question)
+        elif command == "answer":
+            answer = runner.answer(words)[0].capitalize()
+            recorder.note("%s%s. %s" % (ANSWER, answer, self.moral))
+        elif command == "propose":
+            recorder.note(" ".join((command, *words)))
+
+    def _run_line(self, runner, number, line):
+        try:
+            return run_line(runner, line)
+        except CommandError as error:
+            raise ScenarioError("%s: %s" % (self._location(number), error))
+        except Violation as error:
+            raise ScenarioError("%s: broken: %s" % (self._location(number), error)) from error
+
+    def _location(self, number):
+        path = self.path.resolve()
+        shown = path.relative_to(ROOT) if path.is_relative_to(ROOT) else path
+        return "%s:%d" % (shown, number)
+
+
+def manual() -> str:
+    """Return the help text: the names and titles of the lessons, then every command."""
+    paths = sorted(LESSONS_FOLDER.glob("*.txt"))
+    ours = ["%s: %s" % (path.stem, Scenario(path).title) for path in paths]
+    commands = ["%s: %s" % (", ".join(m.forms), " ".join(m.__doc__.split())) for m in METHODS]
+    return "\n".join(["Lessons", "", *ours, "", "Commands", "", *commands])
