@@ -5,8 +5,6 @@ life.py             what a board goes through there, among simulated peers
 board.py            that board: an emulated chip with the memory of an ESP32
 on_board.py         runs on the official image, and boots the firmware
 app.py, *_app.py    apps that it then runs
-trace.py            records all inputs of a simulated node
-replay.py           runs on the official image, and replays those inputs to the firmware
-waiting_tasks.py    also runs there, and measures an app's tasks
+waiting_tasks.py    also runs on the official image, and measures an app's tasks
 linked_hardware.py  the hardware of on_board.py
 """

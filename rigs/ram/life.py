@@ -35,6 +35,7 @@ from rigs.costs.workload import CHIP, Peers, Script, Workload
 from rigs.ram.board import EmulatedBoard
 
 APP = pathlib.Path(__file__).with_name("app.py")
+_IDLE_APP = APP.with_name("idle_app.py")
 TASKS = 8  # that write, on each node
 
 _GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
@@ -47,6 +48,7 @@ _KEYS = 300  # more than fit
 _SPARE_KEYS = 8  # their space is for the board's lock and the keys of its app
 _LOCK_MS = 60_000
 _LOAD_MS = 1500
+_IDLE_MS = 2000
 _TRIES = 3
 _SAMPLES = 25  # garbage collections: about a second of load
 _STEP_US = 1000  # the peers advance this much at a time, which halves the run time
@@ -97,6 +99,43 @@ def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
             (folder / (module + ".py")).write_text(path.read_text().replace("def main", "def run"))
         frozen = firmware.app_modules(provision.modules_of(provision.compiled_app(folder)))
         return packing.load(folder).bundle, frozen
+
+
+class IdleLife(Workload):
+    """The board follows and then leads an idle cluster with an empty store, while its app waits.
+
+    Attributes:
+        garbage_bytes: What it allocates per heartbeat, in the role that takes more.
+        free_bytes: The free heap after a garbage collection at the end.
+    """
+
+    chip: EmulatedBoard
+
+    def _new_chip(self, mhz: int) -> EmulatedBoard:
+        chip = EmulatedBoard(self._world.nodes[CHIP], False, {}, self._advance, self._from_chip)
+        self._allocations: list[int] = []
+        chip.watch_allocations(self._allocations.append)
+        return chip
+
+    def _boot_and_play(self) -> Script:
+        yield self._world.leader
+        self._world.push(apps.load(_IDLE_APP).bundle)
+        yield lambda: "waits" in self.chip.output()
+        self.garbage_bytes = 0
+        yield from self._idle()
+        yield from self._lead()
+        yield from self._idle()
+        self.chip.collections.clear()
+        yield lambda: self.chip.collections
+        self.free_bytes, _ = self.chip.collections[0]
+        raise Finished
+
+    def _idle(self) -> Script:
+        yield from self._pause(_IDLE_MS)  # until its background work is done
+        self._allocations.clear()
+        yield from self._pause(_IDLE_MS)
+        heartbeats = _IDLE_MS / self._peer().config.settings.heartbeat_ms
+        self.garbage_bytes = max(self.garbage_bytes, round(sum(self._allocations) / heartbeats))
 
 
 class _Life(Workload):

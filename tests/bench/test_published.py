@@ -28,9 +28,7 @@ def test_published_memory_figures_met_their_limits():
 
 @pytest.mark.needs("images")
 def test_heap_in_use_is_as_published():
-    simulation = measure.MeasuredCluster(measure.PROFILES["full"], idle_ms=1000, writes=5)
-    leader = measure.Replayed(simulation, next(iter(simulation.traces)))
-    found = {"app_heap_bytes": leader.heap, **measure.task_memory()}
+    found = measure.idle_memory(lambda text: None) | measure.task_memory()
     published = {name: HEAP["basics"][name] for name in found}
     assert found == pytest.approx(published, abs=HEAP_SLACK_BYTES), "run 'make ram'"
 
@@ -42,10 +40,16 @@ def test_store_operations_take_as_long_as_published():
     assert found == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
 
 
+class IdleFollower(Everyday):
+    def _play(self):
+        self.observed = {}
+        yield from self._idle("follower")
+
+
 @pytest.mark.needs("images")
 def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
     table = costs().observed
-    found = Everyday(table["mhz"], lambda text: None).observed
+    found = IdleFollower(table["mhz"], lambda text: None).observed
     published = {name: table[name] for name in found}
     assert found == pytest.approx(published, rel=TIME_SLACK), "run 'make costs'"
 

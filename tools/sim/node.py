@@ -591,10 +591,6 @@ class SimulatedNode:
         """Return the counters of EspNowRadio. Only receive buffer overflows are simulated."""
         return 0, self.rxbuf_drops, 0, 0, 0, 0, 0
 
-    def waiting_frames(self):
-        """Return the frames in the receive buffer, oldest first."""
-        return [frame for frame, _ in self._ring]
-
     def writes(self):
         if self.alive:
             self.world.checks.writing(self)
