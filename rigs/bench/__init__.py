@@ -3,7 +3,7 @@
 chip.py, benchmarks.py, layouts.py   the measurements
 relay.py, locks.py, button.py        those of relaying, of locks, and of a whole app
 catching_up.py                       those of snapshots in a cluster that is in use
-serial.py                            that of a collector on a serial line
+housekeeping.py, sleeping.py         those of file writes, a missing router, and apps that sleep
 cluster.py, viewer.py                the simulated cluster that they use, and a host that watches it
 goals.py, report.py                  compare the results with our goals, and print them
 """

@@ -7,6 +7,7 @@ from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import APPEND
 from raftnow.tools.sim.timing import FAST_FLASH_MHZ, FLASH_MHZ, MHZ
 from rigs.bench.cluster import BenchCluster, spread
+from rigs.bench.viewer import Viewer
 
 _IDLE_MS = 500
 _WATCH_MS = 2000
@@ -82,7 +83,7 @@ def full_store(minutes=60, nodes=5, mhz=MHZ):
     world = cluster.world
     cluster.warm_up()
     keys = cluster.fill_up()
-    cluster.attach_viewer()
+    Viewer(cluster.world)
     terms, beats_us = len(world.checks.leaders), [world.now_us]
     world.add_listener(lambda frame: frame[1] == APPEND and beats_us.append(world.now_us))
     writers = [cluster.leader(), *cluster.followers()][:3]

@@ -17,7 +17,6 @@ from raftnow.raft.settings import Settings
 from raftnow.tools.rates import MBITS, airtime_us
 from raftnow.tools.sim.timing import FLASH_MHZ, MHZ, Timing
 from raftnow.tools.sim.world import World
-from rigs.bench.viewer import Viewer
 
 _RADIUS_M = 5.0  # all links are strong
 _KEY = "sensor %03d"
@@ -128,10 +127,6 @@ class BenchCluster:
         before_us = processor.busy_us
         self.world.run(time_ms)
         return (processor.busy_us - before_us) / (1000 * time_ms)
-
-    def attach_viewer(self) -> Viewer:
-        """Let a host watch the cluster from now on."""
-        return Viewer(self.world)
 
     def wait(self, predicate):
         """Run until `predicate()` is true. Raises RuntimeError on a timeout."""

@@ -43,7 +43,6 @@ GOALS = (
     Goal("full store: longest heartbeat gap, ms", "full_store", {}, "longest_gap", 130, "over 250"),
     Goal("full store: elections", "full_store", {}, "elections", 0),
     Goal("full store: keys of ten letters", "full_store", {}, "keys", 250, "about 100", True),
-    Goal("backup through a serial collector, s", "serial_backup", {}, "seconds", 5, "over 18"),
     Goal("ten of 19 nodes return: writes that fail", "mass_return", {}, "failed", 0),
     Goal("ten of 19 nodes return: write, p99, ms", "mass_return", {}, "write_p99", 300),
     Goal("ten of 19 nodes return: until all have caught up, s", "mass_return", {}, "seconds", 4),
@@ -80,9 +79,6 @@ GOALS = (
     Goal("sleeping apps: longest heartbeat gap, ms", "sleeping_apps", {}, "longest_gap", 130),
     Goal("sleeping apps: elections", "sleeping_apps", {}, "elections", 0),
     Goal("sleeping apps: locks lost", "sleeping_apps", {}, "locks_lost", 0),
-    Goal("followed logs: write latency / that of printing", "followed_logs", None, "slowdown", 1.2),
-    Goal("followed logs: elections", "followed_logs", {}, "elections", 0),
-    Goal("CPU time for a simulated hour, s", "simulation_speed", {}, "cpu_seconds", 60),
 )
 
 

@@ -16,10 +16,7 @@ from rigs.bench import (
     layouts,
     locks,
     plots,
-    printing,
     relay,
-    serial,
-    simulation,
     sleeping,
 )
 from rigs.bench.goals import check_goals
@@ -35,7 +32,6 @@ BENCHMARKS = {
         chip.flash_speed,
         button.button_to_lamp,
         chip.full_store,
-        serial.serial_backup,
         chip.power_up,
         benchmarks.airtime,
         benchmarks.failover,
@@ -53,8 +49,6 @@ BENCHMARKS = {
         housekeeping.file_writes,
         housekeeping.wake_up,
         sleeping.sleeping_apps,
-        printing.followed_logs,
-        simulation.simulation_speed,
     )
 }
 FOLDER = pathlib.Path("build/bench")

@@ -9,11 +9,11 @@ from rigs.chip.measured import count_instructions
 _SCRIPT = pathlib.Path(__file__).with_name("store_on_chip.py")
 
 
-class TimedChip(OfficialInterpreter):
-    """A chip that times `script` from `sleep_ms(0)` to `sleep_ms(1)`, without any collections."""
+class _TimedChip(OfficialInterpreter):
+    """A chip that times the script from `sleep_ms(0)` to `sleep_ms(1)`, without any collections."""
 
-    def __init__(self, script: pathlib.Path) -> None:
-        super().__init__(with_firmware({script.name: script.read_bytes()}))
+    def __init__(self) -> None:
+        super().__init__(with_firmware({_SCRIPT.name: _SCRIPT.read_bytes()}))
         self._hooks, self._counter = count_instructions(self._cpu)
         self.times_ms: list[float] = []
 
@@ -29,7 +29,7 @@ class TimedChip(OfficialInterpreter):
 def store_times() -> dict[str, float]:
     """Return {operation: its longest time in ms}, if it begins with an empty flash cache."""
     longest: dict[str, float] = {}
-    with TimedChip(_SCRIPT) as chip:
+    with _TimedChip() as chip:
         for name, time_ms in zip(chip.run(_SCRIPT.stem).split(), chip.times_ms, strict=True):
             longest[name] = max(longest.get(name, 0), round(time_ms, 1))
     return longest

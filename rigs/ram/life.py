@@ -119,7 +119,7 @@ class IdleLife(Workload):
 
     def _boot_and_play(self) -> Script:
         yield self._world.leader
-        self._world.push(apps.load(_IDLE_APP).bundle)
+        self._world.push(packing.load(_IDLE_APP).bundle)
         yield lambda: "waits" in self.chip.output()
         self.garbage_bytes = 0
         yield from self._idle()

@@ -10,7 +10,6 @@ from rich.console import Console
 
 from raftnow.firmware.config.values import FAR, FARTHEST
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.model.model import SILENT_MS
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
@@ -27,7 +26,6 @@ from rigs.bench import (
     plots,
     relay,
     report,
-    serial,
 )
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.goals import GOALS, check_goals
@@ -108,13 +106,6 @@ def test_failover_takes_an_election_timeout():
     assert 0 <= row["split"] <= 1 and row["deaths"] == 3
 
 
-def test_attached_viewer_reads_the_stores():
-    cluster = BenchCluster(3)
-    viewer = cluster.attach_viewer()
-    cluster.write(cluster.leader())
-    cluster.wait(lambda: len(viewer.client.stores()) == 3)
-
-
 @pytest.mark.slow
 def test_stall_of_the_leader_shows_as_a_heartbeat_gap(monkeypatch):
     keep_writing = BenchCluster.keep_writing
@@ -126,30 +117,6 @@ def test_stall_of_the_leader_shows_as_a_heartbeat_gap(monkeypatch):
     monkeypatch.setattr(BenchCluster, "keep_writing", stall_and_write)
     (row,) = chip.full_store(0.05, 3)["rows"]
     assert row["longest_gap"] > 150 and row["elections"] > 0 and row["keys"] >= 250
-
-
-@pytest.mark.slow
-def test_backup_through_a_serial_collector_goes_before_overheard_frames():
-    (row,) = serial.serial_backup(1, (5,))["rows"]
-    assert row["seconds"] <= 5 and row["dropped"] > 0 and row["writes_per_s"] > 15
-
-
-@pytest.mark.slow
-def test_serial_collector_drops_only_under_load_and_still_shows_every_node():
-    cluster = BenchCluster(12)
-    world, client = cluster.world, serial.SerialViewer(cluster.world).client
-    client.polls_in_background = False
-    world.run(3000)
-    idle_drops, silences_ms = client.subscription.dropped, []
-    world.run(1000)
-    assert client.subscription.dropped == idle_drops
-
-    def note_silence():
-        silences_ms.append(world.now_ms - min(n.last_seen_ms for n in client.nodes.values()))
-
-    cluster.keep_writing(list(world.nodes)[:5], 1, 3, until=note_silence)
-    assert client.subscription.dropped > idle_drops
-    assert len(client.nodes) == 12 and max(silences_ms) < SILENT_MS
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ from raftnow.firmware.node.admin import LOGS
 from raftnow.host_ui.client import logs
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.world import AppWorld
-from rigs.bench.printing import Follower
+from rigs.bench.viewer import POLL_US, Viewer
 from tests.support.demo_cluster import DemoCluster
 
 # Lines of 40 characters, with the boot's random number and a count.
@@ -38,6 +38,21 @@ async def main(cluster):
             print("leaves")
 """
 TIME = r"\d\d:\d\d:\d\d  "
+
+
+class Follower(Viewer):
+    """A host that runs `raftnow logs --follow`. `lines` has what it would print."""
+
+    def __init__(self, world) -> None:
+        super().__init__(world)
+        self.client.polls_in_background = False
+        self.lines: list[logs.Line] = []
+        self._follower = logs.LogFollower(self.client)
+        self._follow(None)
+
+    def _follow(self, _) -> None:
+        self.lines += self._follower.tick(int(self._world.now_ms))
+        self._world.at(self._world.now_us + POLL_US, self._follow, None)
 
 
 def followed(seed: int, nodes: int = 3) -> tuple[AppWorld, Follower, list[tuple[int, str]]]:

@@ -1,16 +1,20 @@
-"""The benchmark of a collector whose link to the host is a serial line."""
+"""A collector whose link to the host is a serial line, in a busy cluster with the timing model."""
+
+import pytest
 
 from raftnow.collector.serial import ADDRESS_SIZE, wrap
 from raftnow.host_ui.client.bridge import BAUD
-from raftnow.host_ui.client.requests import DONE, Reading
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.model.model import SILENT_MS
 from raftnow.tools.sim.node import RXBUF_OVERHEAD
 from raftnow.tools.sim.world import World
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.viewer import POLL_US, Viewer
 
+pytestmark = pytest.mark.slow
+
 _BYTE_US = 10 * 1_000_000 / BAUD  # with a start bit and a stop bit
 _RXBUF_BYTES = 8192  # as in collector/main.py, which only a board can import
-_LIMIT_S = 30
 
 
 class SerialViewer(Viewer):
@@ -48,30 +52,13 @@ class SerialViewer(Viewer):
         return max(free_us, self._world.now_us) + round(size * _BYTE_US)
 
 
-def serial_backup(backups=5, nodes=(5, 15)):
-    """The `seconds` for a backup of a full store through a serial collector at 115200 baud, while
-    three apps write without a pause; the worst of `backups`, each by a new client.
-
-    `dropped` is the share of all frames that the collector did not forward. Its processor takes no
-    time. A backup is given up after 30 s.
-    """
-    rows = []
-    for count in nodes:
-        cluster = BenchCluster(count)
-        cluster.warm_up()
-        keys = cluster.fill_up()
-        runs = [_back_up(cluster) for _ in range(backups)]
-        worst = max(runs, key=lambda run: run["seconds"])
-        rows.append({"nodes": count, "keys": keys} | worst)
-    return {"rows": rows}
-
-
-def _back_up(cluster: BenchCluster) -> dict[str, float]:
-    """Connect a client and read the store as `raftnow backup` does, while three apps write."""
-    world = cluster.world
-    viewer, began_ms = SerialViewer(world), world.now_ms
-    client = viewer.client
-    reading: Reading | None = None
+def test_backup_goes_before_overheard_frames():
+    """A new client reads a full store as `raftnow backup` does, while three apps write."""
+    cluster = BenchCluster(5)
+    cluster.warm_up()
+    cluster.fill_up(at_once=8)
+    world, viewer = cluster.world, SerialViewer(cluster.world)
+    client, began_ms, reading = viewer.client, world.now_ms, None
 
     def is_done() -> bool:
         nonlocal reading
@@ -82,11 +69,23 @@ def _back_up(cluster: BenchCluster) -> dict[str, float]:
         return False
 
     writers = [cluster.leader(), *cluster.followers()][:3]
-    writes = sum(cluster.keep_writing(writers, 1, _LIMIT_S, until=is_done))
-    viewer.close()
-    seconds, dropped = (world.now_ms - began_ms) / 1000, viewer.collector.dropped
-    return {
-        "seconds": round(seconds, 1),
-        "writes_per_s": round(writes / seconds),
-        "dropped": round(dropped / (dropped + client.frames), 2),
-    }
+    writes = sum(cluster.keep_writing(writers, 1, seconds=5, until=is_done))
+    assert is_done() and viewer.collector.dropped > 0
+    assert writes > 15 * (world.now_ms - began_ms) / 1000
+
+
+def test_serial_collector_drops_only_under_load_and_still_shows_every_node():
+    cluster = BenchCluster(12)
+    world, client = cluster.world, SerialViewer(cluster.world).client
+    client.polls_in_background = False
+    world.run(3000)
+    idle_drops, silences_ms = client.subscription.dropped, []
+    world.run(1000)
+    assert client.subscription.dropped == idle_drops
+
+    def note_silence():
+        silences_ms.append(world.now_ms - min(n.last_seen_ms for n in client.nodes.values()))
+
+    cluster.keep_writing(list(world.nodes)[:5], 1, 3, until=note_silence)
+    assert client.subscription.dropped > idle_drops
+    assert len(client.nodes) == 12 and max(silences_ms) < SILENT_MS
