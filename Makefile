@@ -37,7 +37,7 @@ DOCS_NEEDS := $(VENV)/docs.installed images
 .DEFAULT_GOAL := help
 .PHONY: help demo weather alarm flash viewer web setup test test-all flaky \
 	lint sim fuzz shrink explore spec powercuts mutants \
-	soak sleeping mqtt home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
+	soak home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 16
@@ -106,12 +106,6 @@ mutants: $(VENV)/test.installed ## put known bugs into the firmware: the tests m
 
 soak: $(VENV)/test.installed ## run virtual boards with faults for MINUTES=n
 	@$(RIGS) soak $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(NODES:%=--nodes %) $(ARGS)
-
-sleeping: $(VENV)/test.installed ## run virtual boards whose apps call time.sleep for MINUTES=n
-	@$(RIGS) sleeping $(MINUTES:%=--minutes %) $(ARGS)
-
-mqtt: $(VENV)/test.installed ## test virtual boards with Mosquitto
-	@$(RIGS) mqtt $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(ARGS)
 
 home-assistant: $(VENV)/test.installed ## test virtual boards with a real Home Assistant
 	@$(RIGS) home-assistant $(ARGS)

@@ -252,40 +252,6 @@ def soak(
 
 
 @group.command()
-def sleeping(
-    minutes: Annotated[float, typer.Option(min=0.1, help="Simulated minutes of each run.")] = 10,
-):
-    """Run virtual boards whose apps call time.sleep: no election, and no lost lock.
-
-    The last line is a JSON object.
-    """
-    from rigs.virtual import sleeping as sleeping_rig
-
-    report(sleeping_rig.run(minutes, progress))
-
-
-@group.command()
-def mqtt(
-    deaths: Annotated[int, typer.Option(min=1, help="The number of power cuts.")] = 20,
-    minutes: Annotated[
-        float, typer.Option(min=0, help="Let router and broker fail instead, for this long.")
-    ] = 0,
-    seed: Annotated[int, typer.Option(help="The seed for those failures.")] = 1,
-):
-    """Test virtual boards with Mosquitto, while the active gateway loses power.
-
-    It prints a line for each fault. The last line is a JSON object.
-    """
-    from rigs.virtual import mqtt as mqtt_rig
-
-    report(
-        mqtt_rig.run_outages(minutes, seed, progress)
-        if minutes
-        else mqtt_rig.run_power_cuts(deaths, progress)
-    )
-
-
-@group.command()
 def home_assistant(
     hass: Annotated[str, typer.Option(help="Home Assistant's executable.")] = "hass",
     seconds: Annotated[

@@ -14,5 +14,6 @@ The boards, their air and the host's code share the simulated time of rigs/clock
     image.py        creates and edits flash images, by running installer.py in MicroPython
     nor.py          a NOR flash chip backed by an image file
     air.py          the radio medium, which boards reach through airlink.py
-    soak/, mqtt.py, home_assistant.py   long-running tests on virtual boards
+    mqtt.py         a real broker, and a client of it
+    soak/, home_assistant.py   long-running tests on virtual boards
 """

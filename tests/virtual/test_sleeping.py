@@ -1,14 +1,16 @@
 """Apps that sleep or block on virtual boards. tests/sim/board/test_sleeping.py has more cases."""
 
+import re
+
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.host_ui.client.link import clock_ms
+from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.tools.cli.main import app
 from rigs import lock_apps
-from rigs.virtual import sleeping
+from rigs.bench import sleeping
 from rigs.virtual.cluster import VirtualCluster
-from tests.harness.waiting import wait_until
+from tests.harness.waiting import WAIT_S, wait_until
 from tests.support import app_endings, sleeping_apps
 from tests.virtual.test_leaving import Pumps
 
@@ -21,10 +23,21 @@ def printed(running: VirtualCluster, until: str) -> list[str]:
     return [line.strip() for line in lines if not line.startswith("raftnow:")]
 
 
-@pytest.mark.parametrize("sleep_ms", sleeping.SLEEPS)
-def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
-    row = sleeping.measure(sleep_ms, seconds=6)
-    assert not any(row["faults"].values()) and 0 <= row["least_late"] <= row["most_late"] < 50, row
+def test_sleeping_apps_cause_no_election_and_keep_their_locks():
+    with VirtualCluster("sleeping", nodes=3, app=sleeping.APP % 750) as running:
+        boards, names = running.boards, [running.board(node) for node in running.cluster.nodes]
+        for name in names:
+            boards.wait_for(name, "enters")
+        with Link.to(running.cluster) as link:
+            link.wait_leader(WAIT_S)
+            term_and_leader = link.client.leader
+            link.run(lambda: False, 6)
+            assert link.client.leader == term_and_leader
+        console = "".join(boards.log(name).read_text() for name in names)
+        slept_ms = [int(ms) for ms in re.findall(r"slept (\d+)\s", console)]
+        assert 750 <= min(slept_ms) <= max(slept_ms) < 800
+        assert "leaves" not in console and "blocked" not in console
+        assert [boards.boots(name) for name in names] == [1, 1, 1]
 
 
 def test_the_usual_ds18b20_recipe_runs_unchanged():
