@@ -36,6 +36,7 @@ timers = {}  # id -> machine.Timer
 i2c = {}  # address -> a further I2C device
 pads = {}  # pin -> (the level that the chip drives or None, the level of its pull)
 wake_sources = {}  # only the timer ends a virtual board's deep sleep
+_most_in_use = 0  # the limit of the heap's present step
 words = {}  # address -> an object with read() and write(word), for machine.mem32
 
 
@@ -103,11 +104,18 @@ def _ring(activation):
 
 
 def memory_left():
-    """Return the bytes that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi."""
-    for most, left in heap.GROWTH_STEPS:
-        if _heap_in_use() > most:
-            gc.collect()
-        if _heap_in_use() <= most:
+    """Return the bytes that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi.
+
+    As on a chip, the heap collects its garbage before it takes a further step. Collecting at every
+    call would take most of a node's time.
+    """
+    global _most_in_use
+    in_use = _heap_in_use()
+    if in_use > _most_in_use:
+        gc.collect()
+        in_use = _heap_in_use()
+    for _most_in_use, left in heap.GROWTH_STEPS:
+        if in_use <= _most_in_use:
             return left
     return _LEFT_AT_LAST
 
@@ -115,7 +123,8 @@ def memory_left():
 def heap_free():
     """Return a chip's gc.mem_free() on a node: that of both areas, and what a third could have."""
     most, _ = heap.GROWTH_STEPS[-1]
-    return max(0, most - _heap_in_use()) + max(0, memory_left() - in_frames)
+    third_area = max(0, memory_left() - in_frames)
+    return max(0, most - _heap_in_use()) + third_area
 
 
 def _heap_in_use():
