@@ -3,23 +3,28 @@
 It uses the same model as the viewer, without Qt. Colour only repeats what text and symbols show.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from rich.text import Text
-from textual.app import App
+from textual.app import App, ComposeResult
 from textual.binding import Binding
+from textual.events import AppBlur
 from textual.widgets import DataTable, Footer, Input, Label, RichLog
 
 from raftnow.firmware.store.text import format_text
+from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.simulated import ASLEEP, is_asleep
-from raftnow.host_ui.client.store_text import shortened
+from raftnow.host_ui.client.store_text import Key, Value, shortened
+from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.filter import Filter, FilterError
-from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, counted
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, NodeState, counted
+from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.model.watch import POLL_S, Watch
 from raftnow.raft.message import NOBODY
 
-POLL_S = 0.05
 SHOW_S = 0.2
 FACTS = ("node", "role", "term", "vote", "last", "flash", "commit", "apply", "KB free/low")
 WIDTHS = (6, 10, 5, 5, 5, 6, 7, 6, 12)
@@ -37,7 +42,7 @@ class Terminal(App):
     """The Textual app that shows a cluster.
 
     Args:
-        watching: The host_ui.watch.Watch to display.
+        watching: What to display.
         seconds: Exit after this time; 0 for never.
         hints: Lines to show among the first events.
     """
@@ -58,7 +63,7 @@ class Terminal(App):
         Binding("t", "theme", "light or dark"),
     ]
 
-    def __init__(self, watching, seconds: float = 0, hints: Sequence[str] = ()):
+    def __init__(self, watching: Watch, seconds: float = 0, hints: Sequence[str] = ()) -> None:
         super().__init__()
         self._watching = watching
         self._seconds = seconds
@@ -69,7 +74,7 @@ class Terminal(App):
         self._filter = Filter("", EVENT_FIELDS)
         self._columns = None
 
-    def compose(self):
+    def compose(self) -> ComposeResult:
         self._state = Label("looking for the nodes …", id="state", markup=False)
         self._table = DataTable(cursor_type="none", zebra_stripes=True, cell_padding=0)
         self._event_log = RichLog(wrap=False, max_lines=1000, auto_scroll=True)
@@ -78,20 +83,20 @@ class Terminal(App):
         )
         yield from (self._state, self._table, self._event_log, self._line, Footer())
 
-    def on_mount(self):
+    def on_mount(self) -> None:
         self.set_interval(POLL_S, self._poll)
         self.set_interval(SHOW_S, self._show)
         self._event_log.focus()
         if self._seconds:
             self.set_timer(self._seconds, self.exit)
 
-    def _poll(self):
+    def _poll(self) -> None:
         self._events += self._watching.poll()
         if not self._paused:
             self._write(self._events)
             self._events = []
 
-    def _write(self, events):
+    def _write(self, events: Iterable[Event]) -> None:
         for event in events:
             if not self._filter.matches(event.text, _fields(event)):
                 continue
@@ -99,14 +104,14 @@ class Terminal(App):
             text = Text("%8.3f  " % at_s, "dim")
             self._event_log.write(text.append(printable(event.text), COLOURS.get(event.kind, "")))
 
-    def _show(self):
+    def _show(self) -> None:
         if self._paused:
             return
         model, link = self._watching.live.model, self._watching.link
         self._state.update(printable(_state(self._watching.live, link)))
         nodes, keys = model.node_ids(), model.keys()
         names = ["[%s]" % shortened(printable(str(key)), LETTERS_MAX) for key in keys]
-        stores = [node.store for node in model.nodes.values() if node.store]
+        stores = [node.store.values for node in model.nodes.values() if node.store]
         widths = [
             max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(key))) + 2 for d in stores)])
             for name, key in zip(names, keys, strict=True)
@@ -126,7 +131,9 @@ class Terminal(App):
                 if column not in hidden:
                     self._table.update_cell(str(node_id), str(column), text)
 
-    def _lay_out(self, nodes, names, widths, hidden):
+    def _lay_out(
+        self, nodes: list[int], names: list[str], widths: list[int], hidden: list[int]
+    ) -> None:
         """Rebuild the scrollable table, with one row per node."""
         self._table.clear(columns=True)
         for column, (name, width) in enumerate(zip(names, widths, strict=True)):
@@ -135,23 +142,23 @@ class Terminal(App):
         for node in nodes:
             self._table.add_row(*("" for _ in self._table.columns), key=str(node))
 
-    def on_app_blur(self, event):
+    def on_app_blur(self, event: AppBlur) -> None:
         """Do not dim the key bindings while another window has the focus."""
         event.prevent_default()
 
-    def action_pause(self):
+    def action_pause(self) -> None:
         self._paused = not self._paused
         if self._paused:
             self._state.update("paused; the cluster keeps running. Press Space to continue")
 
-    def action_theme(self):
+    def action_theme(self) -> None:
         self.theme = "textual-light" if self.theme == "textual-dark" else "textual-dark"
 
-    def action_filter(self):
+    def action_filter(self) -> None:
         self._line.display = True
         self._line.focus()
 
-    def on_input_submitted(self, event):
+    def on_input_submitted(self, event: Input.Submitted) -> None:
         """Apply the filter to the event log, including past events."""
         try:
             self._filter = Filter(event.value, EVENT_FIELDS)
@@ -164,11 +171,11 @@ class Terminal(App):
         self._write(list(self._watching.live.model.events))
 
 
-def _fields(event):
+def _fields(event: Event) -> Callable[[str], object]:
     return {"type": event.kind, "node": event.node}.get
 
 
-def _state(live, link):
+def _state(live: Live, link: Link) -> str:
     model, diagnosis = live.model, link.diagnosis() or live.warning
     if diagnosis or not model.nodes:
         return diagnosis or "looking for the nodes …"
@@ -187,25 +194,25 @@ def _state(live, link):
     return state + ("  ·  ⚠ %d alarms" % model.alarms if model.alarms else "")
 
 
-def _has_app_error(node):
+def _has_app_error(node: NodeState) -> bool:
     return bool(node.app_error) and not node.silent
 
 
-def _shown(value):
+def _shown(value: Value) -> str:
     return "–" if value is None else shortened(printable(format_text(value)), LETTERS_MAX)
 
 
-def _heading(sign, node):
+def _heading(sign: str, node: NodeState) -> str:
     return f"{sign} {node.node_id} {node.name and node.label}".rstrip()
 
 
-def _memory(node):
+def _memory(node: NodeState) -> str | None:
     if node.free_kb is None:
         return None
     return "%d/%d%s" % (node.free_kb, node.lowest_free_kb, " ⚠" * node.is_low_on_memory)
 
 
-def _row(model, node_id, keys, parts):
+def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) -> Iterator[Text]:
     node = model.nodes[node_id]
     role = "silent" if node.silent else node.role_name
     sign = "✕" if node.silent else ROLE_SIGNS[role]
@@ -217,7 +224,7 @@ def _row(model, node_id, keys, parts):
     if _has_app_error(node):
         sign, style = "⚠", style + " red"
     vote = "–" if node.vote == NOBODY else node.vote
-    short = {"pre-candidate": "pre-cand."}.get(role, role)
+    short = "pre-cand." if role == "pre-candidate" else role
     facts = [_heading(sign, node), short, node.term, vote, node.last_index, node.durable_index]
     facts += [node.commit_index, node.applied_index, _memory(node)]
     for fact in facts:
@@ -226,7 +233,7 @@ def _row(model, node_id, keys, parts):
         if node.store is None:
             yield Text("·", "dim")
         elif model.differs(node_id, key):
-            yield Text("≠" + _shown(node.store.get(key)), "bold red")
+            yield Text("≠" + _shown(node.store.values.get(key)), "bold red")
         else:
             old = node.silent or node.outdated
-            yield Text(_shown(node.store.get(key)), "dim" if old else "")
+            yield Text(_shown(node.store.values.get(key)), "dim" if old else "")

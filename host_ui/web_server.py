@@ -14,13 +14,14 @@ import secrets
 import socket
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 from aiohttp import WSMsgType, web
+from aiohttp.typedefs import Handler
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.watch import POLL_S, Watch
+from raftnow.host_ui.model.watch import POLL_S, Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 
 FILES = Path(__file__).with_name("web_ui")
@@ -39,7 +40,7 @@ class PasswordCheck:
     Addresses take turns, so a flood of guesses delays the owner by one guess per address.
     """
 
-    def __init__(self, password: str):
+    def __init__(self, password: str) -> None:
         self._password = password
         self._due_s = 0.0
         self._turn = asyncio.Lock()  # first come, first served
@@ -64,7 +65,7 @@ class Server:
         password: The password that browsers must send. If empty, anyone who can connect has access.
     """
 
-    def __init__(self, cluster: ClusterConfig, password: str = ""):
+    def __init__(self, cluster: ClusterConfig, password: str = "") -> None:
         self._name = cluster.name
         self._watch = Watch(cluster)
         self._password = password
@@ -79,7 +80,7 @@ class Server:
             OSError: If the port cannot be bound.
         """
 
-        def on_listening(_banner):  # aiohttp prints its banner once it is listening
+        def on_listening(_banner: str) -> None:  # aiohttp prints its banner once it is listening
             ready()
 
         web.run_app(self.app(), host=host, port=port, print=on_listening, access_log=None)
@@ -92,8 +93,8 @@ class Server:
         app.cleanup_ctx.append(self._listening)
         return app
 
-    async def _listening(self, _app):
-        async def listen():
+    async def _listening(self, _app: web.Application) -> AsyncIterator[None]:
+        async def listen() -> None:
             while True:
                 self._watch.poll()
                 self._watch.link.client.finished()  # discard: each page tracks its own commands
@@ -107,7 +108,7 @@ class Server:
     # Access control.
 
     @web.middleware
-    async def _guard(self, request, handler):
+    async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if not is_ours(request.host):
             text = "Unknown host name: open the address that 'raftnow web' printed."
             raise web.HTTPForbidden(text=text)
@@ -116,7 +117,7 @@ class Server:
             raise web.HTTPUnauthorized(headers=asks, text="Use the password from 'raftnow web'.")
         return await handler(request)
 
-    async def _knows_password(self, request):
+    async def _knows_password(self, request: web.Request) -> bool:
         if _same(request.cookies.get(COOKIE, ""), self._ticket):
             return True
         scheme, _, pair = request.headers.get("Authorization", "").partition(" ")
@@ -130,7 +131,7 @@ class Server:
 
     # Routes.
 
-    async def _file(self, request):
+    async def _file(self, request: web.Request) -> web.Response:
         path = FILES / (request.match_info["name"] or "index.html")
         if path.suffix not in TYPES or not path.is_file():
             raise web.HTTPNotFound
@@ -141,10 +142,10 @@ class Server:
             response.set_cookie(COOKIE, self._ticket, httponly=True, samesite="Strict")
         return response
 
-    async def _source(self, _request):
+    async def _source(self, _request: web.Request) -> web.Response:
         return web.json_response({})  # no source: the page uses the WebSocket
 
-    async def _socket(self, request):
+    async def _socket(self, request: web.Request) -> web.WebSocketResponse:
         if request.headers.get("Origin", "").partition("://")[2] != request.host:
             raise web.HTTPForbidden
         browser = web.WebSocketResponse(max_msg_size=COMMAND_MAX, heartbeat=10)
@@ -165,7 +166,7 @@ class Server:
             drawing.cancel()
         return browser
 
-    async def _draw(self, browser, presenter):
+    async def _draw(self, browser: web.WebSocketResponse, presenter: Presenter) -> None:
         with contextlib.suppress(ConnectionError):  # the browser has disconnected
             await browser.send_json({"about": {"name": self._name}})
             while True:
@@ -194,6 +195,6 @@ def execute(presenter: Presenter, text: str) -> None:
     presenter.execute(command)
 
 
-def _same(given, secret):
+def _same(given: str, secret: str) -> bool:
     """Compare in constant time."""
     return hmac.compare_digest(given.encode(errors="replace"), secret.encode())

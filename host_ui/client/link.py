@@ -16,21 +16,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Self, TypeVar
 
 from raftnow.collector import protocol
-from raftnow.firmware.node.admin import (
-    CORRUPTION,
-    MEMBERS,
-    STORE,
-)
+from raftnow.firmware.node.admin import CORRUPTION, MEMBERS, STORE
 from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client, ReceivedFrame
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.node_names import node_names, read_node
 from raftnow.host_ui.client.reads import REACHABLE_MS
-from raftnow.host_ui.client.requests import (
-    STATE_INDETERMINATE,
-    Command,
-    Reading,
-)
+from raftnow.host_ui.client.requests import STATE_INDETERMINATE, Command, Reading
 from raftnow.host_ui.client.simulated import SimulationClock
 from raftnow.host_ui.client.store_text import CHANGES, Key, Value
 from raftnow.raft.message import LINEARIZABLE, REMOVED, STALE

@@ -26,7 +26,7 @@ def copied(record: Record) -> Record:
     return other
 
 
-def _can_change(value):
+def _can_change(value: object) -> bool:
     """Return True for an instance of a dataclass that is not frozen."""
     options = getattr(value, "__dataclass_params__", None)
     return options is not None and not options.frozen

@@ -3,7 +3,7 @@
 import csv
 import datetime
 import io
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.model import frames
@@ -30,7 +30,7 @@ def frames_csv(source: Recording | History) -> Iterator[bytes]:
         yield _line([row.get(name) for name in COLUMNS])
 
 
-def _cell(cell):
+def _cell(cell: object) -> object:
     """Format a cell, escaping strings that a spreadsheet would evaluate as a formula."""
     if isinstance(cell, list):
         return " ".join(map(str, cell))
@@ -39,7 +39,7 @@ def _cell(cell):
     return printable("'" + cell if cell[:1] in ("=", "+", "@") else cell)
 
 
-def _line(row):
+def _line(row: Iterable[object]) -> bytes:
     text = io.StringIO()
     csv.writer(text).writerow([_cell(cell) for cell in row])
     return text.getvalue().encode(errors="replace")

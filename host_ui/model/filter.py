@@ -9,6 +9,8 @@ import re
 from collections.abc import Callable, Iterable
 
 _WORD = re.compile(r"([a-z_]+)([:<>])(.*)", re.IGNORECASE)
+_Field = Callable[[str], object]
+_Test = Callable[[str, _Field], bool]
 
 
 class FilterError(ValueError):
@@ -26,14 +28,14 @@ class Filter:
         FilterError: If `text` is invalid.
     """
 
-    def __init__(self, text: str, names: Iterable[str]):
+    def __init__(self, text: str, names: Iterable[str]) -> None:
         self.text = text
         self._tests = [_test(word, names) for word in text.split()]
 
-    def __bool__(self):
+    def __bool__(self) -> bool:
         return bool(self._tests)
 
-    def matches(self, line: str, field: Callable[[str], object]) -> bool:
+    def matches(self, line: str, field: _Field) -> bool:
         """Return True if an event or frame matches.
 
         Args:
@@ -44,7 +46,7 @@ class Filter:
         return all(test(line, field) for test in self._tests)
 
 
-def _test(word, names):
+def _test(word: str, names: Iterable[str]) -> _Test:
     if word.startswith("-") and len(word) > 1:
         wanted = _test(word[1:], names)
         return lambda line, field: not wanted(line, field)
@@ -59,7 +61,7 @@ def _test(word, names):
     if operator != ":" and not re.fullmatch("-?[0-9]{1,18}", value):
         raise FilterError(f"{name}{operator}{value}: write a number after {operator}")
 
-    def test(_, field):
+    def test(_: str, field: _Field) -> bool:
         present = field(name)
         present = present if isinstance(present, list | tuple) else [present]
         return any(_holds(operator, one, wanted) for one in present for wanted in value.split(","))
@@ -67,7 +69,7 @@ def _test(word, names):
     return test
 
 
-def _holds(operator, present, wanted):
+def _holds(operator: str, present: object, wanted: str) -> bool:
     if operator == ":":
         return wanted in present.lower() if isinstance(present, str) else str(present) == wanted
     if not isinstance(present, int):

@@ -8,6 +8,7 @@ from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.names import ROLE_NAMES, TYPE_NAMES
 from raftnow.host_ui.client.store_text import entry_text
 from raftnow.host_ui.model.filter import Filter
+from raftnow.host_ui.model.recording import Item
 from raftnow.host_ui.model.timeline import History
 from raftnow.raft.message import (
     ACK,
@@ -96,7 +97,7 @@ def kind_of(message: Message) -> str:
     return name
 
 
-def _details(message):
+def _details(message: Message) -> str:
     if message.type == APPEND:
         first, last = message.prev_index + 1, message.prev_index + len(message.entries)
         entries = " %d" % first + ("..%d" % last if last > first else "") if message.entries else ""
@@ -146,7 +147,7 @@ def explained(received: ReceivedFrame) -> Iterator[tuple[str, str, str]]:
         yield "data", message.data.hex(" "), "%d bytes" % len(message.data)
 
 
-def _field_text(message, name):
+def _field_text(message: Message, name: str) -> str:
     value = getattr(message, name)
     if name == "operation" and message.type == ADMIN_REQUEST:
         return "%d  %s" % (value, ADMIN_TEXTS.get(value, "unknown request"))
@@ -166,7 +167,7 @@ def _field_text(message, name):
 class Search:
     """An incremental search for the newest `most` frames in `history` that match `filter`."""
 
-    def __init__(self, history: History, filter: Filter, most: int = 500):
+    def __init__(self, history: History, filter: Filter, most: int = 500) -> None:
         self.found = []  # (item number, ReceivedFrame), newest first
         self._history = history
         self._filter = filter
@@ -196,7 +197,7 @@ class Search:
             if self._wanted(found[1]):
                 self.found.append(found)
 
-    def _wanted(self, item):
+    def _wanted(self, item: Item) -> bool:
         if not isinstance(item, ReceivedFrame):
             return False
         if not self._filter:

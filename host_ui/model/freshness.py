@@ -34,14 +34,14 @@ class Freshness:
 
     def tick(self, link: Link, model: Model, now_ms: int) -> None:
         """Compare the newest store of `model` with what is committed, and update `is_behind`."""
-        newest = model.reference()
+        newest = model.newest_store()
         if newest is None:
             self.is_behind, self._current_ms = False, None  # no value is shown
             return
         if self._current_ms is None:
             self._current_ms = now_ms
         self._goal = self._goal or self._newest_commit(model)
-        if self._goal and newest[0] >= self._goal[1]:
+        if self._goal and newest.index >= self._goal[1]:
             self._current_ms, self._goal = max(self._current_ms, self._goal[0]), None
         if model.leader() is None:
             self._ask(link, model, now_ms)

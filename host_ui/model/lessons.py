@@ -39,7 +39,7 @@ class Lesson:
         guessed: The user's answer, or None.
     """
 
-    def __init__(self, name: str, player: Player):
+    def __init__(self, name: str, player: Player) -> None:
         names = list(LESSONS)
         self.number = names.index(name) + 1 if name in names else 0
         self.following = names[self.number] if 0 < self.number < len(names) else None

@@ -27,7 +27,7 @@ class ObservedLog:
     runs: list[tuple[int, int]]
     last: int
 
-    def __post_init__(self):
+    def __post_init__(self) -> None:
         starts = [run[0] for run in self.runs]
         if not starts or starts != sorted(set(starts)) or starts[-1] > self.last:
             raise ValueError("no log begins at %s and ends at %d" % (starts[:3], self.last))

@@ -8,6 +8,7 @@ The path from a click to a simulated node: `NodeActions.do`, `FaultInjector.do`
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.faults import Fault, FaultInjector
 from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, Command
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.timeline import Live
@@ -19,10 +20,12 @@ class NodeActions:
     Args:
         history: Receives a note for each fault that takes effect.
         client: The cluster's client.
-        simulated: A host_ui.client.simulated.SimulationControl; falsy if the nodes are real.
+        simulated: Falsy if the nodes are real.
     """
 
-    def __init__(self, history: Live, client: Client, simulated=None):
+    def __init__(
+        self, history: Live, client: Client, simulated: SimulationControl | None = None
+    ) -> None:
         self._history = history
         self._injector = FaultInjector(client, simulated)
         self._simulated = simulated
@@ -49,7 +52,7 @@ class NodeActions:
             return label, "heal"
         return label, "partition " + " / ".join(" ".join(map(str, sorted(s))) for s in sides)
 
-    def _split_off(self, now_ms):
+    def _split_off(self, now_ms: int) -> set[int]:
         """Return the nodes that are partitioned off."""
         faults = active_faults(self._history.model, now_ms)
         return set(next((f.groups[0] for f in faults if f.kind == "partition"), ()))
@@ -81,5 +84,5 @@ class NodeActions:
             if has_begun or all(command.finished for command in commands):
                 del self._begun[fault]
 
-    def _note(self, text, now_ms):
+    def _note(self, text: str, now_ms: int) -> None:
         self._history.note(now_ms, None, FAULT + text)

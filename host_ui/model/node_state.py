@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from raftnow.host_ui.client import store_text
 from raftnow.host_ui.client.names import ROLE_NAMES
 from raftnow.host_ui.client.printing import node_label
 from raftnow.host_ui.client.store_text import Key, Value
@@ -18,6 +19,24 @@ CRASHED = "crashed"  # shown instead of the role of a node that `is_off`
 LOW_MEMORY_KB = 3
 LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
 APP_ERROR = "⚠ app error"  # shown beside the role of a node that has an `app_error`
+
+
+@dataclass(slots=True, frozen=True)
+class Store:
+    """A node's store after entry `index`. Nodes and checkpoints share it, so it never changes."""
+
+    index: int
+    values: dict[Key, Value]
+    lock_holders: dict[str, int]  # lock: node id
+    ephemeral_owners: dict[Key, int]  # key: node id
+    ttls: dict[Key, str]  # key: its TTL as text
+
+    @classmethod
+    def read(cls, index: int, snapshot: bytes) -> "Store":
+        """Decode snapshot data. Raises ValueError if it is corrupt."""
+        store = store_text.store_of(snapshot)
+        owners = store_text.lock_holders(store), store_text.ephemeral_owners(store)
+        return cls(index, store_text.contents(store), *owners, store_text.expiring_keys(store))
 
 
 @dataclass(slots=True)
@@ -40,11 +59,7 @@ class NodeState:
     commit_index: int | None = None
     applied_index: int | None = None
     digest: int | None = None
-    store: dict[Key, Value] | None = None  # as of entry `values_index`
-    values_index: int | None = None
-    lock_holders: dict[str, int] = field(default_factory=dict)  # lock: node id, as of `store`
-    ephemeral_owners: dict[Key, int] = field(default_factory=dict)  # key: node id, as of `store`
-    ttls: dict[Key, str] = field(default_factory=dict)  # key: its TTL as text, as of `store`
+    store: Store | None = None
     changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
     free_kb: int | None = None  # the heap that its app may still allocate; unknown if simulated
     lowest_free_kb: int | None = None  # since that app was first started
@@ -83,14 +98,14 @@ class NodeState:
     @property
     def outdated(self) -> bool:
         """True if the node has applied more entries than `store` reflects."""
-        if self.store is None or self.values_index is None:
+        if self.store is None:
             return False
         reported = self.applied_index
         if self.role == LEADER:
             # A leader applies entries as soon as it commits them, and reports only its commit
             # index.
             reported = self.commit_index
-        return reported is not None and reported > self.values_index
+        return reported is not None and reported > self.store.index
 
 
 def counted(received: int, known: int) -> str:

@@ -20,7 +20,7 @@ class Player:
         stops: {item number: its time in ms}, in ascending order. Playback pauses after these items.
     """
 
-    def __init__(self, history: History, live: bool):
+    def __init__(self, history: History, live: bool) -> None:
         self.history = history
         self.follows = live  # True if the history is still growing
         self.playing = True
@@ -129,7 +129,7 @@ class Player:
         self._to(self.history.last_ms)
         return self._cursor
 
-    def _to(self, at_ms):
+    def _to(self, at_ms: float) -> None:
         assert self._cursor is not None, "not while live"
         self._at_ms = max(self.history.first_ms, min(at_ms, self.history.last_ms))
         self._cursor.go(self._at_ms)

@@ -85,14 +85,14 @@ def pack(item: Item) -> bytes:
     return _line(values)
 
 
-def _line(values):
+def _line(values: dict) -> bytes:
     return json.dumps(values, separators=(",", ":"), default=bytes.hex).encode() + b"\n"
 
 
 class Unpacker:
     """A decoder for the lines of a recording. `cluster` is the hash of the cluster's name."""
 
-    def __init__(self, cluster: int):
+    def __init__(self, cluster: int) -> None:
         self._codec = Codec(cluster, _Trusted(), 0, 0)
 
     def unpack(self, line: bytes) -> Item:
@@ -125,13 +125,15 @@ class Unpacker:
 class _Trusted(SecretRing):
     """A secret ring that accepts everything: recorded frames are already verified and decrypted."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.secret_number = 0  # and no secrets
 
-    def has(self, secret_number):
+    def has(self, secret_number: int) -> bool:
         return True
 
-    def open(self, frame, end, secret_number):
+    def open(
+        self, frame: bytes | bytearray | memoryview, end: int, secret_number: int
+    ) -> memoryview:
         return memoryview(bytearray(frame[:end]))
 
 
@@ -142,7 +144,7 @@ class RecordingWriter:
         RecordingError: If the file exists or cannot be written.
     """
 
-    def __init__(self, path: str, chunks: Iterable[bytes] = ()):
+    def __init__(self, path: str, chunks: Iterable[bytes] = ()) -> None:
         self.path = path
         with self._explained():
             self._file = open_private(path)
@@ -150,7 +152,7 @@ class RecordingWriter:
             self.write(chunk)
 
     @contextmanager
-    def _explained(self):
+    def _explained(self) -> Iterator[None]:
         """Convert an OSError into a RecordingError."""
         try:
             yield
@@ -183,7 +185,7 @@ class Recording:
         RecordingError: If the file cannot be read or is not a recording.
     """
 
-    def __init__(self, path: str):
+    def __init__(self, path: str) -> None:
         self.path = path
         try:
             with open(path, "rb") as file:
@@ -197,7 +199,7 @@ class Recording:
         except (KeyError, TypeError, ValueError, OverflowError) as error:
             raise RecordingError("the first line of %s is damaged" % path) from error
 
-    def _header(self, line):
+    def _header(self, line: bytes) -> dict:
         try:
             values = json.loads(line)
             version = values["raftnow"]

@@ -21,14 +21,15 @@ class Roles:
 
     SILENT = -1
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.lanes = {}
         self._event_count = 0
 
     def take(self, model: Model, item: Item) -> None:
         """Record the roles in `model` after it has processed `item`. Call this for each item."""
         for event in model.events_after(self._event_count):
-            if event.kind == SILENT:  # the silence began SILENT_MS before it was detected
+            if event.kind == SILENT and event.node is not None:
+                # The silence began SILENT_MS before it was detected.
                 self._note(event.node, event.at_ms - SILENT_MS, self.SILENT, None)
         self._event_count = model.event_count
         if isinstance(item, Report):
@@ -39,7 +40,7 @@ class Roles:
         if node and not node.silent:  # a replayed frame does not count
             self._note(node.node_id, item.at_ms, node.role, node.term)
 
-    def _note(self, node, at_ms, role, term):
+    def _note(self, node: int, at_ms: int, role: int | None, term: int | None) -> None:
         lane = self.lanes.setdefault(node, deque(maxlen=CHANGES_MAX))
         if not lane or lane[-1][1:] != (role, term):
             lane.append((at_ms, role, term))

@@ -157,7 +157,7 @@ class SceneBuilder:
             waits = min(max(0.0, (now_ms - model.beat_ms) / ELECTION.election_max_ms), 1.0)
         return Scene(nodes, self.groups, model.leader(), waits)
 
-    def _detect_faults(self, model, parts):
+    def _detect_faults(self, model: Model, parts: dict) -> None:
         """Find the nodes that are partitioned or powered off.
 
         Faults injected by this host are known at once. Other partitions are detected when nodes
@@ -190,10 +190,10 @@ class SceneBuilder:
             return not node.is_distant
         return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
-    def _seen(self, model, node_id, parts):
+    def _seen(self, model: Model, node_id: int, parts: list[dict[str, Any]] | None) -> SceneNode:
         node = model.nodes[node_id]
         crowned = False
-        if is_asleep(parts):
+        if parts and is_asleep(parts):
             shape, word, parts = UNKNOWN, ASLEEP, parts[:-1]
         elif self.is_gone(node):
             shape, word = GONE, CRASHED if node.is_off else "silent"

@@ -25,10 +25,10 @@ class Series:
 
     def take(self, model: Model, at_ms: int, first_ms: int) -> None:
         """Record the store of `model`, and forget the keys that were deleted before `first_ms`."""
-        newest = model.reference()
-        if newest is None or newest[1] is self._store:
+        newest = model.newest_store()
+        if newest is None or newest.values is self._store:
             return
-        store = self._store = newest[1]
+        store = self._store = newest.values
         for key in store.keys() | self.points.keys():
             value = store.get(key)
             if not (isinstance(value, int | float) and math.isfinite(value)):

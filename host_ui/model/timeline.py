@@ -16,6 +16,7 @@ from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulated import is_asleep
+from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.freshness import WARNING, Freshness
 from raftnow.host_ui.model.model import Model
@@ -63,7 +64,7 @@ class History:
         series: The numeric keys' values over time.
     """
 
-    def __init__(self, cluster: int, wall_ms: int, start_ms: int):
+    def __init__(self, cluster: int, wall_ms: int, start_ms: int) -> None:
         self.cluster = cluster
         self.wall_ms = wall_ms
         self.model = Model()
@@ -93,7 +94,7 @@ class History:
         """Load items for up to `seconds` (None for no limit). Return True once all are loaded."""
         return True
 
-    def _append(self, line, item):
+    def _append(self, line: bytes, item: Item) -> None:
         if self.count - self.checkpoints[-1].number >= self._checkpoint_every:
             self.checkpoints.append(Checkpoint(self.model.copy(), self.count, self._last_ms))
             if len(self.checkpoints) > CHECKPOINTS_MAX:
@@ -107,7 +108,7 @@ class History:
         self.roles.take(self.model, item)
         self.series.take(self.model, item.at_ms, self.first_ms)
 
-    def _take_events(self):
+    def _take_events(self) -> None:
         self.events.extend(self.model.events_after(self._event_count))
         self._event_count = self.model.event_count
 
@@ -144,7 +145,7 @@ class Live(History):
         output: What the nodes print. Each user interface that shows it calls its `follow`.
     """
 
-    def __init__(self, cluster: str, now_ms: int, keep_ms: int = KEEP_MS):
+    def __init__(self, cluster: str, now_ms: int, keep_ms: int = KEEP_MS) -> None:
         wall_ms = max(0, time.time_ns() // 1_000_000 - now_ms)
         super().__init__(cluster_hash(cluster), wall_ms, now_ms)
         self.output = NodeOutput()
@@ -232,7 +233,7 @@ class Live(History):
         self.model.tick(self._now_ms)
         self._take_events()
 
-    def _take(self, item):
+    def _take(self, item: Item) -> None:
         if item.at_ms < self.last_ms:
             item = replace(item, at_ms=self.last_ms)
         line = pack(item)
@@ -241,7 +242,7 @@ class Live(History):
             writer.write(line)
         self._forget()
 
-    def _forget(self):
+    def _forget(self) -> None:
         """Evict the oldest items, one checkpoint interval at a time."""
         checkpoints = self.checkpoints
         while len(checkpoints) > 1 and (
@@ -256,7 +257,7 @@ class Live(History):
 class Replay(History):
     """The history in a Recording. Call `read` to load it."""
 
-    def __init__(self, recording: Recording):
+    def __init__(self, recording: Recording) -> None:
         first = next(recording.items(), None)
         start_ms = first.at_ms if first else 0
         super().__init__(recording.cluster, recording.wall_ms, start_ms)
@@ -283,20 +284,21 @@ def apply(model: Model, item: Item) -> None:
     if isinstance(item, Note):
         model.note(item.at_ms, item.node, item.text)
     elif isinstance(item, Report):
-        model.report(item)
+        observe.report(model, item)
     else:
-        model.take((item,))
+        observe.frame(model, item)
 
 
 class Cursor:
     """A position in `history`: `model` is the state at `at_ms`, after the first `number` items."""
 
-    def __init__(self, history: History):
+    def __init__(self, history: History) -> None:
         self._history = history
         self._begin_at(history.checkpoints[0])
 
-    def _begin_at(self, copy):
-        self.model, self.number, self.at_ms = copy.model.copy(), copy.number, copy.at_ms
+    def _begin_at(self, checkpoint: Checkpoint) -> None:
+        self.model = checkpoint.model.copy()
+        self.number, self.at_ms = checkpoint.number, checkpoint.at_ms
 
     def go(self, at_ms: float) -> None:
         """Seek to `at_ms`, clamped to the history's range."""
@@ -326,7 +328,7 @@ class Cursor:
         while self.number < wanted:
             self._take(history.item(self.number + 1))
 
-    def _take(self, item):
+    def _take(self, item: Item) -> None:
         self.number += 1
         self.at_ms = item.at_ms
         apply(self.model, item)

@@ -11,8 +11,9 @@ nodes. This checker sees only the frames that were received, and its memory is b
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, POLL, STATUS
 from raftnow.firmware.node.admin import STORE
@@ -48,11 +49,14 @@ from raftnow.raft.message import (
     STALE,
     VOTE,
     VOTE_REQUEST,
+    Message,
     identity,
 )
 
 KEPT = 512  # claims retained per table
 ALARMS_MAX = 100
+_K = TypeVar("_K")
+_V = TypeVar("_V")
 
 
 @dataclass(slots=True)
@@ -108,7 +112,7 @@ class TraceChecker:
         new = self.alarm_count - before
         return list(self.alarms)[-new:] if new else ()
 
-    def _is_in(self, term, source):
+    def _is_in(self, term: int, source: Source) -> None:
         """Check that a node's term never decreases, and count missed frames."""
         known, last = self.terms.setdefault(source.who, (term, source))
         if not last.before(source):
@@ -121,7 +125,7 @@ class TraceChecker:
 
     # What each type of frame claims.
 
-    def _append(self, message, source):
+    def _append(self, message: Message, source: Source) -> None:
         term = message.term
         self._leads(term, source)
         before = message.prev_term
@@ -135,28 +139,28 @@ class TraceChecker:
             self._has(term, index, before, source)
         self._commits(term, message.commit_index, source)
 
-    def _lend(self, message, source):
+    def _catch_up(self, message: Message, source: Source) -> None:
         before = message.prev_term
         for index, entry in enumerate(message.entries, message.prev_index + 1):
             self._entry(index, entry, before, source)
             before = entry[0]
 
-    def _snapshot(self, message, source):
+    def _snapshot(self, message: Message, source: Source) -> None:
         """Only a leader sends a snapshot, and its last entry is committed (§7)."""
         self._leads(message.term, source)
         self._has(message.term, message.last_index, message.last_term, source)
         self._is_committed(message.last_index, message.last_term, message.term, source)
 
-    def _vote_request(self, message, source):
+    def _vote_request(self, message: Message, source: Source) -> None:
         if not message.flags & PRE_VOTE:
             self._votes(message.term, source, source.who)  # §5.2: for itself
 
-    def _vote(self, message, source):
+    def _vote(self, message: Message, source: Source) -> None:
         if message.flags & (GRANTED | PRE_VOTE) == GRANTED:
             candidate = identity(message.dst, message.dst_incarnation)
             self._votes(message.term, source, candidate)
 
-    def _status(self, message, source):
+    def _status(self, message: Message, source: Source) -> None:
         """Check a node's reported state against its other frames."""
         if message.role == LEADER:
             self._leads(message.term, source)
@@ -175,7 +179,7 @@ class TraceChecker:
                 self._clash(READS, one, Claim(text, source))
             self._confirm(message.applied_index, source)
 
-    def _result(self, message, source):
+    def _result(self, message: Message, source: Source) -> None:
         if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_CLIENT_ID:
             return
         index, term = message.index, message.entry_term
@@ -190,7 +194,15 @@ class TraceChecker:
 
     # Comparing claims.
 
-    def _claim(self, name, claims, key, value, source, text):
+    def _claim(
+        self,
+        name: str,
+        claims: dict[_K, tuple[_V, Source]],
+        key: _K,
+        value: _V,
+        source: Source,
+        text: Callable[[_V], str],
+    ) -> bool:
         """Record in `claims` that `key` permanently has `value`. Return True if the key is new.
 
         A conflicting value violates the invariant `name`; `text(value)` describes it in the alarm.
@@ -203,12 +215,12 @@ class TraceChecker:
             self._clash(name, Claim(text(known[0]), known[1]), Claim(text(value), source))
         return known is None
 
-    def _leads(self, term, source):
+    def _leads(self, term: int, source: Source) -> None:
         text = "leads term %d" % term
         self._claim(ELECTION, self.leaders, term, source.who, source, lambda _: text)
         self._votes(term, source, source.who)  # a leader has voted for itself
 
-    def _votes(self, term, source, candidate):
+    def _votes(self, term: int, source: Source, candidate: int) -> None:
         key = term, source.who
         known = self.votes.get(key)
         if known is not None and min(known[0], candidate) <= 0xFF:
@@ -217,24 +229,26 @@ class TraceChecker:
                 return
         self._claim(VOTES, self.votes, key, candidate, source, lambda who: _vote_text(who, term))
 
-    def _entry(self, index, entry, before, source):
+    def _entry(
+        self, index: int, entry: tuple[int, int, bytes], before: int, source: Source
+    ) -> None:
         term, kind, data = entry
 
-        def text(value):
+        def text(value: tuple[int, int, bytes]) -> str:
             return "has entry %d of term %d, %s" % (index, term, self._entry_text(*value))
 
         self._claim(MATCHING, self.entries, (index, term), (before, kind, data), source, text)
 
-    def _entry_text(self, before, kind, data):
+    def _entry_text(self, before: int, kind: int, data: bytes) -> str:
         what = entry_text(kind, data)
         if data:
             what += " (%s)" % (data.hex() if len(data) <= 24 else data[:24].hex() + "…")
         return "after one of term %d: %s" % (before, what)
 
-    def _has(self, term, index, entry_term, source):
+    def _has(self, term: int, index: int, entry_term: int, source: Source) -> None:
         """Record that the leader of `term` has an entry of `entry_term` at `index`."""
 
-        def text(entry_term):
+        def text(entry_term: int) -> str:
             return _held_text(term, index, entry_term)
 
         if self._claim(APPEND_ONLY, self.held, (term, index), entry_term, source, text):
@@ -245,11 +259,18 @@ class TraceChecker:
             if reported is not None and index <= reported[0]:
                 self._is_committed(index, entry_term, term, reported[1])
 
-    def _lacks(self, index, recorded, term, entry_term, source):
+    def _lacks(
+        self,
+        index: int,
+        recorded: tuple[int, int, Source],
+        term: int,
+        entry_term: int,
+        source: Source,
+    ) -> None:
         one = Claim(_commit_text(index, recorded[0]), recorded[2])
         self._clash(COMPLETENESS, one, Claim(_held_text(term, index, entry_term), source))
 
-    def _commits(self, term, index, source):
+    def _commits(self, term: int, index: int, source: Source) -> None:
         """Record that the leader of `term` has committed up to `index`."""
         reported = self.commits.get(term)
         if reported is not None and index <= reported[0]:
@@ -268,7 +289,7 @@ class TraceChecker:
             if recorded is not None:
                 self._is_committed(at, recorded[0], term, source)
 
-    def _is_committed(self, index, entry_term, term, source):
+    def _is_committed(self, index: int, entry_term: int, term: int, source: Source) -> None:
         """Record that the entry of `entry_term` at `index` was committed no later than `term`."""
         known = self.committed.get(index)
         if known is None:
@@ -288,21 +309,21 @@ class TraceChecker:
                 if recorded is not None and recorded[0] != entry_term:
                     self._lacks(index, self.committed[index], later, recorded[0], leader_source)
 
-    def _applied(self, message, source):
+    def _applied(self, message: Message, source: Source) -> None:
         index, digest = message.applied_index, message.digest
 
-        def text(digest):
+        def text(digest: int) -> str:
             return "has store %08x after entry %d" % (digest, index)
 
         self._claim(STATE_MACHINE_SAFETY, self.states, index, digest, source, text)
 
-    def _confirm(self, index, source):
+    def _confirm(self, index: int, source: Source) -> None:
         if self.confirmed is None or index > self.confirmed[0]:
             self.confirmed = (index, source)
 
     # Alarms.
 
-    def _clash(self, name, one, other):
+    def _clash(self, name: str, one: Claim, other: Claim) -> None:
         if other.source.at_ms < one.source.at_ms:
             one, other = other, one
         text = "node %d %s, and node %d %s" % (one.node, one.text, other.node, other.text)
@@ -320,24 +341,24 @@ _CLAIMS = {
     VOTE: TraceChecker._vote,
     STATUS: TraceChecker._status,
     SNAPSHOT: TraceChecker._snapshot,
-    CATCH_UP: TraceChecker._lend,
+    CATCH_UP: TraceChecker._catch_up,
     RESULT: TraceChecker._result,
 }
 
 
-def _vote_text(candidate, term):
+def _vote_text(candidate: int, term: int) -> str:
     return "votes for %s in term %d" % (format_identity(candidate), term)
 
 
-def _held_text(term, index, entry_term):
+def _held_text(term: int, index: int, entry_term: int) -> str:
     return "leads term %d with an entry of term %d at index %d" % (term, entry_term, index)
 
 
-def _commit_text(index, entry_term):
+def _commit_text(index: int, entry_term: int) -> str:
     return "shows that entry %d, of term %d, is committed" % (index, entry_term)
 
 
-def _bound(claims):
+def _bound(claims: dict) -> None:
     if len(claims) > KEPT:
         del claims[next(iter(claims))]
 

@@ -3,6 +3,7 @@
 import os
 import signal
 from collections.abc import Callable
+from typing import Any
 
 from PyQt6.QtCore import QTimer
 from PyQt6.QtWidgets import QApplication
@@ -10,7 +11,7 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.recording import Recording
-from raftnow.host_ui.model.timeline import Replay
+from raftnow.host_ui.model.timeline import History, Replay
 from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import application, not_null
 from raftnow.host_ui.viewer.window import Window
@@ -24,7 +25,7 @@ def run(
     title: str = "raftnow",
     offers_tour: bool = False,
     seconds: float = 0,
-    **options,
+    **options: Any,
 ) -> int:
     """Show the live `cluster` until the user or a signal closes the viewer.
 
@@ -47,7 +48,7 @@ def run(
         return _show(link, title, seconds, offers_tour=offers_tour, **options)
 
 
-def replay(path: str, **options) -> int:
+def replay(path: str, **options: Any) -> int:
     """Show the recording at `path`, and return the exit code when the viewer closes.
 
     Raises:
@@ -56,12 +57,12 @@ def replay(path: str, **options) -> int:
     return _show(None, os.path.basename(path), replay=Replay(Recording(path)), **options)
 
 
-def teach(name: str, run_scenario: Callable) -> int:
+def teach(name: str, run_scenario: Callable[[str], History]) -> int:
     """Show the lesson `name`, and return the exit code. See `Window` for `run_scenario`."""
     return _show(None, name, replay=run_scenario(name), run_scenario=run_scenario, lesson=name)
 
 
-def _show(link: Link | None, title: str, seconds: float = 0, **options) -> int:
+def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> int:
     before = {}
     try:
         app = application() if QApplication.instance() else QApplication([title])

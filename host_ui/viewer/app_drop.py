@@ -22,7 +22,7 @@ class AppDrop:
         show_text: Displays a progress message.
     """
 
-    def __init__(self, link: Link, load: Callable, show_text: Callable[[str], None]):
+    def __init__(self, link: Link, load: Callable, show_text: Callable[[str], None]) -> None:
         self._link = link
         self._load = load
         self._show_text = show_text

@@ -12,7 +12,7 @@ LETTERS_MIN, LETTERS_MAX, LETTERS_STEP = 80, 200, 10  # font size, in percent
 class Appearance:
     """Applies the theme `look`, or else the saved one, and the saved font size."""
 
-    def __init__(self, preferences: Preferences, look: theme.Theme | None = None):
+    def __init__(self, preferences: Preferences, look: theme.Theme | None = None) -> None:
         self._preferences = preferences
         theme.apply(look or theme.chosen(preferences.get("theme", "")))
         self.scale(preferences.get("letters", 100))

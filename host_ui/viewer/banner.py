@@ -16,7 +16,9 @@ class Banner(QFrame):
         buttons: Maps each button's label to its click handler.
     """
 
-    def __init__(self, name: str, buttons: Mapping[str, Callable[[], object]] | None = None):
+    def __init__(
+        self, name: str, buttons: Mapping[str, Callable[[], object]] | None = None
+    ) -> None:
         super().__init__()
         self.setObjectName(name)
         self.label = QLabel()

@@ -13,7 +13,7 @@ OWN_APP = "The nodes run your app. To replace it, drop its file on this window."
 class ExampleBar(QWidget):
     """A button for each example, and a line that says what to try with the running one."""
 
-    def __init__(self, simulated: SimulationControl):
+    def __init__(self, simulated: SimulationControl) -> None:
         super().__init__()
         self._simulated = simulated
         self.bar = QToolBar("Examples")

@@ -57,7 +57,7 @@ class Docks:
         panels: dict[str, QWidget | None],
         preferences: Preferences,
         is_lesson: bool,
-    ):
+    ) -> None:
         self._window = window
         self._preferences = Preferences() if is_lesson else preferences
         self._groups = LESSON_GROUPS if is_lesson else GROUPS

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Sequence
 from html import escape
+from typing import Any
 
 from PyQt6.QtCore import QAbstractListModel, QModelIndex, Qt, pyqtSignal
 from PyQt6.QtGui import QBrush, QColor
@@ -17,6 +18,7 @@ from PyQt6.QtWidgets import (
     QWidget,
 )
 
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.model.events import (
     ALARM,
@@ -40,6 +42,7 @@ from raftnow.host_ui.viewer.theme import look
 SEARCH_S = 0.005  # time budget for the frame search in each refresh
 AT_ONCE_S = 0.2  # time budget after a click; the UI blocks meanwhile
 NEWS_MS = 1500  # how long an important event stays in the status bar
+_Found = tuple[int, ReceivedFrame]  # an item number of the history, and its frame
 NO_PARENT = QModelIndex()
 # Event kind -> (symbol, colour), in increasing order of importance.
 KINDS = {
@@ -72,7 +75,7 @@ def news(model: Model, now_ms: float) -> Event | None:
 class News(QLabel):
     """The status line: one event, on up to two lines. See Events for `wall_ms`."""
 
-    def __init__(self, wall_ms: float):
+    def __init__(self, wall_ms: float) -> None:
         super().__init__()
         self._wall_ms = wall_ms
         self.setTextFormat(Qt.TextFormat.PlainText)
@@ -103,16 +106,18 @@ class News(QLabel):
 class _Rows(QAbstractListModel):
     """A list model with one line of text for each item in `rows`."""
 
-    def __init__(self, text: Callable, colour: Callable):
+    def __init__(self, text: Callable, colour: Callable) -> None:
         super().__init__()
         self._text = text
         self._colour = colour
         self.rows = []
 
-    def rowCount(self, parent=NO_PARENT) -> int:
+    def rowCount(self, parent: QModelIndex = NO_PARENT) -> int:
         return 0 if parent.isValid() else len(self.rows)
 
-    def data(self, index, role=Qt.ItemDataRole.DisplayRole):
+    def data(
+        self, index: QModelIndex, role: int = Qt.ItemDataRole.DisplayRole
+    ) -> str | QBrush | None:
         row = self.rows[index.row()]
         if role == Qt.ItemDataRole.DisplayRole:
             return self._text(row)
@@ -138,7 +143,14 @@ class FilteredList(QWidget):
 
     chosen = pyqtSignal(object)
 
-    def __init__(self, name: str, example: str, names: Sequence[str], text, colour):
+    def __init__(
+        self,
+        name: str,
+        example: str,
+        names: Sequence[str],
+        text: Callable[[Any], str],
+        colour: Callable[[Any], str],
+    ) -> None:
         super().__init__()
         self._names = names
         self.filter = Filter("", names)
@@ -193,7 +205,7 @@ class FilteredList(QWidget):
 class Events(FilteredList):
     """The Events panel. `wall_ms` is the offset from model time to Unix time, in ms."""
 
-    def __init__(self, wall_ms: float):
+    def __init__(self, wall_ms: float) -> None:
         def text(event: Event) -> str:
             return f"{clock_time(event.at_ms + wall_ms)}  {KINDS[event.kind][0]}  {event.text}"
 
@@ -204,7 +216,7 @@ class Events(FilteredList):
     def refresh(self, model: Model) -> None:
         """Show the events of `model`."""
 
-        def wanted(event):
+        def wanted(event: Event) -> bool:
             return self.filter.matches(event.text, {"type": event.kind, "node": event.node}.get)
 
         self.show_rows([event for event in reversed(model.events) if wanted(event)])
@@ -213,15 +225,15 @@ class Events(FilteredList):
 class Frames(QSplitter):
     """The Frames panel: the frames up to the displayed time, and the selected frame's fields."""
 
-    def __init__(self, history: History):
+    def __init__(self, history: History) -> None:
         super().__init__(Qt.Orientation.Vertical)
         self._history = history
         wall_ms = history.wall_ms
 
-        def text(record) -> str:
+        def text(record: _Found) -> str:
             return f"{clock_time(record[1].at_ms + wall_ms)}  {frames.line(record[1])}"
 
-        def colour(record) -> str:
+        def colour(record: _Found) -> str:
             return "bad" if record[1].reason else "dim" if record[1].ours else "text"
 
         example = "type:vote node:4 term>3"
@@ -266,7 +278,7 @@ class Frames(QSplitter):
         if index.isValid():
             self._show_fields(self.list.model.rows[index.row()])
 
-    def _show_fields(self, record) -> None:
+    def _show_fields(self, record: _Found) -> None:
         self.received = record[1]
         rows = "".join(
             f"<tr><td align='right'>{name}</td><td><b>{escape(value)}</b></td>"

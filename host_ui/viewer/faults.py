@@ -29,11 +29,16 @@ from raftnow.host_ui.client.faults import (
     examples,
     parse,
 )
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.node_actions import NodeActions
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.topology import TopologyView
 
 HELP = "Select a fault. You can edit it below, for example: mute 3 30% for 10 s"
 IN_THE_PAST = "The past cannot be changed: press End to return to now, and try again."
@@ -43,28 +48,44 @@ class FaultBanner(Banner):
     """Injects faults and lists the active ones.
 
     Args:
-        window: A host_ui.viewer.window.Window.
-        simulated: A host_ui.client.simulated.SimulationControl; falsy for real boards.
+        link: The connection to the cluster, or None for a replay.
+        player: Plays the cluster's history.
+        topology: Tells which node is selected, and which ones are gone.
+        simulated: Falsy for real boards.
+        show_error: Displays an error message.
     """
 
-    def __init__(self, window, simulated=None):
+    def __init__(
+        self,
+        link: Link | None,
+        player: Player,
+        topology: TopologyView,
+        simulated: SimulationControl | None,
+        show_error: Callable[[str], None],
+    ) -> None:
         super().__init__("fault", {"End all faults": self.heal})
-        self._window = window
+        self._link = link
+        self._player = player
+        self._model = player.history.model
+        self._topology = topology
+        self._show_error = show_error
         self._simulated = simulated
         self._is_confirmed = False  # whether the user has confirmed fault injection on real boards
-        self._actions = window.link and NodeActions(window.history, window.link.client, simulated)
-        self.links = QMenu("Cut its link to", window)
+        self._actions = None
+        if link is not None and isinstance(player.history, Live):
+            self._actions = NodeActions(player.history, link.client, simulated)
+        self.links = QMenu("Cut its link to", self)
 
     def tick(self, now_ms: int) -> None:
         """Show the active faults."""
         if self._actions:
             self._actions.tick(now_ms)
         texts = []
-        for fault, at_ms in active_faults(self._window.history.model, now_ms).items():
+        for fault, at_ms in active_faults(self._model, now_ms).items():
             if fault.kind in LASTING:
                 left_s = (at_ms + fault.lasts_ms - now_ms + 999) // 1000
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
-        if not texts and self._window.topology.groups:
+        if not texts and self._topology.groups:
             texts = ["The network is partitioned."]
         self.show_text(escape(" · ".join(texts)))
 
@@ -72,7 +93,7 @@ class FaultBanner(Banner):
         """Update the Node menu's labels for the selected node."""
         for name, (label, _) in self._offers().items():
             actions[name].setText(label)
-        model, node = self._window.history.model, self.node
+        model, node = self._model, self.node
         self.links.clear()
         for other in model.node_ids():
             if node not in (None, other):
@@ -84,21 +105,21 @@ class FaultBanner(Banner):
         self.inject(f"cut {other} to {one}")
 
     def _offers(self) -> dict[str, tuple[str, str]]:
-        if not self._actions:
+        if not (self._actions and self._link):
             return {}
-        node = self._window.history.model.nodes.get(self.node)
-        is_gone = node is not None and self._window.topology.is_gone(node)
-        return self._actions.offers(self.node or 0, is_gone, self._window.now_ms())
+        node = self._model.nodes.get(self.node or 0)
+        is_gone = node is not None and self._topology.is_gone(node)
+        return self._actions.offers(self.node or 0, is_gone, self._link.now_ms())
 
     @property
     def node(self) -> int | None:
         """The target of the actions: the selected node, or else the leader."""
-        return self._window.topology.selected or self._window.history.model.leader()
+        return self._topology.selected or self._model.leader()
 
     def offered(self, name: str) -> None:
         """Apply the action `name`, a key of NodeActions.offers, to the target node."""
         if self.node is None:
-            self._window.show_error("Select a node first: click it, or press its number.")
+            self._show_error("Select a node first: click it, or press its number.")
         elif self._actions:
             self.inject(self._offers()[name][1])
 
@@ -107,39 +128,39 @@ class FaultBanner(Banner):
         try:
             self._do(self._parse(words))
         except FaultError as error:
-            self._window.show_error(str(error))
+            self._show_error(str(error))
 
     def _do(self, fault: Fault) -> None:
         """Inject `fault`, after confirmation if the boards are real. Raises FaultError."""
-        if self._actions is None or not self._window.player.live:
+        if not (self._actions and self._link and self._player.live):
             raise FaultError(IN_THE_PAST)
         if not (self._is_confirmed or self._simulated):
             question = "This injects a fault into real boards. It expires automatically. Continue?"
-            answer = QMessageBox.question(self._window, "Faults", question)
+            answer = QMessageBox.question(self.window(), "Faults", question)
             self._is_confirmed = answer == QMessageBox.StandardButton.Yes
             if not (self._is_confirmed or self._simulated):
                 return
-        self._actions.do(fault, self._window.now_ms())
-        self._window.link.flush()
-        self.tick(self._window.now_ms())
+        self._actions.do(fault, self._link.now_ms())
+        self._link.flush()
+        self.tick(self._link.now_ms())
 
     def _parse(self, words: str) -> Fault:
-        link = self._window.link
-        return parse(words, link and link.client.names)
+        return parse(words, self._link and self._link.client.names)
 
     def ask(self) -> None:
         """Open the fault dialog."""
-        nodes = self._window.history.model.node_ids()
+        nodes = self._model.node_ids()
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
         can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
-        FaultDialog(self._window, can, lambda words: self._do(self._parse(words))).open()
+        FaultDialog(self.window(), can, lambda words: self._do(self._parse(words))).open()
 
     # Used by the tour.
 
     def part(self, groups: list[list[int]]) -> None:
         """Partition the network, so that each node reaches only the nodes of its own group."""
-        self._actions.part(groups, self._window.now_ms())
+        assert self._actions and self._link  # a replay has no tour
+        self._actions.part(groups, self._link.now_ms())
 
     def heal(self) -> None:
         """End all faults."""
@@ -149,7 +170,9 @@ class FaultBanner(Banner):
 class FaultDialog(QDialog):
     """A dialog that lists and explains `faults`, and calls `do(words)` with the selected one."""
 
-    def __init__(self, parent: QWidget, faults: Sequence[Fault], do: Callable[[str], object]):
+    def __init__(
+        self, parent: QWidget | None, faults: Sequence[Fault], do: Callable[[str], object]
+    ) -> None:
         super().__init__(parent)
         self._do = do
         self.setWindowTitle("Inject a fault")

@@ -43,7 +43,7 @@ WHAT = {
 class Form(QWidget):
     """A form that sends writes through `link` and reads their progress from `model`."""
 
-    def __init__(self, link: Link, model: Model):
+    def __init__(self, link: Link, model: Model) -> None:
         super().__init__()
         self._link = link
         self._model = model
@@ -137,8 +137,8 @@ class Form(QWidget):
         what = self.what.currentText()
         node = self._node()
         key = read_key(_given(self.key, "key"))
-        newest = self._model.reference()
-        present = newest and newest[1].get(key)
+        newest = self._model.newest_store()
+        present = newest and newest.values.get(key)
         texts = [_given(self.expected, "expected value")] if what == CAS else []
         texts += [_given(self.value, "value")] if what != DELETE else []
         what = "cas" if what == CAS else what

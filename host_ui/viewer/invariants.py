@@ -23,7 +23,9 @@ class InvariantBanner(Banner):
         summary: A button for the status bar that shows whether all invariants hold.
     """
 
-    def __init__(self, player: Player, go: Callable[[float], None], explain: Callable[[], None]):
+    def __init__(
+        self, player: Player, go: Callable[[float], None], explain: Callable[[], None]
+    ) -> None:
         super().__init__("alarm", {"Show the moment": self._go, "Close": self._close})
         self._player = player
         self._go_to = go

@@ -12,7 +12,7 @@ from raftnow.host_ui.viewer.qt import not_null
 class LessonBanner(Banner):
     """The banner for the lesson `name`, played by `player`. `teach(name)` opens another lesson."""
 
-    def __init__(self, name: str, player: Player, teach: Callable[[str], None]):
+    def __init__(self, name: str, player: Player, teach: Callable[[str], None]) -> None:
         super().__init__(
             "tour",
             {

@@ -9,7 +9,7 @@ from raftnow.host_ui.model.output import LINES_MAX, NodeOutput
 class Output(QPlainTextEdit):
     """A panel that shows the lines of `output`."""
 
-    def __init__(self, output: NodeOutput):
+    def __init__(self, output: NodeOutput) -> None:
         super().__init__()
         self._output = output
         self._shown = 0

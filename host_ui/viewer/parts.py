@@ -34,7 +34,7 @@ class Parts:
         touch: Called as `touch(node, pin, value)` when the user operates a button or slider.
     """
 
-    def __init__(self, touch: Callable[[int, int, float], object]):
+    def __init__(self, touch: Callable[[int, int, float], object]) -> None:
         self._touch = touch
         self._areas: list[tuple[QRectF, int, dict]] = []  # hit areas: (box, node id, part)
         self._held: tuple[QRectF, int, dict] | None = None  # the part that the mouse is holding
@@ -54,7 +54,15 @@ class Parts:
             size = self._paint_row(painter, seen.node_id, row, top, space, zoom)
             top = top + QPointF(0, size * rows_height(row, line_px))
 
-    def _paint_row(self, painter, node_id, parts, top, space, zoom) -> float:
+    def _paint_row(
+        self,
+        painter: QPainter,
+        node_id: int,
+        parts: list[dict],
+        top: QPointF,
+        space: float,
+        zoom: float,
+    ) -> float:
         """Draw one row, and return its magnification."""
         measure = QFontMetricsF(painter.font())
         captions = [f"{shortened(caption_of(part))} {label_of(part)}".strip() for part in parts]
@@ -81,10 +89,10 @@ class Parts:
         painter.restore()
         return size
 
-    def _paint_lamp(self, painter, box, part):
+    def _paint_lamp(self, painter: QPainter, box: QRectF, part: dict) -> None:
         _shine(painter, box.center(), HIGH / 2 - 3, QColor(theme.ORANGE), part["level"])
 
-    def _paint_lights(self, painter, box, part):
+    def _paint_lights(self, painter: QPainter, box: QRectF, part: dict) -> None:
         for number, colour in enumerate(part["colours"][:LIGHTS_MAX]):
             red, green, blue, *white = colour
             parts = [min(255, one + sum(white)) for one in (red, green, blue)]
@@ -94,7 +102,7 @@ class Parts:
             # Brightness perception is nonlinear: a tenth of the power still looks bright.
             _shine(painter, middle, LIGHT / 2 - 2, pure, (brightest / 255) ** 0.5)
 
-    def _paint_display(self, painter, box, part):
+    def _paint_display(self, painter: QPainter, box: QRectF, part: dict) -> None:
         bits = bytes.fromhex("".join(part["rows"]))
         size = DISPLAY_WIDTH, len(part["rows"])
         image = QImage(bits, *size, DISPLAY_WIDTH // 8, QImage.Format.Format_Mono)
@@ -108,7 +116,7 @@ class Parts:
         )
         painter.drawImage(box.adjusted(BEZEL, BEZEL, -BEZEL, -BEZEL), image)
 
-    def _paint_button(self, painter, box, part):
+    def _paint_button(self, painter: QPainter, box: QRectF, part: dict) -> None:
         painter.setPen(QPen(QColor(look.text), 1.4))
         painter.setBrush(QColor(look.panel))
         painter.drawRoundedRect(box.adjusted(1, 1, -1, -1), 4, 4)
@@ -116,7 +124,7 @@ class Parts:
         painter.setBrush(QColor(look.accent if is_down else look.line))
         painter.drawEllipse(box.center(), *((HIGH / 2 - (7 if is_down else 5),) * 2))
 
-    def _paint_slider(self, painter, box, part):
+    def _paint_slider(self, painter: QPainter, box: QRectF, part: dict) -> None:
         least, most = range_of(part) or (0, 1)
         share = min(max(0.0, (part["value"] - least) / (most - least)), 1.0)
         middle = box.center().y()
@@ -130,7 +138,7 @@ class Parts:
 
     # Mouse.
 
-    def _at(self, point):
+    def _at(self, point: QPointF) -> tuple[QRectF, int, dict] | None:
         for area in self._areas:
             if area[0].adjusted(-4, -4, 4, self._caption_px).contains(point):
                 return area
@@ -188,7 +196,7 @@ def rows_height(parts: list[dict], line_px: float) -> float:
     return sum(max(map(_height, row)) + line_px + GAP for row in _rows(parts))
 
 
-def _rows(parts):
+def _rows(parts: list[dict]) -> list[list[dict]]:
     """Split `parts` into rows. If they need several, the user's own controls begin a new one."""
     groups = [parts]
     if len(parts) > ROW_MAX:
@@ -196,11 +204,11 @@ def _rows(parts):
     return [group[at : at + ROW_MAX] for group in groups for at in range(0, len(group), ROW_MAX)]
 
 
-def _height(part):
+def _height(part: dict) -> int:
     return len(part["rows"]) + 2 * BEZEL if part["kind"] == "display" else HIGH
 
 
-def _width(part):
+def _width(part: dict) -> int:
     if part["kind"] == "display":
         return DISPLAY_WIDTH + 2 * BEZEL
     if part["kind"] == "lights":
@@ -208,7 +216,7 @@ def _width(part):
     return SLIDER if part["kind"] in RANGES else HIGH
 
 
-def _shine(painter, middle, reach, colour, level):
+def _shine(painter: QPainter, middle: QPointF, reach: float, colour: QColor, level: float) -> None:
     """Draw a lamp with the brightness `level`, 0 to 1. Its outline is always visible."""
     if level > 0:
         glow = QColor(colour)

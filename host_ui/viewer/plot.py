@@ -16,7 +16,7 @@ from raftnow.host_ui.viewer.time_chart import TimeChart
 class Curve(TimeChart):
     """A step plot of `key`, scaled to the lowest and the highest value in view."""
 
-    def __init__(self, player: Player):
+    def __init__(self, player: Player) -> None:
         super().__init__(player, "Plot", 60)
         self.key: Key | None = None
         self._left = 0.0
@@ -72,7 +72,7 @@ def _limits(steps: list[tuple[float, float, float]]) -> tuple[float, ...]:
 class PlotPanel(QWidget):
     """The curve, and a list from which to choose its key."""
 
-    def __init__(self, player: Player):
+    def __init__(self, player: Player) -> None:
         super().__init__()
         self.setAttribute(Qt.WidgetAttribute.WA_StyledBackground)
         self._points = player.history.series.points

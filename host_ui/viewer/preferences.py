@@ -9,7 +9,7 @@ from PyQt6.QtCore import QSettings
 class Preferences:
     """Preferences backed by `settings`. If that is None, nothing is saved."""
 
-    def __init__(self, settings: QSettings | None = None):
+    def __init__(self, settings: QSettings | None = None) -> None:
         self._settings = settings
 
     @classmethod

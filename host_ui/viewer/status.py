@@ -4,6 +4,7 @@ from collections import deque
 
 from raftnow.host_ui.client.apps import app_error_texts
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.model import Model
 from raftnow.raft.wire import VERSION
 
@@ -13,7 +14,7 @@ LOSS_S, LOSS_MAX = 5, 0.2  # warn if more than this fraction of frames is lost i
 class StatusMonitor:
     """Monitors `link`. Call `tick` regularly. `simulated` is truthy for simulated nodes."""
 
-    def __init__(self, link: Link, simulated=None):
+    def __init__(self, link: Link, simulated: SimulationControl | None = None) -> None:
         self._link = link
         self._simulated = simulated
         # One sample per second: (frames sent, missed, rejected, dropped; datagrams lost).

@@ -1,23 +1,18 @@
 """The tables of the Nodes, Store and Logs panels."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from PyQt6.QtCore import QSize, Qt, pyqtSignal
 from PyQt6.QtGui import QBrush, QColor, QFont
-from PyQt6.QtWidgets import (
-    QAbstractItemView,
-    QHeaderView,
-    QTableWidget,
-    QTableWidgetItem,
-)
+from PyQt6.QtWidgets import QAbstractItemView, QHeaderView, QTableWidget, QTableWidgetItem
 
 from raftnow.firmware.store.text import format_text
 from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.client.store_text import key_text, shortened, value_text
+from raftnow.host_ui.client.store_text import Key, key_text, shortened, value_text
 from raftnow.host_ui.model.log_table import COMMITTED, SUPERSEDED, LogCell, log_table
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import CRASHED, DISTANT, ROLE_SIGNS, NodeState
+from raftnow.host_ui.model.node_state import CRASHED, DISTANT, ROLE_SIGNS, NodeState, Store
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
@@ -69,7 +64,9 @@ class Table(QTableWidget):
     ROW_PADDING = 6  # px
     chosen = pyqtSignal(int, int)
 
-    def __init__(self, name: str, widths=QHeaderView.ResizeMode.Stretch):
+    def __init__(
+        self, name: str, widths: QHeaderView.ResizeMode = QHeaderView.ResizeMode.Stretch
+    ) -> None:
         super().__init__()
         self._shown = None
         self.setAccessibleName(name)
@@ -199,7 +196,7 @@ def _up(node: NodeState) -> str | None:
     return f"{minutes // 60}:{minutes % 60:02}:{seconds:02}"
 
 
-def _lowest_free(node):
+def _lowest_free(node: NodeState) -> str | int | None:
     return "⚠ %d" % node.lowest_free_kb if node.is_low_on_memory else node.lowest_free_kb
 
 
@@ -209,6 +206,7 @@ def _app(node: NodeState) -> str | None:
     return node.app_error or (NOTHING if node.app == "" else node.app)
 
 
+_Read = Callable[[NodeState], object]
 # (label, tooltip, function that reads it from a NodeState)
 FACTS = (
     (
@@ -266,7 +264,7 @@ FACTS = (
 LESSON_FACTS = FACTS[:3]
 
 
-def of_nodes(model: Model, facts: Sequence[tuple] = FACTS) -> list[Line]:
+def of_nodes(model: Model, facts: Sequence[tuple[str, str, _Read]] = FACTS) -> list[Line]:
     """Return the rows of the Nodes panel: one per entry of `facts`, with a column per node."""
     return [
         Line(name, tip, [_fact(model, model.nodes[n], tip, read) for n in model.node_ids()])
@@ -274,7 +272,7 @@ def of_nodes(model: Model, facts: Sequence[tuple] = FACTS) -> list[Line]:
     ]
 
 
-def _fact(model, node, tip, read) -> Cell:
+def _fact(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
     value = read(node)
     text = UNKNOWN if value is None else str(value)
     if read is _role and len(model.nodes) > WORDS_MAX:
@@ -293,10 +291,11 @@ def of_stores(model: Model, now_ms: float) -> list[Line]:
 
     A value that differs from the most up-to-date store is marked by a symbol and a colour.
     """
-    newest = model.reference()
+    newest = model.newest_store()
     keys, owners, ttls = model.keys(), model.ephemeral_owners(), model.ttls()
-    locks = sorted({name for node in model.nodes.values() for name in node.lock_holders})
-    if not keys and not locks:
+    stores = [node.store for node in model.nodes.values() if node.store]
+    locks = sorted({name for store in stores for name in store.lock_holders})
+    if newest is None or not keys and not locks:
         why = "The store is empty." if newest else "No node has sent its store yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
     lines = []
@@ -321,30 +320,31 @@ def of_stores(model: Model, now_ms: float) -> list[Line]:
 def _holder(model: Model, node: NodeState, lock: str) -> Cell:
     if node.store is None:
         return _NO_STORE
-    holder = node.lock_holders.get(lock)
+    holder = node.store.lock_holders.get(lock)
     text, tip = NOTHING, "free"
     if holder is not None:
         tip = f"held by {model.label(holder)}"
         is_wide = len(model.nodes) <= WORDS_MAX
         text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
-    tip, ground = f"{tip}, after entry {node.values_index}", "field"
+    tip, ground = f"{tip}, after entry {node.store.index}", "field"
     if not node.outdated and holder != model.lock_holders().get(lock):
         text, ground = f"≠ {text}", "differs"
     return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
 
 
-def _held(model, node, key, newest, now_ms) -> Cell:
+def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float) -> Cell:
     if node.store is None:
         return _NO_STORE
-    value = node.store.get(key)
+    value = node.store.values.get(key)
     text = NOTHING if value is None else printable(format_text(value))
-    tip = f"{value_text(value)}, after entry {node.values_index}"
+    tip = f"{value_text(value)}, after entry {node.store.index}"
     if not isinstance(value, int):
         text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
     ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
-    if model.differs(node.node_id, key, newest[1]):
+    if model.differs(node.node_id, key, newest):
         text, ground = f"≠ {text}", "differs"
-        tip += f"; the newest store, after {newest[0]}, has {value_text(newest[1].get(key))}"
+        latest = value_text(newest.values.get(key))
+        tip += f"; the newest store, after {newest.index}, has {latest}"
     return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
 
 

@@ -3,7 +3,7 @@
 import math
 
 from PyQt6.QtCore import QPointF, Qt, pyqtSignal
-from PyQt6.QtGui import QColor, QPainter, QPen
+from PyQt6.QtGui import QColor, QKeyEvent, QMouseEvent, QPainter, QPaintEvent, QPen, QWheelEvent
 from PyQt6.QtWidgets import QWidget
 
 from raftnow.host_ui.model.player import Player
@@ -24,7 +24,7 @@ class TimeChart(QWidget):
 
     moved = pyqtSignal(object)
 
-    def __init__(self, player: Player, name: str, span_s: int):
+    def __init__(self, player: Player, name: str, span_s: int) -> None:
         super().__init__()
         self._player = player
         self._span = SPANS_S.index(span_s)
@@ -81,7 +81,7 @@ class TimeChart(QWidget):
 
     # Qt event handlers.
 
-    def paintEvent(self, _event) -> None:
+    def paintEvent(self, _event: QPaintEvent) -> None:
         painter = QPainter(self)
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
         bottom, letters = self.bottom_px(), self.fontMetrics()
@@ -96,10 +96,10 @@ class TimeChart(QWidget):
         painter.setPen(QPen(QColor(look.good if self._player.live else look.warn), 2))
         painter.drawLine(QPointF(x, 0), QPointF(x, bottom))
 
-    def wheelEvent(self, event) -> None:
+    def wheelEvent(self, event: QWheelEvent) -> None:
         self.zoom(-1 if event.angleDelta().y() > 0 else 1)
 
-    def keyPressEvent(self, event) -> None:
+    def keyPressEvent(self, event: QKeyEvent) -> None:
         if event.key() in (Qt.Key.Key_Up, Qt.Key.Key_Down):
             self.zoom(-1 if event.key() == Qt.Key.Key_Up else 1)
         else:
@@ -110,5 +110,5 @@ class TimeChart(QWidget):
         self._span = max(0, min(self._span + steps, len(SPANS_S) - 1))
         self.update()
 
-    def mousePressEvent(self, event) -> None:
+    def mousePressEvent(self, event: QMouseEvent) -> None:
         self.moved.emit(self.ms_at(event.position().x()))

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from PyQt6.QtCore import QPointF, QRectF, Qt
-from PyQt6.QtGui import QAction, QColor, QFontMetricsF, QPainter, QPen
+from PyQt6.QtGui import QAction, QColor, QFontMetricsF, QMouseEvent, QPainter, QPen
 from PyQt6.QtWidgets import QHBoxLayout, QLabel, QToolButton, QVBoxLayout, QWidget
 
 from raftnow.host_ui.client.names import ROLE_NAMES
@@ -23,7 +23,7 @@ MARKED = {REBOOT: "warn", NOTE: "text", ALARM: "bad"}  # event kind -> colour of
 class Lanes(TimeChart):
     """The nodes' roles over the history of `player`, one lane per node."""
 
-    def __init__(self, player: Player):
+    def __init__(self, player: Player) -> None:
         super().__init__(player, "Timeline", 30)
         self._roles = player.history.roles
         self.setMouseTracking(True)
@@ -70,7 +70,7 @@ class Lanes(TimeChart):
                 painter.setBrush(QColor(getattr(look, MARKED[event.kind])))
                 painter.drawEllipse(QPointF(self.x_of(event.at_ms), top + high / 2), 4, 4)
 
-    def _paint_lane(self, painter, node: int, top: float, high: float) -> None:
+    def _paint_lane(self, painter: QPainter, node: int, top: float, high: float) -> None:
         middle = top + high / 2
         leads = node == self._player.model.leader()
         letters = QFontMetricsF(self.font())
@@ -100,7 +100,7 @@ class Lanes(TimeChart):
 
     # Mouse.
 
-    def mouseMoveEvent(self, event) -> None:
+    def mouseMoveEvent(self, event: QMouseEvent) -> None:
         theme.show_tip(self, event, self.describe(event.position()))
 
     def describe(self, point: QPointF) -> str:
@@ -128,7 +128,7 @@ class Timeline(QWidget):
 
     BUTTONS = ("pause", "before", "next", "slower", "faster", "live")
 
-    def __init__(self, player: Player, actions: dict[str, QAction]):
+    def __init__(self, player: Player, actions: dict[str, QAction]) -> None:
         super().__init__()
         self._player = player
         self.lanes = Lanes(player)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from PyQt6.QtCore import QPointF, QRectF, Qt, pyqtSignal
-from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QPainter, QPen
+from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QMouseEvent, QPainter, QPaintEvent, QPen
 from PyQt6.QtWidgets import QWidget
 
 from raftnow.host_ui.client.names import TYPE_NAMES
@@ -63,7 +63,7 @@ class TopologyView(QWidget):
     mark_picked = pyqtSignal(object)  # a Mark was clicked
     touched = pyqtSignal(int, int, float)  # (node, pin, value): the user operated a peripheral
 
-    def __init__(self, model: Model, is_lesson: bool = False):
+    def __init__(self, model: Model, is_lesson: bool = False) -> None:
         super().__init__()
         self._model = model
         self._is_lesson = is_lesson
@@ -201,7 +201,7 @@ class TopologyView(QWidget):
             (n for n, position in self._points.items() if near(point, position, reach)), None
         )
 
-    def mark_at(self, point: QPointF):
+    def mark_at(self, point: QPointF) -> Mark | None:
         """Return the clickable `Mark` at `point`, or None. Parts cover the marks behind them."""
         if not self.are_marks_clickable or self._parts.words(point):
             return None
@@ -216,7 +216,7 @@ class TopologyView(QWidget):
 
     # Painting.
 
-    def paintEvent(self, _event) -> None:
+    def paintEvent(self, _event: QPaintEvent) -> None:
         painter = QPainter(self)
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
         self.paint(painter)
@@ -250,7 +250,16 @@ class TopologyView(QWidget):
             top = QPointF(self.width() / 2, theme.MARGIN)
             self._text(painter, self.past, top, 1, look.warn, centred=True)
 
-    def _text(self, painter, text, at, bigger, colour, centred=False, bold=False) -> float:
+    def _text(
+        self,
+        painter: QPainter,
+        text: str,
+        at: QPointF,
+        bigger: float,
+        colour: str,
+        centred: bool = False,
+        bold: bool = False,
+    ) -> float:
         """Draw a line of text below `at` on an opaque background, and return its height."""
         font = self._font(bigger, bold)
         measure = QFontMetricsF(font)
@@ -268,7 +277,7 @@ class TopologyView(QWidget):
         font.setBold(bold)
         return font
 
-    def _paint_split(self, painter) -> None:
+    def _paint_split(self, painter: QPainter) -> None:
         """Draw a dashed line between the groups, and above each group its count of live voters."""
         count = len(self.groups)
         wide = self.width() / count
@@ -288,7 +297,7 @@ class TopologyView(QWidget):
             top = QPointF((number + 0.5) * wide, 30)
             self._text(painter, text, top, 1, look.text, centred=True, bold=True)
 
-    def _paint_host(self, painter) -> None:
+    def _paint_host(self, painter: QPainter) -> None:
         middle = self._middle()
         painter.setPen(QPen(QColor(look.dim), 1.6))
         painter.setBrush(QColor(look.panel))
@@ -296,7 +305,7 @@ class TopologyView(QWidget):
         painter.drawLine(middle + QPointF(-26, 16), middle + QPointF(26, 16))
         self._text(painter, "this host", middle + QPointF(0, 18), -1, look.dim, centred=True)
 
-    def _paint_legend(self, painter) -> None:
+    def _paint_legend(self, painter: QPainter) -> None:
         high = QFontMetricsF(self._font(-1)).height()
         top = self.height() - high * len(SIGNS) - theme.GAP
         if len(self.scene.nodes) == 3 and not self.groups:  # these fill the lower corners
@@ -306,7 +315,7 @@ class TopologyView(QWidget):
             paint_sign(painter, name, at + QPointF(0, high / 2), look.mark_line)
             self._text(painter, name, at + QPointF(10, 0), -1, look.dim)
 
-    def _paint_node(self, painter, seen: SceneNode, point: QPointF) -> None:
+    def _paint_node(self, painter: QPainter, seen: SceneNode, point: QPointF) -> None:
         """Draw a node, whose shape shows its role.
 
         A square with a crown is the leader, a triangle is campaigning, and a crossed-out node is
@@ -360,7 +369,7 @@ class TopologyView(QWidget):
         painter.setFont(self._font(-1))
         self._parts.paint(painter, seen, below, self._space, self._parts_zoom())
 
-    def _paint_timer(self, painter, point, reach) -> None:
+    def _paint_timer(self, painter: QPainter, point: QPointF, reach: float) -> None:
         """Draw an arc for the time since leader contact, orange once the node may campaign."""
         waits = self.scene.waits
         if waits is None:
@@ -373,7 +382,7 @@ class TopologyView(QWidget):
 
     # Mouse.
 
-    def mousePressEvent(self, event) -> None:
+    def mousePressEvent(self, event: QMouseEvent) -> None:
         if event.button() == Qt.MouseButton.LeftButton:
             stays = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
             if self._parts.press(event.position(), stays):
@@ -386,10 +395,10 @@ class TopologyView(QWidget):
         elif mark is not None:
             self.mark_picked.emit(mark)
 
-    def mouseReleaseEvent(self, _event) -> None:
+    def mouseReleaseEvent(self, _event: QMouseEvent) -> None:
         self._parts.release()
 
-    def mouseMoveEvent(self, event) -> None:
+    def mouseMoveEvent(self, event: QMouseEvent) -> None:
         point = event.position()
         if self._parts.drag(point):
             return
@@ -405,7 +414,7 @@ class TopologyView(QWidget):
         theme.show_tip(self, event, text)
 
 
-def describe(mark) -> str:
+def describe(mark: Mark) -> str:
     """Return a one-line description of a frame."""
     target = member_name(mark.dst) if mark.dst else "all nodes (receivers unknown)"
     return f"{TYPE_NAMES[mark.type]}: {member_name(mark.src)} → {target}, term {mark.term}"

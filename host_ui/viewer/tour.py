@@ -5,14 +5,28 @@ Each step completes only when its effect is observed in the cluster.
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from typing import Protocol
 
-from raftnow.host_ui.model.model import ROLE, Model
+from raftnow.host_ui.model.events import ROLE
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.raft.message import FOLLOWER
 
 SETTLES_MS = 400  # wait several heartbeats after an election
 Write = Callable[[int | None, str, int], None]
+Steps = Iterator["Step | str"]  # a step, and then its explanation
 KEY = "tour"  # the tour's own key, which no app uses
 NO_LEADER = "There is no leader yet. A majority of the nodes must be running and in radio range."
+
+
+class Faults(Protocol):
+    """The faults that the tour can inject into simulated nodes."""
+
+    def inject(self, words: str) -> None: ...
+
+    def part(self, groups: list[list[int]]) -> None: ...
+
+    def heal(self) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,15 +53,16 @@ class Tour:
         model: The observed state of the cluster.
         now_ms: The current time.
         write: `write(node, key, value)` sets a key through `node`, or any node if None.
-        faults: Provides inject("kill 3"), inject("start 3"), part(groups) and heal(). If None, the
-            user must cause the faults.
+        faults: If None, the user must cause the faults.
 
     Attributes:
         step: The current step, or None after the last one.
         moral: The explanation of what happened, once the step is complete.
     """
 
-    def __init__(self, model: Model, now_ms: float, write: Write, faults=None):
+    def __init__(
+        self, model: Model, now_ms: float, write: Write, faults: Faults | None = None
+    ) -> None:
         self.model = model
         self.now_ms = now_ms
         self.title = ""
@@ -86,7 +101,7 @@ class Tour:
         self.is_done = True
         self.step.do()
 
-    def _generate_steps(self) -> Iterator[Step | str]:
+    def _generate_steps(self) -> Steps:
         """Yield each step and then its explanation. Texts are built lazily."""
         for self.number, (self.title, step) in enumerate(STEPS.items(), 1):
             if self.number > 1 and not self._has_leader():
@@ -94,15 +109,17 @@ class Tour:
             if self.number == 1 or self._has_leader():
                 yield from step(self)
 
-    def _offered(self, text, seen, offer, do):
+    def _offered(
+        self, text: str, seen: Callable[[], bool], offer: str, do: Callable[[Faults], None]
+    ) -> Step:
         """Return a step that needs a fault. Only simulated nodes get a button for `do(faults)`."""
-        if not self._faults:
-            return Step(text, seen)
-        return Step(text, seen, offer, lambda: do(self._faults))
+        faults = self._faults
+        return Step(text, seen, offer, lambda: do(faults)) if faults else Step(text, seen)
 
     def _suitable_write(self) -> tuple[str, str, int]:
         """Return (its label, key, value) of a write. It switches only simulated lamps."""
-        _, store = self.model.reference() or (0, {})
+        newest = self.model.newest_store()
+        store = newest.values if newest else {}
         lamp, count = store.get("lamp"), store.get(KEY)
         if self._faults and isinstance(lamp, bool):
             return "Switch the lamps " + ("off" if lamp else "on"), "lamp", not lamp
@@ -111,26 +128,26 @@ class Tour:
 
     # Conditions.
 
-    def _has_leader(self):
+    def _has_leader(self) -> bool:
         return self.model.leader() is not None
 
-    def _elected_ms(self):
+    def _elected_ms(self) -> int:
         return max((event.at_ms for event in self.model.events if event.kind == ROLE), default=0)
 
-    def _is_replaced(self, old, term):
+    def _is_replaced(self, old: int, term: int | None) -> bool:
         """Return whether a successor of `old`, the leader of `term`, has led for SETTLES_MS."""
-        is_new = self.model.leader() not in (None, old) and self.model.term > term
+        is_new = self.model.leader() not in (None, old) and (self.model.term or 0) > (term or 0)
         return is_new and self.now_ms - self._elected_ms() > SETTLES_MS
 
-    def _was_seen_since_election(self, old):
+    def _was_seen_since_election(self, old: int) -> bool:
         return self.model.nodes[old].last_seen_ms > self._elected_ms()
 
-    def _is_caught_up(self, node):
+    def _is_caught_up(self, node: NodeState) -> bool:
         return (node.applied_index or 0) >= (self.model.commit_index or 0)
 
     # The steps.
 
-    def _a_leader_is_elected(self):
+    def _a_leader_is_elected(self) -> Steps:
         yield Step(
             "Each node waits for a leader, with a random election timeout of 150 to 300 ms. The"
             " first node to time out asks the others for their votes.",
@@ -142,7 +159,7 @@ class Tour:
             " they do not start an election."
         )
 
-    def _write_is_replicated(self):
+    def _write_is_replicated(self) -> Steps:
         model, before = self.model, self.model.commit_index or 0
         offer, key, value = self._suitable_write()
         yield Step(
@@ -157,8 +174,9 @@ class Tour:
             " store."
         )
 
-    def _the_leader_dies(self):
+    def _the_leader_dies(self) -> Steps:
         leader, term = self.model.leader(), self.model.term
+        assert leader is not None  # see _generate_steps
         self._dead = leader
         yield self._offered(
             f"Right-click node {leader} and choose Kill. Which node will lead next?",
@@ -172,7 +190,7 @@ class Tour:
             " committed entries can win, so no committed write is lost."
         )
 
-    def _old_leader_restarts(self):
+    def _old_leader_restarts(self) -> Steps:
         dead = None if self._dead is None else self.model.nodes.get(self._dead)
         if dead is None or self._was_seen_since_election(dead.node_id):
             return  # the user skipped the previous step
@@ -184,7 +202,7 @@ class Tour:
         )
         yield "It now follows the new leader, and has caught up on the entries that it missed."
 
-    def _network_is_partitioned(self):
+    def _network_is_partitioned(self) -> Steps:
         leader, term, nodes = self.model.leader(), self.model.term, self.model.node_ids()
         assert leader is not None  # see _generate_steps
         others = [node for node in nodes if node != leader]
@@ -193,7 +211,7 @@ class Tour:
         rest = len(others) - max(0, len(others) // 2 - 1)
         minority = [leader, *others[rest:]]
 
-        def cut(faults):
+        def cut(faults: Faults) -> None:
             """Partition the network, and send a write that only reaches the minority."""
             faults.part([minority, others[:rest]])
             self._write(leader, *self._suitable_write()[1:])
@@ -218,10 +236,10 @@ class Tour:
             " they cannot both commit."
         )
 
-    def _partition_heals(self):
+    def _partition_heals(self) -> Steps:
         model = self.model
 
-        def are_equal():
+        def are_equal() -> bool:
             received = [node for node in model.nodes.values() if not node.silent]
             return self._has_leader() and all(
                 node.term == model.term

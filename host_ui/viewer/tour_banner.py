@@ -2,13 +2,13 @@
 
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.viewer.banner import Banner
-from raftnow.host_ui.viewer.tour import STEPS, Tour
+from raftnow.host_ui.viewer.tour import STEPS, Faults, Tour, Write
 
 
 class TourBanner(Banner):
     """The banner for a Tour, hidden until `begin` is called. See Tour for `write`."""
 
-    def __init__(self, write):
+    def __init__(self, write: Write) -> None:
         buttons = {"Do it": self._do, "Next": self._next, "End the tour": self.stop}
         super().__init__("tour", buttons)
         self._write = write
@@ -16,7 +16,7 @@ class TourBanner(Banner):
         self.offer, self.next, self.end = self.buttons.values()
         self.offer.setObjectName("main")
 
-    def begin(self, model: Model, now_ms: int, faults=None) -> None:
+    def begin(self, model: Model, now_ms: int, faults: Faults | None = None) -> None:
         """Start the tour from its first step. See Tour for `model` and `faults`."""
         self.tour = Tour(model, now_ms, self._write, faults)
         self.refresh(now_ms)

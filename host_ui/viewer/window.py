@@ -9,16 +9,10 @@ import pathlib
 import time
 from collections.abc import Callable
 from html import escape
+from typing import Any
 
 from PyQt6.QtCore import QEvent, QPoint, QSize, Qt, QTimer
-from PyQt6.QtGui import (
-    QAction,
-    QCloseEvent,
-    QDragEnterEvent,
-    QDropEvent,
-    QKeyEvent,
-    QKeySequence,
-)
+from PyQt6.QtGui import QAction, QCloseEvent, QDragEnterEvent, QDropEvent, QKeyEvent, QKeySequence
 from PyQt6.QtWidgets import (
     QAbstractButton,
     QAbstractItemView,
@@ -102,7 +96,7 @@ class Window(QMainWindow):
         replay: The history to show if there is no link.
         recordings: The directory in which an alarm's recording is saved.
         preferences: The user's saved preferences.
-        simulated: A host_ui.client.simulated.SimulationControl.
+        simulated: Controls simulated nodes; by default through `link`.
         offers_tour: Whether a first-time user gets the tour.
         run_scenario: `run_scenario(name)` runs a scenario and returns its History. None disables
             lessons.
@@ -121,13 +115,13 @@ class Window(QMainWindow):
         replay: History | None = None,
         recordings: str = FOLDER,
         preferences: Preferences | None = None,
-        simulated=None,
+        simulated: SimulationControl | None = None,
         offers_tour: bool = False,
-        run_scenario: Callable | None = None,
+        run_scenario: Callable[[str], History] | None = None,
         load: Callable | None = None,
         lesson: str = "",
         offers_examples: bool = False,
-    ):
+    ) -> None:
         super().__init__()
         self.link = link
         if replay is None:
@@ -189,7 +183,9 @@ class Window(QMainWindow):
     def _make_panels(self, lesson: str, offers_examples: bool) -> None:
         model, wall_ms = self.player.model, self.history.wall_ms
         self.topology = TopologyView(model, is_lesson=bool(lesson))
-        self.faults = FaultBanner(self, self._simulated)
+        self.faults = FaultBanner(
+            self.link, self.player, self.topology, self._simulated, self.show_error
+        )
         self.invariants = InvariantBanner(self.player, self._hold_at, self._explain)
         self.error_banner = Banner("error")
         self.store = Table("stores of the nodes")
@@ -523,7 +519,8 @@ class Window(QMainWindow):
         assert isinstance(self.guide, TourBanner)  # in a lesson, the action is disabled
         self.preferences.put("tour", True)
         self.player.go_live()
-        self.guide.begin(self.history.model, self.now_ms(), self._simulated and self.faults)
+        faults = self.faults if self._simulated else None
+        self.guide.begin(self.history.model, self.now_ms(), faults)
         self.guide.next.setFocus()  # so that Space advances the tour
 
     def _write(self, node: int | None, key: str, value: int) -> None:
@@ -537,7 +534,7 @@ class Window(QMainWindow):
         assert self._run_scenario is not None
         self._show_other(name, replay=self._run_scenario(name), lesson=name)
 
-    def _show_other(self, title: str, **options) -> "Window":
+    def _show_other(self, title: str, **options: Any) -> "Window":
         """Open another window. `options` are those of Window."""
         options |= {"preferences": self.preferences, "run_scenario": self._run_scenario}
         window = Window(None, title, **options)

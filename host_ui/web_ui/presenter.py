@@ -20,6 +20,7 @@ from raftnow.host_ui.model.scene import (
     GONE,
     Scene,
     SceneBuilder,
+    SceneNode,
     caption_of,
     label_of,
     range_of,
@@ -46,7 +47,7 @@ class Presenter:
 
     def __init__(
         self, link: Link, live: Live, run_scenario: Callable[[str], History] | None = None
-    ):
+    ) -> None:
         self._link = link
         self._live = live
         self._run_scenario = run_scenario
@@ -59,7 +60,7 @@ class Presenter:
         self._lesson: Lesson | None = None
         self._watch(Player(live, live=True))
 
-    def _watch(self, player):
+    def _watch(self, player: Player) -> None:
         self._player = player
         self._builder = SceneBuilder()
         self._model = None  # the Model of the last view state
@@ -109,7 +110,7 @@ class Presenter:
             "finished": self._executed - len(self._commands),
         }
 
-    def _title(self, scene, diagnosis):
+    def _title(self, scene: Scene, diagnosis: str) -> str:
         reachable = sum(seen.shape != GONE for seen in scene.nodes.values())
         if not reachable:
             return "No node is reachable" if scene.nodes or diagnosis else "Looking for the nodes…"
@@ -117,7 +118,7 @@ class Presenter:
             return "No leader"
         return "%s leads" % (scene.nodes[scene.leader].name or "Node %d" % scene.leader)
 
-    def _node(self, seen, model, now_ms):
+    def _node(self, seen: SceneNode, model: Model, now_ms: int) -> dict:
         node = model.nodes[seen.node_id]
         is_gone, offers = seen.shape == GONE, {}
         if self._player.live and self._simulated:
@@ -145,23 +146,24 @@ class Presenter:
         ]
         return {"indexes": list(indexes), "rows": rows}
 
-    def _keys(self, model):
+    def _keys(self, model: Model) -> list[list]:
         """Return [key, value, nodes that differ, owner if ephemeral] for each key."""
-        newest, owners = model.reference(), model.ephemeral_owners()
+        newest = model.newest_store()
         if newest is None:
             return []
+        owners = newest.ephemeral_owners
         return [
             [
                 str(key),
-                editable_text(newest[1][key]),
-                [model.label(n) for n in model.node_ids() if model.differs(n, key, newest[1])],
+                editable_text(newest.values[key]),
+                [model.label(n) for n in model.node_ids() if model.differs(n, key, newest)],
                 model.label(owners[key]) if key in owners else None,
             ]
             for key in model.keys()
-            if key in newest[1]
+            if key in newest.values
         ]
 
-    def _time(self):
+    def _time(self) -> dict:
         player = self._player
         return {
             "at_ms": player.at_ms - player.history.first_ms,
@@ -172,7 +174,7 @@ class Presenter:
             "speed_text": player.speed_text,
         }
 
-    def _asked(self, lesson: Lesson):
+    def _asked(self, lesson: Lesson) -> dict:
         verdict, text = lesson.text
         return {
             "title": lesson.title,
@@ -195,7 +197,7 @@ class Presenter:
         marks = routed((mark for mark in model.marks if at_ms - mark.at_ms < FLIGHT_MS), model)
         return [[sign_of(one), one.src, one.dst, (at_ms - one.at_ms) / FLIGHT_MS] for one in marks]
 
-    def _news(self):
+    def _news(self) -> list[tuple[str, str]]:
         """Return and clear the pending notices, including the results of finished commands."""
         for command in [command for command in self._commands if command.finished]:
             self._commands.remove(command)
@@ -229,8 +231,8 @@ class Presenter:
 
     def do_set(self, typed_key: str, value: str) -> None:
         """Set a key. Both arguments are parsed as user input."""
-        key, newest = read_key(typed_key), self._live.model.reference()
-        values = read_values("set", newest and newest[1].get(key), value)
+        key, newest = read_key(typed_key), self._live.model.newest_store()
+        values = read_values("set", newest and newest.values.get(key), value)
         command = self._link.client.ask("set", None, key, values, self._link.now_ms())
         self._commands.append(command)
 

@@ -5,6 +5,7 @@ from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.scene import SceneBuilder
 from raftnow.tools.cli import main as cli
@@ -23,7 +24,7 @@ def test_status_radio_and_the_views_show_names():
         assert "house leads" in text and "3 gate" in text and "via shed" in text
         text = "\n".join(radio.lines(radio.listen(demo.cluster, 1.5)))
         assert "received by shed" in text and "gate has no good link" in text and "via shed" in text
-        with Link.to(demo.cluster, lambda received: model.take((received,))) as link:
+        with Link.to(demo.cluster, lambda received: observe.frame(model, received)) as link:
             link.run(lambda: False, 2)
             scene = SceneBuilder().show(model, link.now_ms())
     assert [node.name for _, node in sorted(scene.nodes.items())] == NAMES

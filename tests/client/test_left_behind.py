@@ -8,7 +8,7 @@ from typer.testing import CliRunner
 import raftnow
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui import terminal
-from raftnow.host_ui.watch import Watch
+from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.world import OUTSIDER, mac_of

@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.scene import GONE, SceneBuilder, routed
-from raftnow.host_ui.watch import Watch
+from raftnow.host_ui.model.watch import Watch
 from raftnow.raft.message import ACK, APPEND
 from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import radio, status

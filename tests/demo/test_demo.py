@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.watch import Watch
+from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import main as cli

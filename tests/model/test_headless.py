@@ -6,7 +6,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.watch import POLL_S, Watch
+from raftnow.host_ui.model.watch import POLL_S, Watch
 from raftnow.tools.cli.main import app
 from raftnow.tools.demo import bugs
 

@@ -66,7 +66,7 @@ def test_random_recording_covers_all_event_kinds(items):
     model = straight(items)
     kinds = {event.kind for event in model.events}
     assert {"role", "election", "commit", "reboot", "silent", "back", "alarm", "note"} <= kinds
-    assert any(b.store for b in model.nodes.values())
+    assert any(b.store and b.store.values for b in model.nodes.values())
     assert len({item.reason for item in items if isinstance(item, ReceivedFrame)}) > 3
 
 
@@ -197,7 +197,9 @@ def test_watch_can_record(tmp_path):
         watch_lines(cluster.cluster, 1.5, out, path)
     history = load_history(path)
     assert history.model.leader() == 1 and len(history.model.nodes) == 5
-    assert all(node.store == dict.fromkeys("01234", 0) for node in history.model.nodes.values())
+    assert all(
+        node.store.values == dict.fromkeys("01234", 0) for node in history.model.nodes.values()
+    )
     printed = [line.split(maxsplit=3)[-1] for line in out.getvalue().splitlines()]
     assert len(printed) == len(history.events) > 5
     for text, event in zip(printed, history.events, strict=True):

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 from raftnow.host_ui.model.series import Series
 
 
-def take(series, at_ms, first_ms=0, **store):
-    series.take(SimpleNamespace(reference=lambda: (at_ms, store)), at_ms, first_ms)
+def take(series, at_ms, first_ms=0, **values):
+    store = SimpleNamespace(values=values)
+    series.take(SimpleNamespace(newest_store=lambda: store), at_ms, first_ms)
 
 
 def test_series_has_gaps_where_a_key_is_not_a_finite_number():

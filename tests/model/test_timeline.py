@@ -5,7 +5,8 @@ import random
 import pytest
 
 from raftnow.host_ui.model import timeline
-from raftnow.host_ui.model.model import SILENT, Model
+from raftnow.host_ui.model.events import SILENT
+from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
 from tests.model.test_recording import play, straight

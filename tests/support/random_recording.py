@@ -121,4 +121,4 @@ class RandomRecording:
 
 def state(model):
     """Return the state of `model` as a string for comparison, without its derived field."""
-    return repr(replace(model, _silence_ms=None))
+    return repr(replace(model, silence_ms=None))

@@ -19,8 +19,8 @@ from textual.events import AppBlur
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulation_control import SimulationControl
+from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.terminal import Terminal
-from raftnow.host_ui.watch import Watch
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.world import example_app

@@ -5,8 +5,8 @@ from PyQt6.QtCore import QMimeData, QPointF, Qt, QUrl
 from PyQt6.QtGui import QDropEvent
 from PyQt6.QtWidgets import QToolTip
 
+from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.viewer.app_drop import AppDrop
-from raftnow.host_ui.watch import Watch
 from raftnow.tools.cli.view import load
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
@@ -37,7 +37,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         app.write_text("DATA = %r\n" % bytes(6000) + lines)
         drop(window, app)
         qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
-        qtbot.waitUntil(lambda: (window.model.nodes[1].store or {}).get("0") == 3)
+        qtbot.waitUntil(lambda: getattr(window.model.nodes[1].store, "values", {}).get("0") == 3)
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
         qtbot.mouseMove(window.topology, window.topology._points[1].toPoint())
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())

@@ -253,7 +253,7 @@ def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
 
 @pytest.mark.slow
 def test_banner_warns_that_the_values_may_be_out_of_date(window, cluster, qtbot):
-    qtbot.waitUntil(lambda: window.model.reference() is not None)
+    qtbot.waitUntil(lambda: window.model.newest_store() is not None)
     for node in (1, 2, 3):
         cluster.kill(node)
     qtbot.waitUntil(lambda: "may be out of date" in window.error_banner.label.text())

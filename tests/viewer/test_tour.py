@@ -3,6 +3,7 @@
 import pytest
 
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.model.node_state import Store
 from raftnow.host_ui.viewer.tour import STEPS, Tour
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.world import World
@@ -113,7 +114,7 @@ def test_offered_write_suits_the_app(world, recorder, is_simulated, offer, store
     world.propose(world.leader(), set_command("lamp", True))
     world.run(200)
     known = tour.model.nodes[world.leader()]
-    known.store, known.values_index = {"lamp": True}, known.commit_index  # a viewer asks for it
+    known.store = Store(known.commit_index, {"lamp": True}, {}, {}, {})  # a viewer asks for it
     tour.next()
     assert tour.step.offer == offer
     tour.do()

@@ -21,6 +21,7 @@ from raftnow.host_ui.client.printing import node_label, printable
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.simulated import ASLEEP
 from raftnow.host_ui.client.time_of_day import NodeTime, local_datetime
+from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import APP_ERROR, LOW_MEMORY
@@ -68,7 +69,7 @@ def collect(cluster, seconds=LISTEN_S):
     hellos: dict[tuple[int, int], int] = {}  # {(node id, chip id): its latest join state}
 
     def take(received: ReceivedFrame) -> None:
-        model.take((received,))
+        observe.frame(model, received)
         if received.message is not None and received.message.type == HELLO:
             hellos[received.message.src, received.message.chip] = received.message.state
 

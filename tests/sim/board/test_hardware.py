@@ -13,7 +13,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulated import is_asleep
 from raftnow.host_ui.model.scene import SceneBuilder
 from raftnow.host_ui.model.timeline import Live
-from raftnow.host_ui.watch import Watch
+from raftnow.host_ui.model.watch import Watch
 from raftnow.testing import Board, Simulation, SimulationFailure
 from raftnow.tools.app import chips
 from raftnow.tools.cli.main import app as cli

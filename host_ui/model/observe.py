@@ -1,0 +1,448 @@
+"""Updates a Model with what a frame, or a simulator's report, reveals about the nodes.
+
+Whatever no frame has reported is None; nothing is guessed. One inference is made: a node that
+reports the applied index and digest of a known store has that store.
+
+The radio may duplicate or reorder frames, and anyone can replay them. A node's frame therefore
+counts only if its (incarnation, epoch, seq) is higher than that of the previous one.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from raftnow.firmware.frame_types import ANNOUNCE, APP_CHUNK, DISCOVER, HELLO, RELAY_REQUEST, STATUS
+from raftnow.firmware.node.admin import APP_STATUS, MEMBERS, NEIGHBOURS, WEAR
+from raftnow.firmware.node.peers import name_in
+from raftnow.host_ui.client.apps import AppStatus
+from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.host_ui.client.counters import decode_neighbours, decode_wear
+from raftnow.host_ui.client.names import ROLE_NAMES
+from raftnow.host_ui.client.store_text import entry_text, is_same
+from raftnow.host_ui.model.events import (
+    ALARM,
+    BACK,
+    COMMIT,
+    ELECTION,
+    FAILURE,
+    NOTE,
+    REBOOT,
+    ROLE,
+    Mark,
+)
+from raftnow.host_ui.model.logs import ObservedLog
+from raftnow.host_ui.model.model import COMMITS_MAX, PUSH_MS, SILENT_MS, Model
+from raftnow.host_ui.model.node_state import LOW_MEMORY, NodeState, Store
+from raftnow.host_ui.model.report import Report
+from raftnow.raft.membership import decode
+from raftnow.raft.message import (
+    ACK,
+    APPEND,
+    CANDIDATE,
+    EVERYONE,
+    FIRST_CLIENT_ID,
+    FOLLOWER,
+    GRANTED,
+    LEADER,
+    NOBODY,
+    PRE_CANDIDATE,
+    PRE_VOTE,
+    RESULT,
+    SUCCESS,
+    VOTE,
+    VOTE_REQUEST,
+    VOTER,
+    Message,
+)
+from raftnow.raft.wire import SRC_AT
+
+VIA_MS = 3000  # a relay request holds this long (firmware.node.relay)
+MARK_MS = 1000  # longer than the topology view shows a mark
+TERMS_MAX = 256
+STORES_MAX = 64
+AGREED_SETTINGS = ("bytes_max", "election_min_ms", "drift_percent")  # fields of a HELLO
+
+
+def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
+    """Update `model` with the next frame, in the order of reception."""
+    model.tick(received.at_ms)
+    message = received.message
+    model.copies += received.is_copy
+    for alarm in model.checker.take(received):
+        model.alarms += 1
+        text = "%s: %s" % (alarm.property, alarm.text)
+        model.add_event(received.at_ms, ALARM, alarm.other.node, text)
+    if message is None:
+        if received.reason == "unverified":
+            model.unverified_ms[received.frame[SRC_AT]] = received.at_ms
+        return
+    if message.type == APP_CHUNK:
+        model.app_size, model.app_ms = message.total, received.at_ms
+    if received.ours or message.src >= FIRST_CLIENT_ID:
+        _mark(model, received, message)
+        return
+    if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
+        return  # from a collector, or with a separate frame counter (raft.wire.Codec)
+    node = model.nodes.get(message.src)
+    if node is None:
+        node = model.nodes[message.src] = NodeState(message.src, received.at_ms)
+    if message.type == HELLO:  # the handshake makes this a node's first frame after its boot
+        node.name = name_in(message)
+        if message.bytes_max:
+            node.settings = {name: getattr(message, name) for name in AGREED_SETTINGS}
+    if node.epoch is None:
+        model.add_event(received.at_ms, BACK, node.node_id, "%s is online" % node.label)
+    if not _in_order(model, node, message, received.at_ms):
+        return
+    _present(model, node, received)
+    _new_term(model, node, message.term)
+    before = node.durable_index, node.applied_index
+    if message.type == APPEND:
+        _append(model, node, message, received.at_ms)
+    elif message.type == ACK:
+        _ack(model, node, message, received.at_ms)
+    elif message.type == VOTE_REQUEST:
+        _vote_request(model, node, message, received.at_ms)
+    elif message.type == VOTE:
+        _vote(model, node, message, received.at_ms)
+    elif message.type == STATUS:
+        _status(model, node, message, received)
+    elif message.type == RESULT:
+        node.leader = message.leader
+    if message.type == RELAY_REQUEST:
+        node.via, node.via_ms = message.via, received.at_ms
+    elif received.at_ms - node.via_ms > VIA_MS or node.role == LEADER:
+        node.via = None
+    is_news = before != (node.durable_index, node.applied_index)
+    _mark(model, received, message, is_news)
+
+
+def report(model: Model, report: Report) -> None:
+    """Take a simulator's word for the state of a node."""
+    model.tick(report.at_ms)
+    node = model.nodes.setdefault(report.node, NodeState(report.node, report.at_ms))
+    _new_term(model, node, report.term)
+    if report.role is None:
+        _reset_volatile(node)
+    else:
+        node.last_seen_ms = report.at_ms
+        _role(model, node, report.role, report.at_ms)
+    for name, value in report.facts.items():
+        setattr(node, name, value)
+    if report.role == LEADER:
+        model.leaders[report.term] = node.node_id
+        _leader_commits(model, node, report.commit_index, report.at_ms)
+
+
+def _mark(model: Model, received: ReceivedFrame, message: Message, is_news: bool = False) -> None:
+    loaded = bool(message.entries)
+    if message.type in (VOTE, ACK):
+        loaded = is_news if message.type == ACK else bool(message.flags & GRANTED)
+    who = message.src, _addressee(model, message), message.seq, message.term
+    model.marks.append(Mark(received.at_ms, message.type, *who, loaded, received.ours))
+    model.mark_count += 1
+    while received.at_ms - model.marks[0].at_ms > MARK_MS:
+        model.marks.popleft()
+
+
+def _addressee(model: Model, message: Message) -> int | None:
+    """Return a frame's destination. A broadcast ack counts as addressed to the leader."""
+    if message.dst != EVERYONE:
+        return message.dst
+    return model.leaders.get(message.term) if message.type == ACK else None
+
+
+def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> bool:
+    """Return True if this is the node's newest frame. Also detect gaps and restarts."""
+    if node.incarnation is not None and message.incarnation != node.incarnation:
+        # Incarnations only increase. A lower one is a replay, unless the node was silent.
+        if message.incarnation < node.incarnation and not node.silent:
+            return False
+        if node.incarnation:  # 0 means that it was waiting to join
+            text = "%s is back with an erased flash" % node.label
+            model.add_event(now_ms, REBOOT, node.node_id, text)
+        _forget(node)
+    elif node.epoch is not None:
+        if (message.epoch, message.seq) <= (node.epoch, node.seq):
+            return False
+        if message.epoch != node.epoch:
+            model.add_event(now_ms, REBOOT, node.node_id, "%s has restarted" % node.label)
+            _reset_volatile(node)
+        else:
+            node.missed += (message.count - node.count - 1) % 256
+    node.incarnation = message.incarnation
+    node.epoch = message.epoch
+    node.seq = message.seq
+    node.count = message.count
+    return True
+
+
+def _reset_volatile(node: NodeState) -> None:
+    """Clear the volatile state, such as role and store, after a restart (Figure 2)."""
+    node.role = node.leader = node.commit_index = node.applied_index = None
+    node.digest = node.store = node.uptime_s = node.wear = None
+    node.app = node.app_error = None
+    if node.log is not None and node.durable_index is not None:
+        node.log = node.log.up_to(node.durable_index)
+
+
+def _forget(node: NodeState) -> None:
+    _reset_volatile(node)
+    node.term = node.vote = node.last_index = node.durable_index = None
+    node.log = None
+
+
+def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
+    if node.silent:
+        away_s = (received.at_ms - node.last_seen_ms) / 1000
+        text = "%s is back after %.1f s" % (node.label, away_s)
+        model.add_event(received.at_ms, BACK, node.node_id, text)
+        node.silent = node.is_distant = False
+    node.last_seen_ms = received.at_ms
+    if model.silence_ms is None:
+        model.silence_ms = received.at_ms + SILENT_MS
+    if not received.is_copy:  # otherwise it is the signal of the relay node
+        node.rssi = received.rssi
+    node.frames += 1
+
+
+def _new_term(model: Model, node: NodeState, term: int) -> None:
+    if node.term != term:
+        node.term = term
+        # Role, vote and leader are per term, so they are unknown again.
+        node.role = node.vote = node.leader = None
+    if model.term is None or term > model.term:
+        model.term = term
+
+
+def _role(model: Model, node: NodeState, role: int, now_ms: int) -> None:
+    if node.role == role:
+        return
+    node.role = role
+    assert node.term is not None  # see _new_term
+    if role == LEADER and model.leaders.get(node.term) != node.node_id:
+        text = "%s leads term %d" % (node.label, node.term)
+        model.add_event(now_ms, ROLE, node.node_id, text)
+
+
+def _append(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    term = message.term
+    _role(model, node, LEADER, now_ms)
+    if term not in model.leaders:
+        model.leaders[term] = node.node_id
+        for other in model.nodes.values():
+            if other.role == LEADER and (other.term or 0) < term:
+                other.role = None  # it may be dead
+    if len(model.leaders) > TERMS_MAX:
+        del model.leaders[min(model.leaders)]
+    node.leader = node.vote = node.node_id  # a leader has voted for itself
+    end = message.prev_index + len(message.entries)
+    terms = [entry[0] for entry in message.entries]
+    _holds(node, ObservedLog.segment(message.prev_index, message.prev_term, terms))
+    node.last_index = max(node.last_index or 0, end)
+    node.durable_index = message.durable_index
+    node.commit_index = message.commit_index
+    _leader_commits(model, node, message.commit_index, now_ms)
+    if term == model.term:
+        model.beat_ms = now_ms
+
+
+def _leader_commits(model: Model, leader: NodeState, index: int, now_ms: int) -> None:
+    """Record that the log of `leader` is committed up to `index`."""
+    committed = leader.log and leader.log.up_to(index)
+    if committed is not None:
+        before = model.committed
+        model.committed = committed if before is None else before.with_segment(committed)
+    if leader.term == model.term:
+        _committed(model, index, now_ms)
+
+
+def _holds(node: NodeState, segment: ObservedLog | None) -> None:
+    """Record that the node's log contains `segment`."""
+    assert segment is not None
+    node.log = segment if node.log is None else node.log.with_segment(segment)
+
+
+def _agrees(model: Model, node: NodeState, index: int, term: int) -> None:
+    """Record that the node's log matches that of the leader of `term` up to `index`."""
+    leader = model.leader_of(term)
+    if leader is None or leader.term != term or leader.log is None:
+        return
+    of_entry = leader.log.term_at(index)
+    if of_entry is None:
+        return
+    log = node.log
+    if log is None or log.first > leader.log.first or log.term_at(index) != of_entry:
+        _holds(node, leader.log.up_to(index))
+
+
+def _ends(model: Model, node: NodeState, message: Message) -> None:
+    """Record the node's last entry. If the leader has it too, their logs match up to there."""
+    index, term = message.last_index, message.last_term
+    node_id = model.leader()
+    leader = None if node_id is None else model.nodes[node_id]
+    if leader is not None and leader.log is not None and leader.log.term_at(index) == term:
+        _holds(node, leader.log.up_to(index))
+    one = ObservedLog.segment(index, term)
+    node.log = one if node.log is None else node.log.ending(index, term)
+
+
+def _committed(model: Model, index: int, now_ms: int) -> None:
+    """Advance the commit index to `index`, adding an event for each newly committed entry."""
+    before = index if model.commit_index is None else model.commit_index
+    model.commit_index = max(index, before)
+    for at in range(max(before, index - COMMITS_MAX) + 1, index + 1):
+        entry, text = model.committed_entry(at), "entry %d is committed" % at
+        if entry is not None:
+            names = {node_id: node.name for node_id, node in model.nodes.items()}
+            what = entry_text(entry[1], entry[2], names)
+            text = "%s (entry %d of term %d is committed)" % (what, at, entry[0])
+        model.add_event(now_ms, COMMIT, None, text)
+
+
+def _ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    _role(model, node, FOLLOWER, now_ms)
+    node.leader = model.leaders.get(message.term)
+    if message.flags & SUCCESS:
+        node.durable_index = message.index
+        _agrees(model, node, message.index, message.term)
+        node.last_index = max(message.index, node.log.last if node.log else 0)
+    _memory(model, node, message.heap, now_ms)
+    node.leader_rssi = message.rssi or None  # 0: the frame was relayed
+    _applied(model, node, message.applied_index, message.digest, now_ms)
+
+
+def _memory(model: Model, node: NodeState, heap: int, now_ms: int) -> None:
+    """Record the field `heap` of a frame, and warn once when the memory has become low."""
+    was_low = node.is_low_on_memory
+    lowest, free = divmod(heap, 256)
+    node.free_kb, node.lowest_free_kb = (free - 1, lowest - 1) if free and lowest else (None, None)
+    if node.is_low_on_memory and not was_low:
+        text = LOW_MEMORY % (node.label, node.lowest_free_kb)
+        model.add_event(now_ms, FAILURE, node.node_id, text)
+
+
+def _applied(
+    model: Model,
+    node: NodeState,
+    index: int,
+    digest: int,
+    now_ms: int,
+    snapshot: bytes | None = None,
+) -> None:
+    """Record the node's applied index and digest, and its store if it has sent that too."""
+    node.applied_index = index
+    node.digest = digest
+    node.commit_index = max(node.commit_index or 0, index)
+    if snapshot is not None:
+        with suppress(ValueError):  # the recording has been edited
+            model.stores[index, digest] = Store.read(index, snapshot)
+        if len(model.stores) > STORES_MAX:
+            del model.stores[next(iter(model.stores))]
+    store = model.stores.get((index, digest))
+    if store is None:
+        return
+    if node.store is not None:
+        old, new = node.store.values, store.values
+        for key in node.changed_ms.keys() - old.keys():  # these were deleted earlier
+            del node.changed_ms[key]
+        for key in old.keys() | new.keys() if store is not node.store else ():
+            if not is_same(old.get(key), new.get(key)):
+                node.changed_ms[key] = now_ms
+    node.store = store
+
+
+def _vote_request(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    if message.flags & PRE_VOTE:
+        # PreVote (thesis 9.6): the node has neither incremented its term nor voted yet.
+        if node.role not in (PRE_CANDIDATE, CANDIDATE):
+            text = "%s has no leader, and asks for pre-votes" % node.label
+            model.add_event(now_ms, ELECTION, node.node_id, text)
+        _role(model, node, PRE_CANDIDATE, now_ms)
+        node.leader = NOBODY
+        return
+    if node.role != CANDIDATE:
+        text = "%s asks for votes in term %d" % (node.label, message.term)
+        model.add_event(now_ms, ELECTION, node.node_id, text)
+    _role(model, node, CANDIDATE, now_ms)
+    node.vote = node.node_id  # §5.2: a candidate votes for itself
+    node.leader = NOBODY
+    node.last_index = message.last_index
+    _ends(model, node, message)
+
+
+def _vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
+    if message.flags & PRE_VOTE:
+        return
+    if message.flags & GRANTED and message.dst < FIRST_CLIENT_ID:
+        if node.vote != message.dst:
+            text = "%s votes for %s in term %d" % (
+                node.label,
+                model.label(message.dst),
+                message.term,
+            )
+            model.add_event(now_ms, ELECTION, node.node_id, text)
+        node.vote = message.dst
+        _role(model, node, FOLLOWER, now_ms)
+
+
+def _members(model: Model, members: Iterable[tuple]) -> None:
+    voters = [member for member, _, role, _ in members if role == VOTER]
+    if voters:  # a new node does not know the voters yet
+        for node in model.nodes.values():
+            node.votes = node.node_id in voters
+
+
+def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
+    """Find the silent nodes whose frames the leader has counted since its previous table."""
+    before, model.neighbours = model.neighbours, (leader.node_id, leader.epoch, now_ms, table)
+    if before is None or before[:2] != model.neighbours[:2]:
+        return
+    before_ms, old = before[2:]
+    if now_ms - before_ms < SILENT_MS:  # too soon to miss a node
+        model.neighbours = before
+        return
+    for node in model.nodes.values():
+        seen_ms = max(node.last_seen_ms, model.unverified_ms.get(node.node_id, node.last_seen_ms))
+        was_silent = node.silent and seen_ms + SILENT_MS <= before_ms
+        is_distant = was_silent and table.get(node.node_id) != old.get(node.node_id)
+        if is_distant and not node.is_distant:
+            text = "%s works, but is out of the collector's range" % node.label
+            model.add_event(now_ms, NOTE, node.node_id, text)
+        node.is_distant = is_distant
+
+
+def _running(model: Model, node: NodeState, running: AppStatus, now_ms: int) -> None:
+    node.app, app_error = running.name, running.app_error
+    share = running.share(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
+    node.percent = None if share is None else int(100 * share)
+    # If the same error occurs on several nodes, only the first one gets an event.
+    if app_error and app_error not in [other.app_error for other in model.nodes.values()]:
+        text = "%s: %s" % (node.label, app_error)
+        model.add_event(now_ms, FAILURE, node.node_id, text)
+    node.app_error = app_error
+
+
+def _status(model: Model, node: NodeState, message: Message, received: ReceivedFrame) -> None:
+    if message.role < len(ROLE_NAMES):
+        _role(model, node, message.role, received.at_ms)
+    node.leader = message.leader
+    node.vote = message.vote
+    node.last_index = message.last_index
+    _ends(model, node, message)
+    node.durable_index = message.durable_index
+    node.commit_index = message.commit_index
+    _memory(model, node, message.heap, received.at_ms)
+    node.uptime_s = message.uptime_s
+    if message.part == WEAR:
+        with suppress(ValueError):  # not complete yet
+            node.wear = decode_wear(message.data)
+    elif message.part == MEMBERS and message.term == model.term:
+        with suppress(ValueError):
+            _members(model, decode(message.data).members)
+    elif message.part == NEIGHBOURS and node.role == LEADER and not message.offset:
+        with suppress(ValueError):
+            _find_distant(model, node, decode_neighbours(message.data), received.at_ms)
+    elif message.part == APP_STATUS:
+        with suppress(ValueError):
+            _running(model, node, AppStatus.read(message.data), received.at_ms)
+    _applied(model, node, message.applied_index, message.digest, received.at_ms, received.store)
