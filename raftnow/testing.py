@@ -32,14 +32,15 @@ from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.app.budget import WARNING, Footprint
 from raftnow.tools.app.packing import sources
-from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
+from raftnow.tools.sim.board.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.board.fake_chip import Blocked, Reset
 from raftnow.tools.sim.board.framebuf import text_columns
 from raftnow.tools.sim.board.hardware import Board, attach_to, load
-from raftnow.tools.sim.checks.histories import check_linearizability
-from raftnow.tools.sim.checks.invariants import Violation
+from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
-from raftnow.tools.sim.world import BOOT_SPREAD_MS
+from raftnow.tools.sim.histories import check_linearizability
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 
 __all__ = ["Board", "SimulationNode", "Simulation", "SimulationFailure"]
 
@@ -60,7 +61,7 @@ class SimulationNode:
         board: Its hardware, to which a test can add more.
     """
 
-    def __init__(self, simulation: "Simulation", node: LiveNode):
+    def __init__(self, simulation: "Simulation", node: AppNode) -> None:
         self.board: Board = Board(node)
         self.id: int = node.id
         self.name: str = self.board.name
@@ -92,18 +93,22 @@ class SimulationNode:
         It is 0 if the node is off or has never driven the pin. As on a board, a pin keeps its
         level when the app ends, and through `machine.reset()`.
         """
-        return self._node.outputs.get(number, {}).get("level", 0)
+        return self._node.output_level(number)
 
     def pixels(self, pin: int) -> list[tuple[int, ...]]:
         """Return the colours that the NeoPixel strip at `pin` shows; empty if the node is off."""
-        return [tuple(colour) for colour in self._node.outputs.get(pin, {}).get("colours", ())]
+        return [
+            tuple(colour) for colour in self._node.circuit.outputs.get(pin, {}).get("colours", ())
+        ]
 
     def display(self) -> list[str]:
         """Return the rows of the node's SSD1306 display, with `#` for a lit pixel and else a space.
 
         The list is empty if the node is off or has never written to a display.
         """
-        rows = next((out["rows"] for out in self._node.outputs.values() if "rows" in out), ())
+        rows = next(
+            (out["rows"] for out in self._node.circuit.outputs.values() if "rows" in out), ()
+        )
         return [format(int(row, 16), "0128b").replace("0", " ").replace("1", "#") for row in rows]
 
     def displays(self, text: str) -> bool:
@@ -162,35 +167,32 @@ class SimulationNode:
 _Which = SimulationNode | int | str  # a node, its id or its name
 
 
-class _World(AppWorld):
-    """A checked world that tells its simulation about failing apps and about changes."""
+class _Watcher(Observer[AppNode]):
+    """Tells a simulation about output, about failures, and about changes."""
 
-    def __init__(
-        self, simulation: "Simulation", seed: int, voters: int, own: dict[int, dict], zone: str
-    ):
+    def __init__(self, simulation: "Simulation") -> None:
         self._simulation = simulation
         self._applied: dict[int, int] = {}  # node id -> its applied index
-        options = {"drift_ppm": DRIFT_MAX_PPM, "watcher": self, "replay": "the same test"}
-        options |= {"voters": min(voters, VOTERS_MAX), "own_settings": own}
-        options["settings"] = {"zone_rules": encode_zone(zone).hex()}
-        super().__init__(simulation._on_output, seed, len(own), **options)
 
-    def app_failed(self, node: LiveNode, error: BaseException) -> None:
+    def printed(self, node: AppNode, text: str) -> None:
+        self._simulation._on_output(node.id, text)
+
+    def app_failed(self, node: AppNode, error: BaseException) -> None:
         self._simulation._on_app_error(node.id, error)
 
-    def hardware_failed(self, node: LiveNode, error: Exception) -> None:
+    def hardware_failed(self, node: AppNode, error: Exception) -> None:
         name = self._simulation.node(node.id).name
         self._simulation._record("the hardware of %s raised %r" % (name, error), error)
 
-    def outputs_changed(self) -> None:
+    def output_changed(self, node: AppNode) -> None:
         self._simulation._check_conditions()
 
-    def changed(self, node: LiveNode) -> None:
+    def stepped(self, node: AppNode) -> None:
         if self._applied.get(node.id) != node.raft.applied_index:
             self._applied[node.id] = node.raft.applied_index
             self._simulation._check_conditions()
 
-    def died(self, node: LiveNode, how: str) -> None:
+    def died(self, node: AppNode, how: str) -> None:
         self._simulation._check_conditions()
 
 
@@ -237,7 +239,7 @@ class Simulation:
         allow: type[BaseException] | tuple[type[BaseException], ...] = (),
         timezone: str = "UTC",
         hardware: str | PathLike[str] | Callable[[Board], object] | None = None,
-    ):
+    ) -> None:
         voters = _settings_of("nodes", nodes)
         own = dict(enumerate(voters + _settings_of("learners", learners, vote=False), 1))
         check_size(len(voters))
@@ -251,7 +253,17 @@ class Simulation:
         self._chaos_calls = 0
         self._stamps = count()  # of the writes with a TTL; a node's stamp is larger
         self._date = date(2026, 1, 1)  # of the last `set_time`
-        self._world = _World(self, seed, len(voters), own, timezone)
+        self._world = World(
+            seed,
+            len(own),
+            voters=min(len(voters), VOTERS_MAX),
+            kind=AppNode,
+            settings={"zone_rules": encode_zone(timezone).hex()},
+            own_settings=own,
+            observers=[_Watcher(self)],
+            drift_ppm=DRIFT_MAX_PPM,
+            replay="the same test",
+        )
         self._zone = zone_named(timezone)
         self._world.own_app = sources(Path(app))
         _report_heap(Footprint(Path(app)))
@@ -402,12 +414,12 @@ class Simulation:
 
     def kill(self, node: _Which) -> None:
         """Cut the node's power until `restart`."""
-        self._do(self._world.kill, self.node(node).id)
+        self._do(self.node(node)._node.kill)
 
     def restart(self, node: _Which) -> None:
         """Power the node on. If it is running or asleep, cut its power first."""
         self.kill(node)
-        self._do(self._world.start, self.node(node).id)
+        self._do(self.node(node)._node.start)
 
     def partition(self, *groups: _Which | Iterable[_Which]) -> None:
         """Split the network into `groups`, each a node or a list. All other nodes form one more."""

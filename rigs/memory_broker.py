@@ -70,7 +70,7 @@ class MemoryRouter:
         self._since_ms = self._clock()
 
     def is_connected(self):
-        return self.listens() and self._joined == self.channel
+        return self.listens() > 0 and self._joined == self.channel
 
     def failure_reason(self):
         return self.broker.rejection or _NOT_FOUND

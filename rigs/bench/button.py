@@ -1,7 +1,7 @@
 """What a user feels of a write: the time from a button press on one node to the lamp on another."""
 
-from raftnow.tools.demo.world import CLICK_MS, AppWorld, LiveNode
-from raftnow.tools.sim.board.apps import STEP_MS
+from raftnow.tools.sim.board.app_node import CLICK_MS, AppNode
+from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.timing import FAST_FLASH_MHZ, FLASH_MHZ
 from rigs.bench.cluster import BenchCluster, spread
 
@@ -30,13 +30,17 @@ async def main(cluster):
 """
 
 
-class _TimedNode(LiveNode):
+class _TimedNode(AppNode, Observer):
     """A node whose app shares its processor: as on a board, it runs after each step."""
 
     switched_us = 0  # when the app last changed an output
 
-    def boot(self, now_us):
-        super().boot(now_us)
+    def give_app_a_turn(self):
+        self.wake()
+
+    def boot(self):
+        super().boot()
+        self.world.observers.append(self)
         replica = self.running.replica
         propose = replica.propose
 
@@ -46,38 +50,22 @@ class _TimedNode(LiveNode):
 
         replica.propose = call_and_propose
 
-    def step(self, now_us):
-        deadline_ms = super().step(now_us)
-        self.run_app(self.driver)
+    def step(self):
+        deadline_ms = super().step()
+        self.platform.step({"lamps": _APP})
         return deadline_ms
 
-    def set_output(self, message: dict) -> None:
-        self._charge("return")
-        self.switched_us = self.time_us
-        super().set_output(message)
+    def output_changed(self, node) -> None:
+        if node is self:
+            self._charge("return")
+            self.switched_us = self.clock.time_us
 
     def _charge(self, kind: str) -> None:
         assert self.processor is not None
         self.processor.charge(kind, 1)
 
 
-class _Lamps(AppWorld):
-    def __init__(self, *arguments, **options):
-        super().__init__(print, *arguments, **options)
-        self.own_app = {"lamps": _APP}
-
-    def node_class(self, number):
-        return _TimedNode
-
-    def _run_apps(self, _=None):
-        self.at(self.now_us + 1000 * STEP_MS, self._run_apps, None)
-        for node in self.alive():
-            self._wake(node)
-
-
 class _LampCluster(BenchCluster):
-    world_class = _Lamps
-
     def press(self) -> float:
         """Click a follower's button, and return the ms until another follower's lamp switches."""
         world = self.world
@@ -100,7 +88,7 @@ def button_to_lamp(presses=60, nodes=5, speeds=(FLASH_MHZ, FAST_FLASH_MHZ)):
     """
     rows = []
     for flash_mhz in speeds:
-        cluster = _LampCluster(nodes, flash_mhz=flash_mhz)
+        cluster = _LampCluster(nodes, kind=_TimedNode, flash_mhz=flash_mhz)
         cluster.warm_up()
         times_ms = [cluster.press() for _ in range(presses)]
         rows.append({"nodes": nodes, "flash_mhz": flash_mhz} | spread("lamp", times_ms))

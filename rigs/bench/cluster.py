@@ -15,6 +15,7 @@ from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.raft.settings import Settings
 from raftnow.tools.rates import MBITS, airtime_us
+from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.timing import FLASH_MHZ, MHZ, Timing
 from raftnow.tools.sim.world import World
 
@@ -35,10 +36,10 @@ class BenchCluster:
         voters: How many nodes vote. By default all, or as many as `raftnow flash` chooses if there
             are more nodes than can vote.
         flash_mhz: The clock of the nodes' flash.
+        kind: The class of the nodes.
+        observers: Further observers of the world.
         settings: Settings for the nodes' config.
     """
-
-    world_class = World
 
     def __init__(
         self,
@@ -49,11 +50,15 @@ class BenchCluster:
         slow=(),
         voters: int | None = None,
         flash_mhz: int = FLASH_MHZ,
+        kind: type[SimulatedNode] = SimulatedNode,
+        observers=(),
         **settings,
     ):
-        self.world = world = self.world_class(
+        self.world = world = World(
             seed,
             nodes,
+            kind=kind,
+            observers=observers,
             boot_spread_ms=0,
             drift_ppm=0,
             settings=settings,
@@ -62,11 +67,11 @@ class BenchCluster:
         )
         world.air.use("radio")
         for node_id in slow:
-            world.nodes[node_id].rate = FAR
+            world.nodes[node_id].radio.rate = FAR
         self._place_nodes(nodes)
         if loss:
             world.lose(loss)
-        self.mbits = MBITS[world.nodes[1].rate]
+        self.mbits = MBITS[world.nodes[1].radio.rate]
         self._written = 0
         self.last_us = {}  # node id -> when it last passed a frame to the radio
         world.add_listener(self._on_overheard)

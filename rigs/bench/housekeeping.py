@@ -13,7 +13,7 @@ from raftnow.raft.message import APPEND, COMMITTED
 from raftnow.tools.app.packing import pack
 from rigs.bench.cluster import BenchCluster, spread
 from rigs.bench.viewer import POLL_US, Viewer
-from rigs.router_world import RouterWorld
+from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 _APP_BYTES = 8000
 _PUSH_MS = 300_000
@@ -95,23 +95,19 @@ def file_writes(times=64, nodes=5):
     return {"rows": rows}
 
 
-class _RouterCluster(BenchCluster):
-    world_class = RouterWorld
-    world: RouterWorld
-
-
 def router_off(minutes=60.0, nodes=3):
     """How often a node loses its lock in `minutes` without a router for the MQTT gateway. Every
     node holds a lock of its own, and has 8 tasks that read without a pause. An app is pushed at the
     start and every five minutes, and the locks are held through that.
     """
     with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
-        cluster = _RouterCluster(nodes)
+        wifi = Wifi()
+        cluster = BenchCluster(nodes, observers=[wifi], **GATEWAY_SETTINGS)
         world, pusher = cluster.world, _Pusher(cluster)
         ttl_ms = default_ttl_ms(world.nodes[1].raft.settings)
-        holders = [world.keep_own_lock(node_id, ttl_ms) for node_id in world.nodes]
-        cluster.wait(lambda: world.has_gateway() and all(holder.token for holder in holders))
-        world.set_router(0)
+        holders = [keep_own_lock(world, node_id, ttl_ms) for node_id in world.nodes]
+        cluster.wait(lambda: wifi.has_gateway() and all(holder.token for holder in holders))
+        wifi.set_router(0)
         terms, reads = len(world.checks.leaders), [0]
 
         def read(node) -> None:
@@ -132,7 +128,7 @@ def router_off(minutes=60.0, nodes=3):
     row = {
         "minutes": minutes,
         "nodes": nodes,
-        "scans": sum(node.router.tries for node in world.nodes.values()),
+        "scans": wifi.scans(),
         "reads": reads[0],
         "locks_lost": world.checks.counts["locks lost"],
         "elections": len(world.checks.leaders) - terms,

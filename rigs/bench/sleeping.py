@@ -4,7 +4,7 @@ from itertools import pairwise
 
 from raftnow.raft.message import APPEND
 from raftnow.raft.wire import TYPE_AT
-from raftnow.tools.demo.world import AppWorld
+from raftnow.tools.sim.board.app_node import AppNode, Output
 from rigs.bench.cluster import BenchCluster
 
 SLEEPS = (5, 750, 5000)
@@ -24,37 +24,27 @@ async def main(cluster):
 """
 
 
-class _Sleepers(AppWorld):
-    def __init__(self, *arguments, **options):
-        self.lines: list[str] = []
-        super().__init__(lambda node_id, text: self.lines.append(text), *arguments, **options)
-
-
-class _SleepingCluster(BenchCluster):
-    world_class = _Sleepers
-    world: _Sleepers
-
-
 def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
     """Return one row of `sleeping_apps`."""
-    cluster = _SleepingCluster(nodes)
+    output = Output()
+    cluster = BenchCluster(nodes, kind=AppNode, observers=[output])
     world = cluster.world
     world.own_app = {"app": (APP % sleep_ms).encode()}
-    cluster.wait(lambda: world.lines.count("enters") == nodes)
+    cluster.wait(lambda: sum(text == "enters" for _, text in output.lines) == nodes)
     terms, beats_us = len(world.checks.leaders), []
     world.add_listener(lambda frame: frame[TYPE_AT] == APPEND and beats_us.append(world.now_us))
     world.run(1000 * seconds)
-    slept_ms = [int(line.split()[1]) for line in world.lines if line.startswith("slept")]
+    lines = [text for _, text in output.lines]
+    slept_ms = [int(line.split()[1]) for line in lines if line.startswith("slept")]
     row = {
         "sleep_ms": sleep_ms,
         "seconds": seconds,
         "elections": len(world.checks.leaders) - terms,
-        "locks_lost": world.lines.count("leaves"),
+        "locks_lost": lines.count("leaves"),
         "longest_gap": round(max(b - a for a, b in pairwise(beats_us)) / 1000),
         "most_late": max(slept_ms) - sleep_ms,
     }
-    for node in world.nodes.values():
-        node.platform.power_off()
+    world.close()
     return row
 
 

@@ -23,7 +23,8 @@ from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.sim import probes, timing
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR
-from raftnow.tools.sim.node import RXBUF_BYTES, RXBUF_OVERHEAD, SimulatedNode
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.radio import RXBUF_BYTES, RXBUF_OVERHEAD
 from rigs.chip import functions
 from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 
@@ -118,7 +119,7 @@ class MeasuredChip(OfficialInterpreter):
         node.initialize_journal(RingStorage(journal))
         self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * timing.SECTORS)
         self.put(_MAC, node.mac)
-        self.put(_CONFIG, json.dumps(node.world.config_of(node.id)).encode().ljust(1024))
+        self.put(_CONFIG, json.dumps(node.first_settings).encode().ljust(1024))
         self.put(_ERASED, ERASED)
 
     def sources(self) -> dict[str, bytes]:

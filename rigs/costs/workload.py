@@ -3,13 +3,13 @@
 Its peers are simulated, and take no time.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterator
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import NODES_MAX
-from raftnow.tools.demo.world import Unchecked
-from raftnow.tools.sim.world import OUTSIDER, World
+from raftnow.tools.sim.environment import OUTSIDER
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.world import World
 from rigs.chip.measured import Finished, MeasuredChip
 
 CHIP = 1  # the id of the measured node
@@ -20,16 +20,16 @@ _LIMIT_US = 30_000_000
 Script = Iterator[Callable[[], object]]  # yields the conditions that it waits for
 
 
-class _NoChecks(Unchecked):
-    answers = deque(maxlen=0)
+class _Absent(SimulatedNode):
+    """The place of the measured node in the world."""
+
+    def power_on(self) -> None:
+        pass
 
 
-class Peers(World):
-    checks_class = _NoChecks  # they would miss the measured node's votes and log
-
-    def _boot(self, node):
-        if node.id != CHIP:
-            super()._boot(node)
+def peers(nodes: int, **options) -> World:
+    """Return a world in which the node CHIP stays off. Checks would miss its votes and its log."""
+    return World(1, nodes, own_kinds={CHIP: _Absent}, is_checked=False, boot_spread_ms=0, **options)
 
 
 class Workload:
@@ -49,8 +49,8 @@ class Workload:
         world.add_listener(self._to_chip)
         self.chip.boot()
 
-    def _new_world(self) -> Peers:
-        return Peers(1, _NODES, boot_spread_ms=0)
+    def _new_world(self) -> World:
+        return peers(_NODES)
 
     def _new_chip(self, mhz: int) -> MeasuredChip:
         node = self._world.nodes[CHIP]

@@ -79,7 +79,7 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
     _start_qt()
     demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml")
     if app is None:
-        demo.world.run_example(FIRST)
+        demo.live.run_example(FIRST)
     with demo:
         with Link.to(demo.cluster) as link:
             window = Window(link, "raftnow demo", look, offers_examples=True)

@@ -24,7 +24,8 @@ are checked, in addition to those of every run:
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from itertools import count
 from random import Random
@@ -46,11 +47,13 @@ from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import message as codes
 from raftnow.tools.sim.board.apps import Loop
-from raftnow.tools.sim.checks.histories import history_of
-from raftnow.tools.sim.checks.holders import TTLS_MS, Holder
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Write, check
-from raftnow.tools.sim.faults import LIVENESS_MS, demand, settle
+from raftnow.tools.sim.faults import RandomFaults
+from raftnow.tools.sim.histories import history_of, recorded
+from raftnow.tools.sim.holders import TTLS_MS, Holder
+from raftnow.tools.sim.liveness import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 from rigs.fuzz.time_runs import TimeChecker
 
@@ -81,13 +84,13 @@ class _ApiApp:
     """The tasks that call the API during one boot of `node`."""
 
     def __init__(self, node: "_ApiNode") -> None:
-        self._node, self._world = node, node.world
+        self._node, self._world, self._run = node, node.world, node.run
         self._name, self._boot = "app %d" % node.id, (node.id, node.boots)
         self._random = Random("%d/api %d %d" % (node.world.seed, *self._boot))
         self._loop = Loop(lambda: node.world.now_us / 1_000_000)
         self._waiting: dict[tuple, dict] = {}  # (key, prefix) of a waiting watcher -> what it knows
         self._checked: dict[tuple, int] = {}  # (key, prefix) -> the revision of its last check
-        self.cluster = Cluster(node.world.recorded(node))
+        self.cluster = Cluster(recorded(node.world, node))
         self._watchers = [(_FIRST, "", 0), (None, _PREFIX, 0), (None, "", 0.3)]
         self._callers = [self._loop.create_task(self._call_at_random()) for _ in range(2)]
         self._tasks = self._callers + [
@@ -108,7 +111,7 @@ class _ApiApp:
         if not self._loop.is_due(self._world.now_us):
             self._check_watchers()
             return False
-        self._node.wake_up(self._world.now_us)
+        self._node.clock.begin_work(self._world.now_us)
         self._loop.run_forever()
         for task in self._tasks:
             if task.done() and not task.cancelled():
@@ -131,28 +134,28 @@ class _ApiApp:
 
     async def _call_at_random(self) -> None:
         random = self._random
-        while self._world.are_apps_calling:
+        while self._run.are_apps_calling:
             timeout_s = random.choice((None, None, None, random.uniform(0.01, 0.3)))
             with contextlib.suppress(Unavailable, Indeterminate, Rejected, TimeoutError):
                 await asyncio.wait_for(self._one_call(), timeout_s)
-            await asyncio.sleep(random.expovariate(1 / self._world.pause_s))
+            await asyncio.sleep(random.expovariate(1 / self._run.pause_s))
 
     async def _set_time_at_random(self) -> None:
-        world = self._world
+        world, run = self._world, self._run
         random = Random("%d/api time %d %d" % (world.seed, *self._boot))
         while True:
             await asyncio.sleep(random.expovariate(1 / _SET_TIME_S / len(world.nodes)))
-            if world.are_apps_calling:
-                await world.time_checker.set_time(self.cluster, random)
+            if run.are_apps_calling:
+                await run.time_checker.set_time(self.cluster, random)
 
     async def _one_call(self) -> None:
         cluster, random, write = self.cluster, self._random, self._write
-        key, number = random.choice(_KEYS), next(self._world.numbers)
+        key, number = random.choice(_KEYS), next(self._run.numbers)
         value = random.choice((number, number, number + 0.5, "%d" % number, b"%d" % number))
         match random.choice(("ticket", "add", "set", "delete", "cas", "update", "update", "items")):
             case "ticket":
                 ticket = await write(kvstore.add_command(_TICKET, 1), lambda: cluster.add(_TICKET))
-                self._world.tickets.append(ticket)
+                self._run.tickets.append(ticket)
             case "add":
                 command = kvstore.add_command(key, number)
                 await write(command, lambda: cluster.add(key, number), has_sum=True)
@@ -179,13 +182,13 @@ class _ApiApp:
 
     async def _write(self, command: bytes, call: Callable[[], Awaitable], has_sum=False) -> Any:
         """Return `await call()`, and record it as a request for `command`."""
-        world = self._world
-        at = len(world.writes)
-        world.writes.append(Write(client=self._name, command=command, called_us=world.now_us))
+        world, run = self._world, self._run
+        at = len(run.writes)
+        run.writes.append(Write(client=self._name, command=command, called_us=world.now_us))
 
         def returned(code: int, value: int | None = None) -> None:
             facts: dict = {"returned_us": world.now_us, "code": code, "value": value}
-            world.writes[at] = replace(world.writes[at], index=None, **facts)
+            run.writes[at] = replace(run.writes[at], index=None, **facts)
 
         try:
             result = await call()
@@ -278,7 +281,7 @@ class _ApiHolder:
         async with cluster.lock(_LOCK, ttl=ttl_ms / 1000) as lock:
             self._check_entry(lock.token)
             self.token = lock.token
-            self.node.call(self._write_while_held(cluster, lock))
+            self.node.start_task(self._write_while_held(cluster, lock))
             try:
                 await asyncio.Event().wait()
             finally:
@@ -307,7 +310,8 @@ class _ApiHolder:
         if token <= highest:
             raise world.violation("api lock", "token %d follows token %d" % (token, highest))
         for other in world.holders:
-            if other.token and world.real_us() - other.node.turned_us <= 1000 * MARGIN_MS:
+            assert isinstance(other.node, _ApiNode)
+            if other.token and world.real_us - other.node.turned_us <= 1000 * MARGIN_MS:
                 facts = "node %d enters while node %d is inside" % (self.node.id, other.node.id)
                 raise world.violation("api lock", facts)
 
@@ -318,10 +322,11 @@ class _ApiNode(SimulatedNode):
     Attributes:
         reads: What its apps have read, in order of time.
         holder: The part of its apps that competes for the lock, if they have one.
-        turned_us: When its app could last run, on `ApiWorld.real_us`.
+        turned_us: When its app could last run, on `World.real_us`.
     """
 
-    world: "ApiWorld"
+    world: World
+    run: "ApiRun"
 
     def __init__(self, *arguments) -> None:
         super().__init__(*arguments)
@@ -331,8 +336,8 @@ class _ApiNode(SimulatedNode):
         self.turned_us = 0
         self._stepped_us = 0
 
-    def boot(self, now_us: int) -> None:
-        super().boot(now_us)
+    def boot(self) -> None:
+        super().boot()
         self.app = _ApiApp(self)
         self._sample: tuple | None = None  # (base term, local time, cluster time)
         if self.running.persistence.lost is not None:
@@ -343,27 +348,30 @@ class _ApiNode(SimulatedNode):
         old = [read for read in old if read.returned_us < self._stepped_us - _FRESH_US]
         self.reads += [replace(read, boot=(self.id, self.boots)) for read in old[-1:]]
 
-    def step(self, now_us: int) -> int:
-        deadline_ms = super().step(now_us)
-        self._stepped_us = now_us
+    def step(self) -> int:
+        deadline_ms = super().step()
+        self._stepped_us = self.world.now_us
         if self.raft.role == codes.LEADER:
-            self.world.leaders.add(self.id)
+            self.run.leaders.add(self.id)
         return deadline_ms
 
-    def power_off(self) -> None:
+    def close(self) -> None:
         if self.app is not None:
             self.app.close()
         self.app = None
-        super().power_off()
+
+    def halt(self) -> None:
+        self.close()
+        super().halt()
 
     @property
     def cluster(self) -> Cluster:
         """The API as the app would find it now."""
         assert self.app is not None
-        self.wake_up(self.world.now_us)
+        self.clock.begin_work(self.world.now_us)
         return self.app.cluster
 
-    def call(self, coroutine: Coroutine) -> asyncio.Task:
+    def start_task(self, coroutine: Coroutine) -> asyncio.Task:
         """Run `coroutine` in the app. The task's result is its result, or the Error it raises."""
 
         async def caught() -> object:
@@ -379,7 +387,7 @@ class _ApiNode(SimulatedNode):
         """Check that the app's `leader` is a member that has led."""
         cluster = self.cluster
         leader = cluster.leader
-        if leader and not (leader.id in self.world.leaders and leader in cluster.nodes):
+        if leader and not (leader.id in self.run.leaders and leader in cluster.nodes):
             raise self.world.violation("api nodes", "node %d names %r leader" % (self.id, leader))
 
     def cluster_ms(self) -> int:
@@ -389,7 +397,7 @@ class _ApiNode(SimulatedNode):
         before, self._sample = self._sample, (base_term, self.clock_ms(), now_ms)
         if before is not None:
             step_ms, passed_ms = difference(now_ms, before[2]), self.clock_ms() - before[1]
-            may_jump = not before[0] or base_term < before[0] or self.world.clocks_differ
+            may_jump = not before[0] or base_term < before[0] or self.run.clocks_differ
             has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
             if -_JUMP_MS < step_ms < 0 or has_jumped and not may_jump:
                 facts = "the clock of node %d steps by %d ms in %d ms" % (
@@ -401,8 +409,8 @@ class _ApiNode(SimulatedNode):
         return now_ms
 
 
-class ApiWorld(World):
-    """A checked world with an _ApiApp on each node, and the last phase of its run.
+class ApiRun(Observer[_ApiNode]):
+    """A world with an _ApiApp on each node, and its last phase. It takes the options of World.
 
     Attributes:
         are_apps_calling: False once the apps are to begin no more calls.
@@ -411,12 +419,9 @@ class ApiWorld(World):
         writes: The writes of all apps.
         tickets: What `add(_TICKET)` has returned.
         leaders: The ids of the nodes that have led.
-        clocks_differ: True once local clocks may have moved apart by a second.
         time_checker: The check of the time of day.
     """
 
-    nodes: dict[int, _ApiNode]
-    holders: list[_ApiHolder]
     expired = ()  # this phase is too short for the long timers
 
     def __init__(self, seed: int, **options) -> None:
@@ -425,103 +430,105 @@ class ApiWorld(World):
         self.numbers = count(1)
         self.writes: list[Write] = []
         self.tickets: list[int] = []
-        self.clocks_differ = False
-        self.time_checker = TimeChecker(self)
         self.leaders: set[int] = set()
         self._fenced = None  # the value of _FENCED at the last turn
         options["settings"] = options["settings"] | {"ephemeral_s": _EPHEMERAL_S}
-        super().__init__(seed, **options)
+        self.world = World(seed, kind=_ApiNode, observers=[self], **options)
+        self.time_checker = TimeChecker(self.world)
         self._turn()
 
-    def node_class(self, number: int) -> type[_ApiNode]:
-        return _ApiNode
+    def added(self, node: _ApiNode) -> None:
+        node.run = self
 
-    def lock(self, node_id: int) -> None:
-        node = self.nodes[node_id]
-        node.holder = _ApiHolder(node)
-        self.holders.append(node.holder)
-        if node.alive:
-            node.call(node.holder.run(node.cluster))
-
-    def real_us(self) -> int:
-        """Return the time including what `skip` has left out."""
-        return self.now_us + self.skipped_us
-
-    def skip(self, ms: float) -> None:
-        self.clocks_differ = True  # they drift meanwhile
-        super().skip(ms)
-
-    def _shift_clock(self, node: SimulatedNode, ms: float) -> None:
-        self.clocks_differ = True
+    def clock_jumped(self, ms: float) -> None:
         self.time_checker.jumped_s += abs(ms) / 1000
-        super()._shift_clock(node, ms)
+
+    @property
+    def clocks_differ(self) -> bool:
+        """True once local clocks may have moved apart by a second: by a jump, or by drift."""
+        return bool(self.time_checker.jumped_s or self.world.skipped_us)
+
+    def start_holder(self, world: World, node_id: int) -> None:
+        """Let the apps of a node compete for the lock."""
+        node = self.world.nodes[node_id]
+        node.holder = _ApiHolder(node)
+        world.holders.append(node.holder)
+        if node.alive:
+            node.start_task(node.holder.run(node.cluster))
 
     def _turn(self, _=None) -> None:
-        self.at(self.now_us + _TURN_US, self._turn, None)
+        self.world.at(self.world.now_us + _TURN_US, self._turn, None)
         self._check_fence()
-        for node in self.nodes.values():
-            if node.app is not None and node.busy_until_us <= self.now_us:
-                if self.now_us % _SAMPLE_US == 0:
+        for node in self.world.nodes.values():
+            if node.app is not None and node.busy_until_us <= self.world.now_us:
+                if self.world.now_us % _SAMPLE_US == 0:
                     node.cluster_ms()
                     node.check_leader()
                     self.time_checker.check(node, node.cluster)
-                node.turned_us = self.real_us()
+                node.turned_us = self.world.real_us
                 if node.app.turn():
-                    self._wake(node)
+                    node.wake()
 
     def _check_fence(self) -> None:
         """Check the writes since the last turn. No task has entered the lock meanwhile."""
-        before, self._fenced = self._fenced, self.checks.store.get(_FENCED)
-        if self._fenced != before and int(self._fenced or 0) < self.checks.token:
-            facts = "token %s writes after token %d has entered" % (self._fenced, self.checks.token)
-            raise self.violation("api fence", facts)
+        before, self._fenced = self._fenced, self.world.checks.store.get(_FENCED)
+        if self._fenced != before and int(self._fenced or 0) < self.world.checks.token:
+            facts = "token %s writes after token %d has entered" % (
+                self._fenced,
+                self.world.checks.token,
+            )
+            raise self.world.violation("api fence", facts)
 
     def play(self) -> None:
         """Let the apps finish in a repaired cluster, and check what they saw. Raises Violation."""
         self.pause_s = 0.01  # under faults, few calls succeed, and fewer overlap
-        self.run(_CONTENTION_MS // len(self.nodes))
+        self.world.run(_CONTENTION_MS // len(self.world.nodes))
         self.are_apps_calling = False
         self.time_checker.note_kept()
         self._cut_off_a_node()
-        self.run(_CLOCK_SETTLES_MS)
-        settle(self)
+        self.world.run(_CLOCK_SETTLES_MS)
+        settle(self.world)
 
         def is_finished() -> bool:
-            apps = [node.app for node in self.nodes.values()]
-            return all(app and app.is_finished() for app in apps) and self.checks.all_equal()
+            apps = [node.app for node in self.world.nodes.values()]
+            return all(app and app.is_finished() for app in apps) and self.world.checks.all_equal()
 
-        demand(self, is_finished, "the result of each call, and the last value of each watcher")
+        demand(
+            self.world, is_finished, "the result of each call, and the last value of each watcher"
+        )
         self._check_clocks()
         self._check_time_of_day()
         if len(set(self.tickets)) < len(self.tickets):
-            raise self.violation("api tickets", "add has returned %s" % sorted(self.tickets))
+            raise self.world.violation("api tickets", "add has returned %s" % sorted(self.tickets))
         self._check_history()
 
     def _cut_off_a_node(self) -> None:
         """Cut off one node, often the leader, in one of two situations that faults rarely reach."""
         self._await_view([], LIVENESS_MS)
-        voters = [node.id for node in self.nodes[1].cluster.nodes if node.voter]
-        spare = [node for node in self.nodes.values() if len(voters) > 2 or node.id not in voters]
+        voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
+        spare = [
+            node for node in self.world.nodes.values() if len(voters) > 2 or node.id not in voters
+        ]
         if not spare:
             return  # the others would lose their quorum too
-        leaders = [node for node in spare if node.id == self.leader()]
-        alone = self.random.choice(self.random.choice((spare, leaders or spare)))
-        rest = [node for node in self.nodes.values() if node is not alone]
-        self.random.choice((self._cut_off_an_owner, self._cut_off_a_holder))(alone, rest)
+        leaders = [node for node in spare if node.id == self.world.leader()]
+        alone = self.world.random.choice(self.world.random.choice((spare, leaders or spare)))
+        rest = [node for node in self.world.nodes.values() if node is not alone]
+        self.world.random.choice((self._cut_off_an_owner, self._cut_off_a_holder))(alone, rest)
 
     def _cut_off_a_holder(self, alone: _ApiNode, rest: list[_ApiNode]) -> None:
         """Bring a lock holder back just after the next has entered, with a write still pending."""
         holders, tasks = [_ApiHolder(alone), _ApiHolder(rest[0])], []
-        self.holders += holders
+        self.world.holders += holders
         for holder in holders:
             holder.keeps_running = False
-            task = holder.node.call(holder.hold(holder.node.cluster, min(TTLS_MS)))
+            task = holder.node.start_task(holder.hold(holder.node.cluster, min(TTLS_MS)))
             tasks.append(task)
-            demand(self, lambda h=holder, t=task: h.token or t.done(), "a lock holder")
+            demand(self.world, lambda h=holder, t=task: h.token or t.done(), "a lock holder")
             if holder.node is alone:
-                self.partition([[alone.id], [node.id for node in rest]])
-        self.heal()
-        self.run(500)
+                self.world.partition([[alone.id], [node.id for node in rest]])
+        self.world.heal()
+        self.world.run(500)
         for task in tasks:
             task.cancel()
 
@@ -529,29 +536,33 @@ class ApiWorld(World):
         """Check what all apps see while a node with an ephemeral key is away, and afterwards."""
         has_key = self._result(alone, alone.cluster.set(_EPHEMERAL, 1, ephemeral=True)) is None
         if has_key:  # otherwise the store is full
-            self.run(1200 * _EPHEMERAL_S)
+            self.world.run(1200 * _EPHEMERAL_S)
             if type(self._result(rest[0], rest[0].cluster.delete(_EPHEMERAL))) is not Rejected:
-                raise self.violation("api ephemeral", "the key has expired, or is not protected")
-        self.partition([[alone.id], [node.id for node in rest]])
-        cut_ms = self.now_ms
-        self.run(_QUORUM_MS)
+                raise self.world.violation(
+                    "api ephemeral", "the key has expired, or is not protected"
+                )
+        self.world.partition([[alone.id], [node.id for node in rest]])
+        cut_ms = self.world.now_ms
+        self.world.run(_QUORUM_MS)
         if alone.cluster.has_quorum or alone.cluster.leader:
-            raise self.violation("api nodes", "node %d is alone, but has a quorum" % alone.id)
+            raise self.world.violation("api nodes", "node %d is alone, but has a quorum" % alone.id)
         self._await_view([alone], _ONLINE_MS - _QUORUM_MS)
         # A new leader restarts the TTL.
-        left_ms = cut_ms + _ELECTION_MS + 1000 * _EPHEMERAL_S - self.now_ms
-        if not self.run_until_true(lambda: self.checks.store.get(_EPHEMERAL) is None, left_ms):
-            raise self.violation("api ephemeral", "the key of an unreachable node stays")
-        self.heal()
-        demand(self, lambda: alone.cluster.has_quorum, "a quorum for node %d" % alone.id)
+        left_ms = cut_ms + _ELECTION_MS + 1000 * _EPHEMERAL_S - self.world.now_ms
+        if not self.world.run_until_true(
+            lambda: self.world.checks.store.get(_EPHEMERAL) is None, left_ms
+        ):
+            raise self.world.violation("api ephemeral", "the key of an unreachable node stays")
+        self.world.heal()
+        demand(self.world, lambda: alone.cluster.has_quorum, "a quorum for node %d" % alone.id)
         self._await_view([], _ONLINE_MS)
         if self._result(alone, alone.cluster.get(_EPHEMERAL)) == 1:
-            raise self.violation("api ephemeral", "the key has come back with its node")
+            raise self.world.violation("api ephemeral", "the key has come back with its node")
 
     def _result(self, node: _ApiNode, call: Coroutine) -> object:
         """Return the result of a `call` by the app of `node`, or the Error that it raises."""
-        task = node.call(call)
-        demand(self, task.done, "the result of a call")
+        task = node.start_task(call)
+        demand(self.world, task.done, "the result of a call")
         return task.result()
 
     def _await_view(self, alone: list[_ApiNode], limit_ms: int) -> None:
@@ -559,59 +570,62 @@ class ApiWorld(World):
 
         Followers may take LIVENESS_MS longer, because the leader's reports can collide.
         """
-        rest = {node.id for node in self.nodes.values() if node not in alone}
-        end_ms = self.now_ms + limit_ms
+        rest = {node.id for node in self.world.nodes.values() if node not in alone}
+        end_ms = self.world.now_ms + limit_ms
         while True:
             wrong = {}
-            for node in self.nodes.values():
+            for node in self.world.nodes.values():
                 cluster = node.cluster
                 online = {each.id for each in (cluster.node, *cluster.nodes) if each.online}
                 view = cluster.has_quorum, cluster.leader and cluster.leader.id, online
                 if view != (
-                    (False, None, {node.id}) if node in alone else (True, self.leader(), rest)
+                    (False, None, {node.id}) if node in alone else (True, self.world.leader(), rest)
                 ):
                     wrong[node.id] = view
             if not wrong:
                 return
-            is_follower = [node_id in rest - {self.leader()} for node_id in wrong]
-            if self.now_ms >= end_ms + (LIVENESS_MS if all(is_follower) else 0):
+            is_follower = [node_id in rest - {self.world.leader()} for node_id in wrong]
+            if self.world.now_ms >= end_ms + (LIVENESS_MS if all(is_follower) else 0):
                 facts = "%s are connected, but (has_quorum, leader, online) are %s" % (rest, wrong)
-                raise self.violation("api nodes", facts)
-            self.run(100)
+                raise self.world.violation("api nodes", facts)
+            self.world.run(100)
 
     def _check_clocks(self) -> None:
-        free = [node for node in self.nodes.values() if node.busy_until_us <= self.now_us]
+        free = [
+            node for node in self.world.nodes.values() if node.busy_until_us <= self.world.now_us
+        ]
         times = {node.id: node.cluster_ms() for node in free}
         if any(difference(a, b) > _CLOCK_ERROR_MS for a in times.values() for b in times.values()):
-            raise self.violation("api clock", "the clocks of the nodes differ: %s" % times)
+            raise self.world.violation("api clock", "the clocks of the nodes differ: %s" % times)
 
     def _check_time_of_day(self) -> None:
         def has_spread() -> bool:
-            is_free = all(node.busy_until_us <= self.now_us for node in nodes)
+            is_free = all(node.busy_until_us <= self.world.now_us for node in nodes)
             return is_free and self.time_checker.has_spread([node.cluster for node in nodes])
 
-        nodes = list(self.nodes.values())
-        if not self.run_until_true(has_spread, _SPREAD_MS):
+        nodes = list(self.world.nodes.values())
+        if not self.world.run_until_true(has_spread, _SPREAD_MS):
             times = {node.id: node.cluster.time() for node in nodes}
-            raise self.violation("api time", "the most recent setting has not spread: %s" % times)
+            raise self.world.violation(
+                "api time", "the most recent setting has not spread: %s" % times
+            )
 
     def _check_history(self) -> None:
         """Check the history in which the apps' calls replace what their nodes made of them."""
-        history = history_of(self)
+        history = history_of(self.world)
         commands = {write.command for write in self.writes}
         history.writes = [w for w in history.writes if w.command not in commands] + self.writes
-        history.reads = [read for node in self.nodes.values() for read in node.reads]
+        history.reads = [read for node in self.world.nodes.values() for read in node.reads]
         try:
             check(history)
         except NotLinearizable as error:
-            raise self.violation("api history", str(error)) from None
+            raise self.world.violation("api history", str(error)) from None
 
 
-@contextlib.contextmanager
-def last_phase(world: ApiWorld, faults_s: float) -> Iterator[ApiWorld]:
-    """Enclose a run, and end the tasks of its apps afterwards."""
-    try:
-        yield world
-    finally:
-        for node in world.nodes.values():
-            node.power_off()
+def new_faults(world: World, seconds: float, only: str) -> RandomFaults:
+    """Schedule the usual faults, with the apps as lock holders."""
+    return RandomFaults(world, seconds, only, start_holder=world.find(ApiRun).start_holder)
+
+
+def last_phase(world: World, faults_s: float) -> AbstractContextManager[ApiRun]:
+    return nullcontext(world.find(ApiRun))

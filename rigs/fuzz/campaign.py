@@ -5,15 +5,17 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from random import Random
 
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.raft.membership import VOTERS_MAX
-from raftnow.tools.sim.checks.histories import check_linearizability
-from raftnow.tools.sim.checks.invariants import Violation
-from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults, settle
-from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.environment import Violation
+from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults
+from raftnow.tools.sim.histories import check_linearizability
+from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.recorder import Recorder, Transcript
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
 from rigs.fuzz.profiles import PROFILES, profile_of
@@ -68,7 +70,7 @@ def prepare(
         seed: Determines the run.
         nodes: The cluster size, or 0 to derive it from the seed.
         seconds: The duration of the fault phase, in virtual time.
-        transcript: A list to which all actions are appended (see World).
+        transcript: A list to which all actions are appended (see Transcript).
         only: Restricts the kinds of faults (see RandomFaults).
         profile: A key of PROFILES, or "" to derive it from the seed.
     """
@@ -79,7 +81,8 @@ def prepare(
     values = (seed, profile, options["nodes"], seconds, only and " ONLY=" + only)
     replay = "make sim SEED=%d PROFILE=%s NODES=%d SECONDS=%g%s" % values
     world = PROFILES[profile].new_world(seed, **options, replay=replay)
-    world.transcript = transcript
+    if transcript is not None:
+        Transcript(world, transcript)
     return world, PROFILES[profile].new_faults(world, seconds, only)
 
 
@@ -141,7 +144,7 @@ def run(
     """
     profile = choose_profile(seed, seconds, only, profile)
     world, faults = prepare(seed, nodes, seconds, only=only, profile=profile)
-    with PROFILES[profile].last_phase(world, seconds) as last_phase:
+    with closing(world), PROFILES[profile].last_phase(world, seconds) as last_phase:
         return _play(world, faults, last_phase, seconds, record) | {"profile": profile}
 
 

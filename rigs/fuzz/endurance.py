@@ -16,7 +16,9 @@ from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
 from raftnow.raft.message import COMMITTED, VOTER
-from raftnow.tools.sim.faults import demand, flood, jump_clock, settle
+from raftnow.tools.sim.attacker import flood
+from raftnow.tools.sim.faults import jump_clock
+from raftnow.tools.sim.liveness import demand, settle
 from raftnow.tools.sim.workload import Workload
 
 SHORT_S = 20

@@ -21,8 +21,8 @@ from typing import Any
 from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.api.errors import Error, LockLost, StoreFull
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.faults import demand, settle
-from rigs.fuzz.api_runs import ApiWorld
+from raftnow.tools.sim.liveness import demand, settle
+from rigs.fuzz.api_runs import ApiRun
 
 _GUIDE = ROOT / "docs" / "how-to" / "count-events.md"
 _TTLS_S = {"t1": 1, "t2": 2.5, "t6": 6}  # by key
@@ -40,8 +40,8 @@ def recipe() -> dict[str, Any]:
     return names
 
 
-class ExpiryWorld(ApiWorld):
-    """An ApiWorld whose apps have some more tasks."""
+class ExpiryRun(ApiRun):
+    """An ApiRun whose apps have some more tasks."""
 
     def __init__(self, seed: int, **options) -> None:
         self._draws = Random("%d/expiry" % seed)
@@ -52,12 +52,12 @@ class ExpiryWorld(ApiWorld):
         super().__init__(seed, **options)
 
     def _turn(self, _=None) -> None:
-        for node in self.nodes.values():
-            is_free = node.app is not None and node.busy_until_us <= self.now_us
+        for node in self.world.nodes.values():
+            is_free = node.app is not None and node.busy_until_us <= self.world.now_us
             if is_free and self._boots.get(node.id) != node.boots:
                 self._boots[node.id] = node.boots
                 for task in (self._write, self._read, self._try_lock, self._count):
-                    node.call(task(node.cluster))
+                    node.start_task(task(node.cluster))
         super()._turn()
 
     # While the faults happen.
@@ -67,7 +67,7 @@ class ExpiryWorld(ApiWorld):
         key = keys[cluster.node.id % len(keys)]
         while self.are_apps_calling:
             ttl, value = _TTLS_S[key], next(self.numbers)
-            called = self.now_us, self.real_us()
+            called = self.world.now_us, self.world.real_us
             with contextlib.suppress(Error):
                 match self._draws.choice(("set", "set", "add", "cas", "update")):
                     case "set":
@@ -90,15 +90,15 @@ class ExpiryWorld(ApiWorld):
             with contextlib.suppress(Error):
                 found = dict(await cluster.items("t"))
                 for key, (called_us, real_us) in written.items():
-                    age_s = (self.real_us() - real_us) / 1e6
-                    has_good_clocks = called_us > self.checks.clocks_wrong_until_us
+                    age_s = (self.world.real_us - real_us) / 1e6
+                    has_good_clocks = called_us > self.world.checks.clocks_wrong_until_us
                     if key not in found and age_s < _TTLS_S[key] and has_good_clocks:
                         facts = "%s is gone %.3f s after a write" % (key, age_s)
-                        raise self.violation("api expiry", facts)
-            await asyncio.sleep(self._draws.uniform(0, 0.1 * len(self.nodes)))
+                        raise self.world.violation("api expiry", facts)
+            await asyncio.sleep(self._draws.uniform(0, 0.1 * len(self.world.nodes)))
 
     async def _try_lock(self, cluster: Cluster) -> None:
-        node = self.nodes[cluster.node.id]
+        node = self.world.nodes[cluster.node.id]
 
         async def attempt(timeout: float, entered: asyncio.Event) -> None:
             began_ms = node.clock_ms()
@@ -108,7 +108,7 @@ class ExpiryWorld(ApiWorld):
                     await asyncio.sleep(0.5)
             except TimeoutError:
                 if node.clock_ms() - began_ms < 1000 * timeout:
-                    raise self.violation("api timeout", "a wait ends early") from None
+                    raise self.world.violation("api timeout", "a wait ends early") from None
             except LockLost:
                 pass
 
@@ -122,9 +122,9 @@ class ExpiryWorld(ApiWorld):
                 for _ in range(3):
                     await asyncio.sleep(0.03)
                 if is_overdue and not task.done() and not entered.is_set():
-                    raise self.violation("api timeout", "a wait of %s s goes on" % timeout)
+                    raise self.world.violation("api timeout", "a wait of %s s goes on" % timeout)
             task.result()
-            await asyncio.sleep(self._draws.uniform(0, len(self.nodes)))
+            await asyncio.sleep(self._draws.uniform(0, len(self.world.nodes)))
 
     async def _count(self, cluster: Cluster) -> None:
         retry, count_event = self._recipe["retry"], self._recipe["count_event"]
@@ -137,23 +137,23 @@ class ExpiryWorld(ApiWorld):
                 before, count = count, await retry(cluster.get, key, 0)
                 if count - before not in allowed:
                     facts = "one event takes %s from %d to %d" % (key, before, count)
-                    raise self.violation("api events", facts)
+                    raise self.world.violation("api events", facts)
                 allowed = (1,)
-            await asyncio.sleep(self._draws.choice((0, 0, 0.5 * len(self.nodes))))
+            await asyncio.sleep(self._draws.choice((0, 0, 0.5 * len(self.world.nodes))))
 
     # Afterwards.
 
     def play(self) -> None:
         """Also check what holds only without faults. Raises Violation."""
         super().play()
-        self.run(1000 * max(_TTLS_S.values()))  # until the tasks have ended
+        self.world.run(1000 * max(_TTLS_S.values()))  # until the tasks have ended
         self._check_lock()
         self._check_expiry()
         self._check_event_in_an_outage()
-        settle(self)
+        settle(self.world)
 
     def _on_any_node(self, call) -> Any:
-        node = self.nodes[self._draws.choice(list(self.nodes))]
+        node = self.world.nodes[self._draws.choice(list(self.world.nodes))]
         return self._result(node, call(node.cluster))
 
     def _check_lock(self) -> None:
@@ -170,14 +170,14 @@ class ExpiryWorld(ApiWorld):
                     inside.set()
                     await asyncio.Event().wait()
 
-        inside, node = asyncio.Event(), self.nodes[self._draws.choice(list(self.nodes))]
-        task = node.call(hold(node.cluster))
-        demand(self, lambda: inside.is_set() or task.done(), "the result of trying a lock")
+        inside, node = asyncio.Event(), self.world.nodes[self._draws.choice(list(self.world.nodes))]
+        task = node.start_task(hold(node.cluster))
+        demand(self.world, lambda: inside.is_set() or task.done(), "the result of trying a lock")
         holder = self._on_any_node(lambda cluster: cluster.holder(_LOCK))
         seen = inside.is_set(), holder and holder.id, self._on_any_node(is_free)
         if seen != (True, node.id, False):
             facts = "node %d tries a free lock; (entered, holder, free) are %s" % (node.id, seen)
-            raise self.violation("api timeout", facts)
+            raise self.world.violation("api timeout", facts)
         task.cancel()
 
     def _check_expiry(self) -> None:
@@ -185,21 +185,29 @@ class ExpiryWorld(ApiWorld):
             return self._on_any_node(lambda cluster: cluster.get(key)) is None
 
         for key in _TTLS_S:
-            demand(self, lambda key=key: self.checks.store.get(key) is None, "the end of " + key)
+            demand(
+                self.world,
+                lambda key=key: self.world.checks.store.get(key) is None,
+                "the end of " + key,
+            )
         self._on_any_node(lambda cluster: cluster.set("t1", 1, ttl=1))
         is_permanent = self._on_any_node(lambda cluster: cluster.set("t1", 1)) is None
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
-        self.run(1030 * _LAST_TTL_S + 1000)
+        self.world.run(1030 * _LAST_TTL_S + 1000)
         if not is_gone("t2") or is_permanent and is_gone("t1"):
-            raise self.violation("api expiry", "a key with a TTL stays, or one without is gone")
+            raise self.world.violation(
+                "api expiry", "a key with a TTL stays, or one without is gone"
+            )
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
         for _ in range(3000 * _LAST_TTL_S // _ELECTION_MS):
-            voters = [node.id for node in self.nodes[1].cluster.nodes if node.voter]
-            self.transfer(self._draws.choice([v for v in voters if v != self.leader()] or voters))
-            self.run(_ELECTION_MS)
-            if self.checks.store.get("t2") is None:
+            voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
+            self.world.transfer(
+                self._draws.choice([v for v in voters if v != self.world.leader()] or voters)
+            )
+            self.world.run(_ELECTION_MS)
+            if self.world.checks.store.get("t2") is None:
                 return
-        raise self.violation("api expiry", "frequent elections keep a key alive")
+        raise self.world.violation("api expiry", "frequent elections keep a key alive")
 
     def _check_event_in_an_outage(self) -> None:
         """Cut a sender off between its read and its write, for longer than random faults do.
@@ -207,16 +215,18 @@ class ExpiryWorld(ApiWorld):
         If it only stops hearing, the write is committed, but the result does not arrive.
         """
         node, is_heard = (
-            self.nodes[self._draws.choice(list(self.nodes))],
+            self.world.nodes[self._draws.choice(list(self.world.nodes))],
             self._draws.random() < 0.5,
         )
         cluster, key, calls = node.cluster, "n%d" % node.id, []
 
         async def write(method: Any, *arguments: Any) -> Any:
             if not calls:
-                for other in sorted(self.nodes.keys() - {node.id}):
-                    (self.cut if is_heard else self.cut_link)(other, node.id)
-                self.at(self.now_us + 1_200_000 * _CALL_S, lambda _: self.heal(), None)
+                for other in sorted(self.world.nodes.keys() - {node.id}):
+                    (self.world.cut if is_heard else self.world.cut_link)(other, node.id)
+                self.world.at(
+                    self.world.now_us + 1_200_000 * _CALL_S, lambda _: self.world.heal(), None
+                )
             calls.append(arguments)
             return await method(*arguments)
 
@@ -226,8 +236,10 @@ class ExpiryWorld(ApiWorld):
             await self._recipe["count_event"](SimpleNamespace(get=cluster.get, **writes), key)
             return await self._recipe["retry"](cluster.get, key, 0) - before
 
-        task = node.call(increase())
-        self.run(1200 * _CALL_S)
-        demand(self, task.done, "the end of count_event")
+        task = node.start_task(increase())
+        self.world.run(1200 * _CALL_S)
+        demand(self.world, task.done, "the end of count_event")
         if task.result() != 1 and not isinstance(task.result(), StoreFull):
-            raise self.violation("api events", "an event in an outage counts %s" % task.result())
+            raise self.world.violation(
+                "api events", "an event in an outage counts %s" % task.result()
+            )

@@ -7,14 +7,16 @@ crash, most often the holder. Only the pins are checked:
                  on when it starts: a board can take longer to boot than a lease lasts.
 """
 
-import contextlib
-from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext
 from random import Random
 
 from raftnow.tools.app.packing import pack
-from raftnow.tools.demo.world import AppWorld
-from raftnow.tools.sim.checks.holders import TTLS_MS
-from raftnow.tools.sim.faults import AssumedFaults, RandomFaults, demand, settle
+from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.sim.faults import AssumedFaults, RandomFaults
+from raftnow.tools.sim.holders import TTLS_MS
+from raftnow.tools.sim.liveness import demand, settle
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World
 from rigs import lock_apps
 
 ONE_OUTPUT = "one output"
@@ -29,40 +31,45 @@ _STAYING = ("bare except", "bare except in a child", "slow finally", "blocking f
 _STAYING += ("sleeping finally", "sleeps in a bare except", "another task sleeps")
 
 
-class OutputWorld(AppWorld):
-    """A checked world whose apps compete for one lock, and the last phase of its run."""
+class OutputRun(Observer[AppNode]):
+    """Apps that compete for one lock, and the last phase of their run. It takes World's options."""
 
     expired = ()  # this phase is too short for the long timers
 
     def __init__(self, seed: int, **options) -> None:
         self._draws = Random("%d/outputs" % seed)
-        super().__init__(self._on_console, seed, **options)
-        self.own_app = {"app": self._random_app()}
+        self.world = World(seed, kind=AppNode, observers=[self], **options)
+        self.world.own_app = {"app": self._random_app()}
 
     def on(self) -> list[int]:
         """Return the nodes whose output is on, whether or not their firmware runs."""
-        outputs = {node.id: node.outputs.get(lock_apps.OUTPUT, {}) for node in self.nodes.values()}
-        return [node_id for node_id, output in outputs.items() if output.get("level")]
+        return [
+            node.id for node in self.world.nodes.values() if node.output_level(lock_apps.OUTPUT)
+        ]
 
-    def outputs_changed(self) -> None:
+    def output_changed(self, node: AppNode) -> None:
         on = self.on()
-        self.checks.counts["locks"] += len(on) == 1
+        self.world.checks.counts["locks"] += len(on) == 1
         if len(on) > 1:
-            self.at(self.now_us, self._report, "the outputs of nodes %s are on" % on)
+            self.world.at(self.world.now_us, self._report, "the outputs of nodes %s are on" % on)
 
-    def _on_console(self, node_id: int, text: str) -> None:
+    def printed(self, node: AppNode, text: str) -> None:
         if text == lock_apps.LEFT_ON:
-            self.at(self.now_us, self._report, "the output of node %d was left on" % node_id)
+            self.world.at(
+                self.world.now_us, self._report, "the output of node %d was left on" % node.id
+            )
 
     def _report(self, facts: str) -> None:
         """Raise the violation, outside the app: that could catch it."""
-        raise self.violation(ONE_OUTPUT, facts)
+        raise self.world.violation(ONE_OUTPUT, facts)
 
     def disturb_for(self, seconds: float) -> None:
         """Push random apps, and trouble the holder, during the next `seconds`."""
         for action, mean_s in ((self._push_random_app, _APP_S), (self._trouble_holder, _TROUBLE_S)):
             for _ in range(int(seconds / mean_s)):
-                self.at(self.now_us + int(1e6 * self._draws.uniform(0, seconds)), action, None)
+                self.world.at(
+                    self.world.now_us + int(1e6 * self._draws.uniform(0, seconds)), action, None
+                )
 
     def play(self) -> None:
         """Trouble a few more holders, and require one once the app is careful. Raises Violation.
@@ -71,21 +78,23 @@ class OutputWorld(AppWorld):
         """
         for _ in range(_CALM_APPS):
             self._push_random_app(None)
-            self.run(_STARTS_MS)
+            self.world.run(_STARTS_MS)
             self._trouble_holder(None)
-            self.run(_CUT_OFF_MS)
-        demand(self, lambda: len(self.alive()) == len(self.nodes), "every node is up")
+            self.world.run(_CUT_OFF_MS)
+        demand(
+            self.world, lambda: len(self.world.alive()) == len(self.world.nodes), "every node is up"
+        )
         self._push(lock_apps.source("careful").encode() + b"# the last\n")
-        self.run(_CUT_OFF_MS)
-        demand(self, self.on, "an output that is on")
-        settle(self)
+        self.world.run(_CUT_OFF_MS)
+        demand(self.world, self.on, "an output that is on")
+        settle(self.world)
 
     def _random_app(self) -> bytes:
         name = self._draws.choice(self._draws.choice((_STAYING, list(lock_apps.BODIES))))
         return lock_apps.source(name, self._draws.choice(TTLS_MS) / 1000).encode()
 
     def _push(self, source: bytes) -> None:
-        self.push(pack("app.py", {"app": source}).bundle)
+        self.world.push(pack("app.py", {"app": source}).bundle)
 
     def _push_random_app(self, _) -> None:
         self._push(self._random_app())
@@ -93,25 +102,24 @@ class OutputWorld(AppWorld):
     def _trouble_holder(self, _) -> None:
         """Cut the holder off, let its firmware restart or crash, or both."""
         for holder in self.on():
-            ending = self._draws.choice((None, None, self.reset, self.reset_after_crash))
-            if ending is None or self._draws.random() < 0.5:
-                self.partition([[holder], [other for other in self.nodes if other != holder]])
-                self.at(self.now_us + 1000 * _CUT_OFF_MS, lambda _: self.heal(), None)
-            if ending is not None and self.nodes[holder].alive:
-                ending(holder, "at random")
+            is_crash = self._draws.choice((None, None, False, True))
+            if is_crash is None or self._draws.random() < 0.5:
+                self.world.partition(
+                    [[holder], [other for other in self.world.nodes if other != holder]]
+                )
+                self.world.at(
+                    self.world.now_us + 1000 * _CUT_OFF_MS, lambda _: self.world.heal(), None
+                )
+            if is_crash is not None and self.world.nodes[holder].alive:
+                self.world.nodes[holder].reset("at random", is_crash)
 
 
-def new_faults(world: OutputWorld, seconds: float, only: str) -> RandomFaults:
+def new_faults(world: World, seconds: float, only: str) -> RandomFaults:
     """Schedule the faults that a lock tolerates, unless `only` asks for others."""
     return RandomFaults(world, seconds, only) if only else AssumedFaults(world, seconds, 0)
 
 
-@contextlib.contextmanager
-def last_phase(world: OutputWorld, faults_s: float) -> Iterator[OutputWorld]:
+def last_phase(world: World, faults_s: float) -> AbstractContextManager[OutputRun]:
     """Enclose a run, and disturb its apps while the faults last."""
-    world.disturb_for(faults_s)
-    try:
-        yield world
-    finally:
-        for node in world.nodes.values():
-            node.platform.power_off()
+    world.find(OutputRun).disturb_for(faults_s)
+    return nullcontext(world.find(OutputRun))

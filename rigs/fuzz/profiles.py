@@ -51,12 +51,18 @@ class Profile:
     timers: tuple[str, ...] = ()
 
 
+def _world_of(run: Callable[..., Any]) -> Callable[..., World]:
+    """Return a factory of the world that a `run` creates and observes."""
+    return lambda seed, **options: run(seed, **options).world
+
+
 PROFILES = {
     "basic": Profile(25, "Only the faults. The nodes' work takes no time"),
     "expiry": Profile(
         3,
         "Like `api`, with keys that expire, lock timeouts and events",
-        new_world=expiry_runs.ExpiryWorld,
+        new_world=_world_of(expiry_runs.ExpiryRun),
+        new_faults=api_runs.new_faults,
         sizes=(3, 5, 3),
         last_phase=api_runs.last_phase,
     ),
@@ -77,13 +83,14 @@ PROFILES = {
     "api": Profile(
         6,
         "An app on every node calls the public API",
-        new_world=api_runs.ApiWorld,
+        new_world=_world_of(api_runs.ApiRun),
+        new_faults=api_runs.new_faults,
         last_phase=api_runs.last_phase,
     ),
     "apps": Profile(
         4,
         "Apps and settings are pushed, and the MQTT gateway suffers outages",
-        new_world=app_runs.FuzzedWorld,
+        new_world=_world_of(app_runs.AppRun),
         sizes=tuple(nodes for nodes, _ in app_runs.PLANS),
         last_phase=app_runs.last_phase,
         timers=app_runs.TIMERS,
@@ -91,7 +98,7 @@ PROFILES = {
     "outputs": Profile(
         4,
         "Careful and careless apps switch an output inside a lock",
-        new_world=output_runs.OutputWorld,
+        new_world=_world_of(output_runs.OutputRun),
         new_faults=output_runs.new_faults,
         sizes=(3, 5, 3),
         has_small_limits=False,  # the store must have space for the lock
@@ -100,7 +107,7 @@ PROFILES = {
     "router": Profile(
         2,
         "Like `timed`, but the router fails, and that may cost no lock. Up to 20 nodes",
-        new_world=router_runs.FaultyRouterWorld,
+        new_world=router_runs.new_world,
         new_faults=router_runs.RouterFaults,
         sizes=router_runs.SIZES,
         has_small_limits=False,

@@ -3,7 +3,7 @@
 Apart from the router, at most one node at a time has a fault, and in half of the runs none. So the
 firmware's own housekeeping is all that can keep the cluster from serving:
 
-    lock retention   See tools.sim.checks.holders.require_lock_retention.
+    lock retention   See tools.sim.holders.require_lock_retention.
     housekeeping     While no node has a fault, the leader stays, and so does each ephemeral key.
     liveness         In the end, the router is found, even if every node holds a lock.
 """
@@ -15,10 +15,13 @@ from random import Random
 
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.tools.sim.checks.holders import TTLS_MS, Holder
-from raftnow.tools.sim.faults import demand, settle
+from raftnow.tools.sim.histories import recorded
+from raftnow.tools.sim.holders import TTLS_MS, Holder
+from raftnow.tools.sim.liveness import demand, settle
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World
 from rigs.fuzz.healthy_runs import HealthyRun
-from rigs.router_world import RouterWorld
+from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 HOUSEKEEPING = "housekeeping"
 SIZES = (3, 5, 3, 4, 3, 7, 3, 12, 3, 5, 3, 4, 3, 5, 3, 20, 3)  # the cost is quadratic in the size
@@ -34,7 +37,7 @@ _TTL_PER_HOLDER_MS = 300  # and it cannot serve 50 renewals per second
 _SEARCH_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s
 
 
-class RouterFaults(HealthyRun):
+class RouterFaults(HealthyRun, Observer):
     """The faults of one run, and its last phase. The arguments are those of RandomFaults.
 
     Raises:
@@ -42,9 +45,8 @@ class RouterFaults(HealthyRun):
     """
 
     expired = ()  # the profile "apps" covers the gateway's timers
-    _world: "FaultyRouterWorld"
 
-    def __init__(self, world: "FaultyRouterWorld", seconds: float, only: str = "") -> None:
+    def __init__(self, world: World, seconds: float, only: str = "") -> None:
         random = Random("%d/router" % world.seed)
         super().__init__(world, seconds, random)
         self._writes = 0
@@ -53,14 +55,15 @@ class RouterFaults(HealthyRun):
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))
         self._restrict(only, _KINDS)
         self._node_faults = [kind for kind in self.kinds if kind in _KINDS[2:]]
-        world.faults = self
+        self._wifi = world.find(Wifi)
+        world.observers.append(self)
 
     def _begin(self) -> None:
         world, random = self._world, self._random
         for node in random.sample(world.alive(), _CONTENDERS):
             world.holders.append(Holder(world, node, self._ttls_ms(_TTL_PER_MEMBER_MS)))
             command = set_command("sensor %d" % node.id, 1)
-            world.recorded(node).propose(node.leases.as_ephemeral(command), lambda *result: None)
+            recorded(world, node).propose(node.leases.as_ephemeral(command), lambda *result: None)
         if "own_locks" in self.kinds:
             self._lock_all()
         if "writes" in self.kinds:
@@ -76,12 +79,12 @@ class RouterFaults(HealthyRun):
 
     def _lock_all(self) -> list[Holder]:
         world, ttls_ms = self._world, self._ttls_ms(_TTL_PER_HOLDER_MS)
-        return [world.keep_own_lock(each, self._random.choice(ttls_ms)) for each in world.nodes]
+        return [keep_own_lock(world, each, self._random.choice(ttls_ms)) for each in world.nodes]
 
     def _change_router(self) -> None:
-        broker, random = self._world.broker, self._random
+        broker, random = self._wifi.broker, self._random
         channels = (0, 0, broker.channel, random.randint(1, CHANNELS))
-        self._world.set_router(random.choice(channels))
+        self._wifi.set_router(random.choice(channels))
         self._later(1000 * random.uniform(*_ROUTER_S), self._change_router)
 
     def _write(self, mean_ms: float) -> None:
@@ -120,19 +123,19 @@ class RouterFaults(HealthyRun):
         world = self._world
         holders = self._lock_all()
         demand(world, lambda: all(holder.token for holder in holders), "a lock on every node")
-        world.set_router(self._random.randint(1, CHANNELS))
-        demand(world, world.has_gateway, "a gateway", _SEARCH_MS)
+        self._wifi.set_router(self._random.randint(1, CHANNELS))
+        demand(world, self._wifi.has_gateway, "a gateway", _SEARCH_MS)
         settle(world)
 
 
-class FaultyRouterWorld(RouterWorld):
-    """The world of a run, which knows its `faults`."""
-
-    faults: RouterFaults
+def new_world(seed: int, **options) -> World:
+    """Return a world with a router. The arguments are those of World."""
+    options["settings"] = GATEWAY_SETTINGS | options["settings"]
+    return World(seed, observers=[Wifi()], **options)
 
 
 @contextlib.contextmanager
-def last_phase(world: FaultyRouterWorld, faults_s: float) -> Iterator[RouterFaults]:
+def last_phase(world: World, faults_s: float) -> Iterator[RouterFaults]:
     """Enclose a run."""
     with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
-        yield world.faults
+        yield world.find(RouterFaults)

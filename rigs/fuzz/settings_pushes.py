@@ -10,7 +10,7 @@ from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS
 from raftnow.firmware.services.rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TURN_MS
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.node_settings import bundle_of
-from raftnow.tools.sim.faults import LIVENESS_MS, demand
+from raftnow.tools.sim.liveness import LIVENESS_MS, demand
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
 

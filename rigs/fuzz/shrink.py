@@ -1,6 +1,6 @@
 """Reduce a failing fuzz run to a short scenario.
 
-The run is first transcribed as scenario commands (`World.transcript`). Then ever smaller groups of
+The run is first transcribed as scenario commands (`Transcript`). Then ever smaller groups of
 commands are removed, as long as the same invariant is still violated (ddmin; Zeller and
 Hildebrandt, 2002). Timeouts, loss and delay depend on the seed and on all earlier frames, so each
 attempt tries several seeds.
@@ -10,9 +10,9 @@ import textwrap
 import time
 from functools import partial
 
-from raftnow.tools.sim.checks.histories import LINEARIZABILITY, check_linearizability
-from raftnow.tools.sim.faults import settle
 from raftnow.tools.sim.forms import CommandError, milliseconds
+from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
+from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 from rigs.fuzz import campaign

@@ -103,7 +103,7 @@ class TimeChecker:
         return age_s * self._world.drift_ppm / 1e6 + self.jumped_s - setting.jumped_s
 
     def _now_s(self) -> float:
-        return (self._world.now_us + self._world.skipped_us) / 1e6
+        return self._world.real_us / 1e6
 
     def _boots(self) -> int:
         return sum(node.boots for node in self._world.nodes.values())

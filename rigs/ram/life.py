@@ -26,12 +26,13 @@ from raftnow.raft.wire import SRC_AT, TYPE_AT
 from raftnow.tools.app import packing
 from raftnow.tools.boards import provision
 from raftnow.tools.image import firmware
-from raftnow.tools.sim.node import RXBUF_BYTES
+from raftnow.tools.sim.radio import RXBUF_BYTES
 from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.world import World
 from rigs import libraries
 from rigs.chip.interpreter import ProgramError
 from rigs.chip.measured import Finished
-from rigs.costs.workload import CHIP, Peers, Script, Workload
+from rigs.costs.workload import CHIP, Script, Workload, peers
 from rigs.ram.board import EmulatedBoard
 
 APP = pathlib.Path(__file__).with_name("app.py")
@@ -161,13 +162,11 @@ class _Life(Workload):
         self._sent_types = set()  # of the board's frames
         super().__init__(MHZ, on_progress)
 
-    def _new_world(self) -> Peers:
+    def _new_world(self) -> World:
         case = self._case
         own: dict = {"app_wifi": True} if case.app_wifi else {}
-        world = self._world = Peers(
-            1,
+        world = self._world = peers(
             case.nodes,
-            boot_spread_ms=0,
             settings={"gateway_nodes": [CHIP]} if case.is_gateway else {},
             voters=_VOTERS,
             own_settings={CHIP: own | {"gateway": _GATEWAY} if case.is_gateway else own},

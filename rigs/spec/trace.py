@@ -188,14 +188,14 @@ def _wrapped(function, hook):
 
 
 def _play(run: str) -> None:
-    from raftnow.tools.sim import faults
+    from raftnow.tools.sim.liveness import settle
     from rigs import scenarios
     from rigs.fuzz import campaign
 
     if run.isdigit():
         world, _ = campaign.prepare(int(run), _NODES, _FAULTS_S)
         world.run_until(_FAULTS_S * 1000)
-        faults.settle(world)
+        settle(world)
     else:
         scenarios.named(run).played()
 

@@ -1,6 +1,5 @@
 """What passes on a simulated node runs on a board: the same snippets run on both."""
 
-import io
 import warnings
 from unittest import mock
 
@@ -91,7 +90,7 @@ def test_table_is_that_of_the_official_images():
 
 
 def test_fakes_have_no_function_class_or_method_that_boards_lack():
-    chip = FakeChip(bytes(6), Circuit(), io.BytesIO(), lambda: 0, lambda ms, call: None)
+    chip = FakeChip(bytes(6), Circuit(), lambda: 0, lambda ms, call: None)
     load, found = Modules(chip, {}, print).load, set()
     for name in (file.stem for file in FAKES.glob("[!_]*.py")):
         module = load(name)

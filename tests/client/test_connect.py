@@ -250,7 +250,7 @@ def test_script_reads_the_nodes_and_the_holder_of_a_lock(demo):
         demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
         demo.world.touch(2, lambda raft: None)
         await cluster.sleep(0.3)
-        demo.world.kill(3)
+        demo.world.nodes[3].kill()
         holder, nodes = await cluster.holder("pump"), await cluster.nodes()
         assert holder == nodes[1] and holder.online
         facts = [(node.id, node.name, node.voter, node.online) for node in nodes]

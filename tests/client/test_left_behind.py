@@ -11,7 +11,8 @@ from raftnow.host_ui import terminal
 from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.cli import main as cli
-from raftnow.tools.sim.world import OUTSIDER, mac_of
+from raftnow.tools.sim.environment import OUTSIDER
+from raftnow.tools.sim.node import mac_of
 from tests.support.demo_cluster import DemoCluster
 
 HOST = 0
@@ -39,24 +40,20 @@ LINKS = BEHIND | CURRENT
 @pytest.fixture
 def demo():
     with DemoCluster(nodes=3, relay=False) as one:
-        # The demo's own collector receives every frame, whatever the links.
-        world, receive = one.world, one.world.on_transmit
-        one.cuts = []
-        world.on_transmit = lambda node, frame: (node.id, HOST) in one.cuts or receive(node, frame)
         yield one
 
 
 def cut(demo, situation):
     """Cut the links of `situation`, and then set key 0 to 1."""
-    demo.cuts = LINKS[situation]
-    for link in demo.cuts:
+    demo.live.radio.unheard = {src for src, dst in LINKS[situation] if dst == HOST}
+    for link in LINKS[situation]:
         demo.world.air.cut(*(mac_of(end) if end else OUTSIDER for end in link))
     replica = demo.nodes[1].driver.replica
     demo.world.touch(1, lambda _: replica.propose(set_command(0, 1), lambda *_: None))
 
 
 def heal(demo):
-    demo.cuts = []
+    demo.live.radio.unheard.clear()
     demo.world.air.heal()
 
 

@@ -11,7 +11,8 @@ from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import LOGS
 from raftnow.host_ui.client import logs
 from raftnow.tools.cli import main as cli
-from raftnow.tools.demo.world import AppWorld
+from raftnow.tools.sim.board.app_node import AppNode, Output
+from raftnow.tools.sim.world import World
 from rigs.bench.viewer import POLL_US, Viewer
 from tests.support.demo_cluster import DemoCluster
 
@@ -55,14 +56,14 @@ class Follower(Viewer):
         self._world.at(self._world.now_us + POLL_US, self._follow, None)
 
 
-def followed(seed: int, nodes: int = 3) -> tuple[AppWorld, Follower, list[tuple[int, str]]]:
+def followed(seed: int, nodes: int = 3) -> tuple[World, Follower, list[tuple[int, str]]]:
     """Return a world with a leader, a host that follows it, and all that its nodes print."""
-    printed = []
-    world = AppWorld(lambda *line: printed.append(line), seed, nodes)
+    output = Output()
+    world = World(seed, nodes, kind=AppNode, observers=[output])
     assert world.run_until_true(world.leader, 5000)
     follower = Follower(world)
     world.run(2000)
-    return world, follower, printed
+    return world, follower, output.lines
 
 
 def texts_of(follower: Follower, node: int) -> list[str]:
@@ -84,7 +85,7 @@ def check_shown(shown: list[str], printed: list[str]) -> None:
     assert last == len(printed) - 1, "the newest line always arrives"
 
 
-def stop(world: AppWorld) -> None:
+def stop(world: World) -> None:
     """End the apps, and let the follower catch up."""
     world.own_app = {}
     world.lose(0)
@@ -119,7 +120,7 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
         world.lose(random.choice((0, 0.1, 0.4)))
         world.delay(random.choice((0, 50)))
         world.run(random.uniform(500, 2500))
-        world.kill(random.choice(list(world.nodes)), random.uniform(0.01, 0.4))
+        random.choice(list(world.nodes.values())).kill(random.uniform(0.01, 0.4))
     world.run(2000)
     stop(world)
     for node in world.nodes:
@@ -154,21 +155,21 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
 
 
 def test_restart_before_the_first_answer_is_marked():
-    world = AppWorld(lambda *line: None, 1, 3)
+    world = World(1, 3, kind=AppNode)
     world.run(2000)
     follower = Follower(world)
     assert world.run_until_true(lambda: 1 in follower.client.nodes, 3000)
-    world.kill(1, 0.1)
+    world.nodes[1].kill(0.1)
     world.run(3000)
     assert texts_of(follower, 1) == [logs.RESTARTED]
 
 
 def test_admission_of_a_node_is_not_marked_as_a_restart():
-    world = AppWorld(lambda *line: None, 1, 3)
+    world = World(1, 3, kind=AppNode)
     world.run(2000)
     world.wipe(3)
-    world.start(3)
-    world.kill(1, 2)  # without a leader, the host sees node 3 before it has an incarnation
+    world.nodes[3].start()
+    world.nodes[1].kill(2)  # without a leader, the host sees node 3 before it has an incarnation
     follower = Follower(world)
     world.run(6000)
     assert follower.client.nodes[3].boot[0] > 1 and texts_of(follower, 3) == []
@@ -177,9 +178,9 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
 def test_new_epoch_without_a_restart_repeats_no_line():
     world, follower, printed = followed(1)
     node = next(node for node in world.alive() if node.id != world.leader())
-    world.kill(node.id)
+    node.kill()
     node.epoch_left_ms = 6000
-    world.start(node.id)
+    node.start()
     world.run(2000)
     follower.lines.clear()
     world.own_app = {"app": (COUNTS % 0.5).encode()}
@@ -198,18 +199,18 @@ async def main(cluster):
         print("sleeps")
         machine.deepsleep(1000)
 """
-    printed = []
+    output = Output()
     options = {"voters": 3, "own_settings": {4: {"vote": False}}}
-    world = AppWorld(lambda *line: printed.append(line), 1, 4, **options)
+    world = World(1, 4, kind=AppNode, observers=[output], **options)
     follower = Follower(world)
     world.run(3000)
     world.own_app = {"app": source.encode()}
     assert world.run_until_true(lambda: world.nodes[4].boots == 7, 20_000)
-    assert texts_of(follower, 4).count("sleeps") == printed.count((4, "sleeps")) == 6
+    assert texts_of(follower, 4).count("sleeps") == output.lines.count((4, "sleeps")) == 6
 
 
 def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
-    world = AppWorld(lambda *line: None, 1, 1)
+    world = World(1, 1, kind=AppNode)
     world.run(2000)
     world.nodes[1].print("früh")
     world.run(10_000)
@@ -221,7 +222,7 @@ def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
 
 
 def test_follower_shows_the_crash_log_entry_of_a_restart_but_no_older_ones():
-    world = AppWorld(lambda *line: None, 1, 1)
+    world = World(1, 1, kind=AppNode)
     list(crashes.write(world.nodes[1].files, "long ago"))
     follower = Follower(world)
     world.run(3000)

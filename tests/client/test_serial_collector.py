@@ -6,7 +6,7 @@ from raftnow.collector.serial import ADDRESS_SIZE, wrap
 from raftnow.host_ui.client.bridge import BAUD
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.model.model import SILENT_MS
-from raftnow.tools.sim.node import RXBUF_OVERHEAD
+from raftnow.tools.sim.radio import RXBUF_OVERHEAD
 from raftnow.tools.sim.world import World
 from rigs.bench.cluster import BenchCluster
 from rigs.bench.viewer import POLL_US, Viewer

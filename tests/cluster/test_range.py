@@ -29,8 +29,7 @@ def test_status_and_radio_name_the_relay_node():
 
 def test_node_that_only_the_collector_cannot_receive_is_not_silent():
     with DemoCluster(nodes=3) as demo:
-        receive = demo.world.on_transmit
-        demo.world.on_transmit = lambda node, frame: node.id == 3 or receive(node, frame)
+        demo.live.radio.unheard.add(3)
         found = status.collect(demo.cluster, 1)
         (advice,) = radio.listen(demo.cluster, 2)["advice"]
     assert advice.startswith("node 3 works, but is out of the collector's range")
@@ -49,19 +48,18 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
             return SceneBuilder().show(watching.live.model, demo.world.now_ms).nodes
 
         shown(1)
-        receive = demo.world.on_transmit
-        demo.world.on_transmit = lambda node, frame: node.id == 3 or receive(node, frame)
-        demo.world.kill(4)
+        demo.live.radio.unheard.add(3)
+        demo.world.nodes[4].kill()
         nodes = shown(7)  # the first of three neighbour tables may predate the silence
         assert nodes[3].shape != GONE and nodes[3].word == "far from collector"
         assert nodes[4].shape == GONE
         demo.world.restart(4)
-        demo.world.kill(3)
+        demo.world.nodes[3].kill()
         assert shown(5)[3].shape == GONE
         demo.world.restart(3)
         assert shown(5)[3].shape != GONE
-        demo.world.kill(1)
-        demo.world.kill(3)
+        demo.world.nodes[1].kill()
+        demo.world.nodes[3].kill()
         assert shown(6)[3].shape == GONE, "there is no leader to confirm it"
 
 

@@ -15,7 +15,6 @@ from raftnow.host_ui.watch import watch_lines
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cluster import settings
 from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings
-from raftnow.tools.demo.world import LiveNode
 from tests.cli.test_commands import raftnow
 from tests.support.demo_cluster import DemoCluster
 
@@ -111,16 +110,20 @@ def test_events_call_a_node_by_its_name(garden):
         "app": b"import asyncio\nasync def main(cluster):\n    await asyncio.sleep(2)\n"
         b"    async with cluster.lock(cluster.node.name):\n        await asyncio.sleep(9)\n"
     }
-    garden.world.at(garden.world.now_us + 3_000_000, garden.world.kill, 1)
+    garden.world.at(garden.world.now_us + 3_000_000, garden.kill, 1)
     out = io.StringIO()
     watch_lines(garden.cluster, 6, out)
     assert 'shed acquires lock "shed"' in out.getvalue() and "node 2 acquires" in out.getvalue()
     assert "node 1" not in out.getvalue().split("shed acquires")[1]
 
 
-def test_failure_of_one_node_is_reported(garden, monkeypatch):
-    send = LiveNode.send
-    monkeypatch.setattr(LiveNode, "send", lambda n, view: n.config.txpower == 2 or send(n, view))
+def mute_at_the_lowest_power(garden):
+    for node in garden.nodes.values():
+        node.radio.is_mute = lambda node=node: node.config.txpower == 2
+
+
+def test_failure_of_one_node_is_reported(garden):
+    mute_at_the_lowest_power(garden)
     garden.edit(lambda cluster: setattr(cluster.boards[0], "txpower", 2))
     code, output = garden.push()
     assert code == 1 and "failed on shed, so the nodes went back" in output
@@ -137,17 +140,16 @@ def test_node_that_fails_after_the_trial_is_named_at_once(garden, monkeypatch):
         return merged(flashed, files, number) | ({"txpower": 99} if is_bad else {})
 
     monkeypatch.setattr(settings_files, "_merged", merged_badly)
-    monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.kill(3, 25))
+    monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: cluster.settings.update(led=4))
     code, output = garden.push()
     assert code == 1 and "failed on node 3, so only the others have them" in output
     assert world.now_ms < 60_000
 
 
-def test_single_node_keeps_new_settings_only_if_the_host_reaches_it(monkeypatch):
-    send = LiveNode.send
-    monkeypatch.setattr(LiveNode, "send", lambda n, view: n.config.txpower == 2 or send(n, view))
+def test_single_node_keeps_new_settings_only_if_the_host_reaches_it():
     with Garden(nodes=1, names=["shed"]) as garden:
+        mute_at_the_lowest_power(garden)
         for txpower, code in (8, 0), (2, 1):
             garden.edit(lambda cluster, dbm=txpower: cluster.settings.update(txpower=dbm))
             assert garden.push()[0] == code and garden.each("txpower") == [8]

@@ -39,7 +39,7 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
             other.wait_leader(WAIT_S)
         SimulationControl(link).run_at(0.5)
         link.run(lambda: False, 0.2)
-        assert demo.world.speed == 0.5
+        assert demo.live.speed == 0.5
 
 
 def test_cli_commands_reach_the_demo(demo):

@@ -5,7 +5,6 @@ import select
 import socket
 from contextlib import closing
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,7 +13,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.store_text import is_same
 from raftnow.raft.message import STALE
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings_at
+from raftnow.tools.demo.gateway import HostStream, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.mqtt import Mosquitto, MqttUser
 from tests.harness.waiting import REAL_WAIT_S, wait_until
@@ -24,7 +23,7 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
     """Windows does not have it."""
     monkeypatch.delattr(select, "poll")
     with socket.create_server(("127.0.0.1", 0)) as server:
-        stream = SimulatedRouter(SimpleNamespace(stream=None)).connect(*server.getsockname())
+        stream = HostStream(*server.getsockname())
         with server.accept()[0] as broker:
             wait_until(stream.is_open)
             assert stream.read() == b"" and stream.write(b"ping") == 4
@@ -48,7 +47,7 @@ def test_gateway_fails_over_when_the_active_one_loses_power(tmp_path):
             active = link.read(
                 link.wait_leader(REAL_WAIT_S), REAL_WAIT_S, STALE, GATEWAY_STATUS
             ).values[0]
-            demo.world.kill(active)
+            demo.world.nodes[active].kill()
             person.want("lamp", "ON")
             person.until(lambda: person.last("store/lamp") == "ON")
             assert "offline" not in person.told["online"]

@@ -8,17 +8,23 @@ from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
 from raftnow.host_ui.model.scene import caption_of
-from raftnow.tools.demo.world import STEP_MAX_MS, LiveWorld, random_ranges
+from raftnow.tools.demo.live import STEP_MAX_MS, LiveCluster, random_ranges
+from raftnow.tools.sim.board.app_node import Output
+from raftnow.tools.sim.collector_radio import CollectorRadio
 
 LEADER_MS = 3000
 GROWS = list, dict, set, deque, bytearray
 
 
+def live_cluster(nodes=3, seed=1, observers=()):
+    cluster = ClusterConfig.create("live", range(1, nodes + 1), faults=True)
+    return LiveCluster(cluster, seed, observers=observers)
+
+
 def lives(nodes=3, seed=1):
     """Return (a world, its output as a list of (node id, text))."""
-    output = []
-    cluster = ClusterConfig.create("live", range(1, nodes + 1), faults=True)
-    return LiveWorld(cluster, seed, lambda *line: output.append(line)), output
+    output = Output()
+    return live_cluster(nodes, seed, [output]).world, output.lines
 
 
 def order(seed, nodes=3):
@@ -38,7 +44,7 @@ def test_seed_determines_the_order_of_leaders(seed):
     world, _ = lives(seed=seed)
     assert world.run_until_true(world.leader, LEADER_MS) == first
     world.run(500)
-    world.kill(first)
+    world.nodes[first].kill()
     assert world.run_until_true(world.leader, LEADER_MS) == second
 
 
@@ -46,39 +52,40 @@ def test_collector_does_not_follow_a_node_that_visits_another_channel():
     world, _ = lives()
     world.run(LEADER_MS)
     visitor = world.nodes[world.leader() % 3 + 1]
-    visitor.tune(7)
-    world.kill(visitor.id)
+    visitor.radio.tune(7)
+    visitor.kill()
     leader = world.nodes[world.leader()]
-    world.send_from_outside(bytes(40))
+    world.find(CollectorRadio).send(bytes(40))
     world.run(10)
     assert sum(leader.running.transport.codec.drops.values()) == 1, "it has received the frame"
 
 
 def test_clock_follows_the_caller_without_catching_up_after_a_gap():
-    world, _ = lives()
+    live = live_cluster()
+    world = live.world
     for now_s in (100, 100.01, 100.02):
-        world.advance(now_s)
+        live.advance(now_s)
     assert world.now_ms == pytest.approx(20)
-    world.advance(500)  # the host was busy or suspended
+    live.advance(500)  # the host was busy or suspended
     assert world.now_ms == pytest.approx(20 + STEP_MAX_MS)
-    world.run_at(0.5)
-    world.advance(500.02)
+    live.run_at(0.5)
+    live.advance(500.02)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
-    world.run_at(0)
-    world.advance(500.04)
+    live.run_at(0)
+    live.advance(500.04)
     assert world.now_ms == pytest.approx(30 + STEP_MAX_MS)
 
 
 def test_node_restarts_after_a_timed_kill():
     world, _ = lives()
     world.run(300)
-    world.kill(3, 3)
+    world.nodes[3].kill(3)
     world.run(2900)
     assert not world.nodes[3].alive
     world.run(200)
     assert world.nodes[3].alive
-    world.kill(3, 1)
-    world.kill(3)
+    world.nodes[3].kill(1)
+    world.nodes[3].kill()
     world.run(3000)
     assert not world.nodes[3].alive, "the second kill overrides the first"
 
@@ -120,28 +127,30 @@ def held(world):
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_each_example_starts_in_place_of_the_first_one(name):
     world, output = lives()
-    world.run_example(FIRST)
+    live = world.find(LiveCluster)
+    live.run_example(FIRST)
     world.run(600)
-    world.run_example(name)
+    live.run_example(name)
     world.run(500)
-    assert world.example == name and not [text for _, text in output if "Error" in text]
+    assert live.example == name and not [text for _, text in output if "Error" in text]
     assert all((node.platform.chip is None) == (name == NO_APP) for node in world.nodes.values())
-    assert all(part["name"] for parts in world.parts().values() for part in parts)
+    assert all(part["name"] for parts in live.parts().values() for part in parts)
     for store in world.stores().values():
         assert EXAMPLES[name].values.items() <= store.items()
         assert ("lamp" in store, "0" in store) == (name == FIRST, name == NO_APP)
 
 
 def test_editing_the_running_example_keeps_the_store():
-    world, _ = lives()
-    world.run_example(FIRST, {"app": b"async def main(c):\n  return"})
+    live = live_cluster()
+    world = live.world
+    live.run_example(FIRST, {"app": b"async def main(c):\n  return"})
     assert world.run_until_true(lambda: "lamp" in world.stores().get(1, ()), LEADER_MS)
-    world.run_example(FIRST, {"app": b"async def main(c):\n  await c.set('kept', 1)"})
+    live.run_example(FIRST, {"app": b"async def main(c):\n  await c.set('kept', 1)"})
     assert world.run_until_true(lambda: "kept" in world.stores()[1], LEADER_MS)
-    world.run_example(FIRST, {"app": b"async def main(c):\n  pass"})
+    live.run_example(FIRST, {"app": b"async def main(c):\n  pass"})
     world.run(300)
     assert "kept" in world.stores()[1]
-    world.run_example(FIRST)
+    live.run_example(FIRST)
     assert world.run_until_true(lambda: world.stores()[1] == {"lamp": True}, LEADER_MS)
 
 
@@ -167,11 +176,12 @@ async def main(cluster):
 
 
 def test_parts_are_named_after_the_variables_of_the_app():
-    world, _ = lives()
+    live = live_cluster()
+    world = live.world
     world.own_app = {"app": NAMES_ITS_PARTS}
     world.run(500)
-    captions = [caption_of(part) for part in world.parts()[1]]
-    assert captions == ["button", "lamp", "heater", "fan", "pin 12", "knob"] and not world.example
+    captions = [caption_of(part) for part in live.parts()[1]]
+    assert captions == ["button", "lamp", "heater", "fan", "pin 12", "knob"] and not live.example
 
 
 def test_first_values_do_not_return_if_the_user_deletes_them_at_once():

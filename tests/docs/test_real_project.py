@@ -64,7 +64,7 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
     def fan_at(percent: int) -> int:
         east.set_input(slider, percent)
         time.sleep(6.5)
-        return fan.outputs[FAN]["level"]
+        return fan.output_level(FAN)
 
     with demo:
         run("set", "quiet_nights", "false")

@@ -10,12 +10,11 @@ from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app.packing import sources
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.main import app as cli
-from raftnow.tools.demo.gateway import gateway_settings
-from raftnow.tools.demo.world import AppWorld, LiveNode
+from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.board.hardware import attach
-from raftnow.tools.sim.world import CLUSTER
+from raftnow.tools.sim.world import CLUSTER, World
 from rigs import libraries
-from rigs.memory_broker import MemoryBroker, MemoryRouter
+from rigs.wifi import GATEWAY_SETTINGS, Wifi
 
 HARDWARE = ROOT / "examples" / "host" / "weather_hardware.py"
 BME280 = runpy.run_path(str(HARDWARE))["BME280"]
@@ -41,20 +40,9 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
 def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     page = (ROOT / "docs" / "how-to" / "home-assistant.md").read_text("utf-8")
     block = page.split("## A weather station")[1].split("```toml\n")[1].split("```")[0]
-    broker = MemoryBroker(lambda: world.now_ms)
-
-    class Node(LiveNode):
-        def new_router(self):
-            router = MemoryRouter(broker, lambda: self.world.now_ms)
-            router.channel = broker.channel = self.config.channel
-            return router
-
-    class World(AppWorld):
-        def node_class(self, number):
-            return Node
-
-    gateway = gateway_settings("10.0.0.5", 1883) | tomllib.loads(block)
-    world = World(print, 1, 2, settings={"gateway": gateway})
+    wifi = Wifi()
+    broker, gateway = wifi.broker, GATEWAY_SETTINGS["gateway"] | tomllib.loads(block)
+    world = World(1, 2, kind=AppNode, observers=[wifi], settings={"gateway": gateway})
     world.own_app = sources(libraries.example("weather", tmp_path))
     attach(HARDWARE, world.nodes.values())
     wanted = {"temperature%2Fnode1": "18.5", "humidity%2Fnode2": "54", "pressure%2Fnode2": "1013"}

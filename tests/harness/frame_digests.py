@@ -9,7 +9,7 @@ import time
 import pytest
 
 from raftnow.tools.sim.air import Air
-from raftnow.tools.sim.world import World
+from raftnow.tools.sim.environment import Environment
 
 
 def pytest_addoption(parser):
@@ -29,8 +29,7 @@ def frame_digest(request, monkeypatch):
 
         monkeypatch.setattr(kind, name, record_and_send)
 
-    record(World, "transmit", lambda world, node, frame: (world.now_us, frame))
-    record(World, "send_from_outside", lambda world, frame: (world.now_us, frame))
+    record(Environment, "transmit", lambda world, node_id, mac, frame: (world.now_us, frame))
     record(Air, "submit", lambda air, now_us, mac, *rest: (now_us, mac))  # also of virtual boards
     yield
     with open(request.config.getoption("frame_digests"), "a") as file:

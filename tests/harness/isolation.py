@@ -18,7 +18,7 @@ import hypothesis
 import pytest
 from hypothesis.internal.conjecture import providers
 
-from raftnow.tools.demo.world import AppWorld
+from raftnow.tools.sim.board.app_node import AppNode
 from rigs import clock
 from tests.harness.seeding import sitecustomize as seeding
 
@@ -91,7 +91,7 @@ def isolated_test(request):
     is_real = any(map(test.get_closest_marker, ("slow", "real_time")))
     threads = threading.enumerate()
     gc.freeze()  # from now on, the garbage collector sees only what this test creates
-    with _closing_worlds(), contextlib.nullcontext() if is_real else _without_real_time():
+    with _closing_nodes(), contextlib.nullcontext() if is_real else _without_real_time():
         yield
     test.funcargs.clear()  # the values of its fixtures are garbage too
     gc.collect()  # an unclosed object warns now, which pyproject.toml makes an error
@@ -114,16 +114,16 @@ def _is_open(one: object) -> bool:
 
 
 @contextlib.contextmanager
-def _closing_worlds() -> Iterator[None]:
-    """Close each AppWorld that is created in the block, at its end."""
-    create = AppWorld.__init__
+def _closing_nodes() -> Iterator[None]:
+    """Close each AppNode that is created in the block, at its end."""
+    create = AppNode.__init__
 
-    def create_and_remember(world, *arguments, **options):
-        create(world, *arguments, **options)
-        stack.callback(world.close)
+    def create_and_remember(node, *arguments, **options):
+        create(node, *arguments, **options)
+        stack.callback(node.close)
 
     with contextlib.ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(AppWorld, "__init__", create_and_remember)
+        patch.setattr(AppNode, "__init__", create_and_remember)
         yield
 
 

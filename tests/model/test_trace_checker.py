@@ -31,6 +31,7 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.cli.main import app
 from raftnow.tools.sim.checks import invariants
+from raftnow.tools.sim.observer import Observer
 from rigs.fuzz import campaign
 from tests.portable.network import make_message
 from tests.support.random_recording import CLUSTER, SECRET
@@ -263,10 +264,11 @@ def test_faults_alone_cause_no_alarm(seed, profile, until_ms):
     codec = Codec(cluster_hash(config.cluster), SecretRing(config.secret), 0, 0)
     checker = TraceChecker()
 
-    def overhear(frame):
-        checker.take(ReceivedFrame.by(codec, world.now_us // 1000, frame))
+    class Sniffer(Observer):
+        def transmitted(self, node_id, frame):
+            checker.take(ReceivedFrame.by(codec, world.now_us // 1000, frame))
 
-    world.on_frame = overhear
+    world.observers.append(Sniffer())
     world.run_until(until_ms)
     assert checker.frames > 100 and not checker.alarms
 

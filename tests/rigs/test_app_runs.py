@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.firmware.api import runner
 from raftnow.firmware.services.gateway import gateway
-from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign
 from rigs.fuzz.app_runs import PLANS, TIMERS

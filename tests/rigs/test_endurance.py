@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz.endurance import LONG_S, SHORT_S, TIMERS, Endurance
 

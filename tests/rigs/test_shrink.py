@@ -7,6 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raftnow.tools.cli import main as cli
+from raftnow.tools.sim.recorder import Transcript
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.scenario.scenario import Scenario, ScenarioError
 from rigs import __main__ as rigs
@@ -112,7 +113,8 @@ def test_a_transcript_can_be_played_as_a_scenario(seed):
     world.run_until(3000)
     runner = ScenarioRunner()
     run_line(runner, nodes_line({"seed": seed, **campaign.options_for_seed(seed)}))
-    again = runner.world.transcript = []
+    again = []
+    Transcript(runner.world, again)
     for at_us, line in actions:
         runner.world.run_until(at_us / 1000)
         run_line(runner, line)

@@ -340,5 +340,5 @@ def test_nodes_elect_a_leader_with_a_realistic_radio(rate):
     asked = [world.propose(world.leader(), set_command(0, 1))]
     world.run(2000)
     assert asked[0].code == COMMITTED and world.checks.all_equal()
-    rssi = [node.rssi for node in world.nodes.values()]
+    rssi = [node.radio.rssi for node in world.nodes.values()]
     assert len(set(rssi)) > 1 and all(-100 < level < 0 for level in rssi)

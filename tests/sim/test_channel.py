@@ -11,7 +11,8 @@ from raftnow.firmware.node.neighbours import Neighbours
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
-from raftnow.tools.sim.world import CLUSTER, OUTSIDER, SECRET_HEX, World
+from raftnow.tools.sim.environment import OUTSIDER
+from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 
 SECRET = bytes.fromhex(SECRET_HEX)
 
@@ -44,7 +45,7 @@ class FakeCollector:
         self.world.air.station(OUTSIDER, channel)
 
     def on_frame(self, frame):
-        if self.on and self.world.nodes[frame[4]].channel == self.channel:
+        if self.on and self.world.nodes[frame[4]].radio.channel == self.channel:
             self.finder.on_frame(frame, len(frame), self.now_ms())
 
     def tick(self, _):
@@ -57,7 +58,7 @@ class FakeCollector:
 
 
 def channels(world):
-    return {node.channel for node in world.alive()}
+    return {node.radio.channel for node in world.alive()}
 
 
 def led(seed, **settings):
@@ -106,7 +107,7 @@ def test_a_node_that_was_off_finds_the_others():
         move(world, 11)
         world.run(3000)
         world.restart(3)
-        assert world.nodes[3].channel == 1
+        assert world.nodes[3].radio.channel == 1
         assert all_on(world, 11, 8000) < 8000
         write(world)
 
@@ -166,7 +167,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
 
     def overhear(frame):
-        if world.nodes[frame[4]].channel == 1:
+        if world.nodes[frame[4]].radio.channel == 1:
             assert codec.decode(frame, len(frame), message) is None
             table.note(message, -50)
 
@@ -241,9 +242,9 @@ def test_channel_dwell_time_is_extended_only_once():
         world.crash(node_id)
     node = world.nodes[1]
     channels = node.channels
-    assert world.run_until_true(lambda: node.channel != channels.home, 10_000)
-    visited, since_ms = node.channel, world.now_ms
-    while node.channel == visited:
+    assert world.run_until_true(lambda: node.radio.channel != channels.home, 10_000)
+    visited, since_ms = node.radio.channel, world.now_ms
+    while node.radio.channel == visited:
         channels.extend_visit(node.driver.replica.now_ms())
         world.run(5)
     assert 90 <= world.now_ms - since_ms <= 160

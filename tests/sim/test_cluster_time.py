@@ -10,7 +10,7 @@ _ERROR_MS = 50
 
 
 def time_at(world, node_id):
-    world.nodes[node_id].wake_up(world.now_us)
+    world.nodes[node_id].clock.begin_work(world.now_us)
     return Cluster(world.nodes[node_id].running.replica).clock_ms()
 
 

@@ -11,21 +11,23 @@ from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.tools.build import ROOT
-from raftnow.tools.demo.world import AppWorld, Unchecked
+from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.sim.world import World
 
 FOUND_MS = 10_000
 PUMP_PIN = 5
 
 
-class UncheckedWorld(AppWorld):
-    checks_class = Unchecked  # they would report the damage at once
+def unchecked_world(seed: int, nodes: int, voters: int) -> World[AppNode]:
+    """The checks would report the damage at once."""
+    return World(seed, nodes, voters=voters, kind=AppNode, is_checked=False)
 
 
-def pumping(world: AppWorld) -> list[int]:
-    return [node.id for node in world.alive() if node.outputs.get(PUMP_PIN, {}).get("level")]
+def pumping(world: World[AppNode]) -> list[int]:
+    return [node.id for node in world.alive() if node.output_level(PUMP_PIN)]
 
 
-def diverged(world: AppWorld) -> list[int]:
+def diverged(world: World[AppNode]) -> list[int]:
     return [node.id for node in world.alive() if node.running.replica.is_diverged]
 
 
@@ -34,7 +36,7 @@ def diverged(world: AppWorld) -> list[int]:
 )
 def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     random = Random(seed)
-    world = UncheckedWorld(lambda node, text: None, seed, random.choice((3, 4, 6)), voters=5)
+    world = unchecked_world(seed, random.choice((3, 4, 6)), voters=5)
     world.own_app = {"pump": (ROOT / "examples" / "pump.py").read_bytes()}
     world.lose(random.choice((0, 0.1)))
     pause_us = round(10 ** random.uniform(4.3, 6.5))  # from 50 writes per second to hardly any
@@ -64,7 +66,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
 
 @pytest.mark.parametrize(("nodes", "voters"), [(2, 1), (2, 2), (3, 1), (3, 2), (4, 1)])
 def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, voters):
-    world = UncheckedWorld(lambda node, text: None, 1, nodes, voters=voters)
+    world = unchecked_world(1, nodes, voters=voters)
     victim = world.run_until_true(world.leader, FOUND_MS)
     world.run(4000)
     world.nodes[victim].running.state_machine.apply(set_command("damage", True))

@@ -5,7 +5,7 @@ import pytest
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.pacing import Pacing
 from raftnow.raft.message import COMMITTED
-from raftnow.tools.sim.checks.holders import Holder
+from raftnow.tools.sim.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
 
@@ -21,7 +21,7 @@ def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
 
     def begin(_):
         if world.now_ms < end_ms:
-            world._call(world.nodes[node_id], lambda driver: replica.read(done))
+            world.nodes[node_id].call(lambda driver: replica.read(done))
 
     for _ in range(tasks):
         begin(None)

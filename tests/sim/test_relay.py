@@ -125,13 +125,13 @@ def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
 def test_busy_leader_is_not_taken_for_a_distant_one():
     """The leader reads the acks of node 3 too late to accept them."""
     world = led_by(1, 5)
-    enqueue = world.nodes[1].enqueue_frame
+    enqueue = world.nodes[1].radio.enqueue_frame
 
     def enqueue_late(frame, rssi):
         delay_us = 400_000 if frame[4] == 3 else 0
         world.at(world.now_us + delay_us, lambda _: enqueue(frame, rssi), None)
 
-    world.nodes[1].enqueue_frame = enqueue_late
+    world.nodes[1].radio.enqueue_frame = enqueue_late
     world.run(8000)
     assert world.leader() == 1 and not any(frame[1] == RELAY_REQUEST for frame in world.sent)
 
@@ -172,8 +172,7 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
 def test_node_that_no_relay_can_help_backs_off():
     world = led_by(1, 7)
     deaf = world.nodes[7]
-    enqueue = deaf.enqueue_frame
-    deaf.enqueue_frame = lambda frame, *rest: frame[4] == 1 or enqueue(frame, *rest)
+    deaf.radio.misses = lambda frame: frame[4] == 1
     world.run(20_000)
     samples = []
     for _ in range(40):
@@ -305,7 +304,7 @@ def test_far_node_follows_a_channel_change():
     world = in_a_row(1, 3)
     world.touch(1, lambda _: world.nodes[1].channels.propose_move(6))
     world.run(1500)
-    assert {node.channel for node in world.alive()} == {6} and writes(world, 3)
+    assert {node.radio.channel for node in world.alive()} == {6} and writes(world, 3)
 
 
 def test_two_relay_nodes_that_cannot_sense_each_other():

@@ -2,7 +2,6 @@
 
 from raftnow.firmware.services.time_of_day import SNTP
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.tools.demo.world import Unchecked
 from raftnow.tools.sim.world import World
 
 
@@ -37,14 +36,14 @@ def test_lone_node_restarts_only_if_its_radio_fails():
         world.crash(node_id)
     world.run(70_000)
     assert node.boots == 1 and node.time_of_day.unix_ms()
-    node.is_silent = True
+    node.radio.is_silent = True
     world.run(1000)
     assert node.boots == 2
 
 
 def test_node_restarts_to_join_a_cluster_that_was_recovered_without_it():
     world = after_writes(1, 100)
-    world.checks = Unchecked(world)  # they know only one generation
+    world.observers.clear()  # the checks know only one generation
     for node_id in world.nodes:
         world.crash(node_id)
     config = world.config_of(1)

@@ -11,8 +11,11 @@ from raftnow.firmware.services.rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TURN_MS
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.storage.settings_files import give_up
 from raftnow.host_ui.client.node_settings import bundle_of
-from raftnow.tools.sim.faults import RandomFaults, settle
-from raftnow.tools.sim.node import PowerCut, SimulatedNode
+from raftnow.tools.sim.faults import RandomFaults
+from raftnow.tools.sim.journal import PowerCut
+from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 from rigs.fuzz.settings_pushes import (
     INVALID,
@@ -42,6 +45,7 @@ class Board(SimulatedNode):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self.revisions = []
+        self.radio.is_mute = lambda: self.config.txpower == MUTE["txpower"]
         self._add_cuts(self.identity.numbers, "set")
         self._add_cuts(self.files, "open", "rename", "remove")
 
@@ -66,7 +70,7 @@ class Board(SimulatedNode):
             self.cut_in -= 1
             if not self.cut_in:
                 self._is_cut = True
-                self.world.on_cut(self)
+                self.site.on_cut(self)
         if self._is_cut:  # also in a `finally` block
             raise PowerCut()
 
@@ -77,49 +81,47 @@ class Board(SimulatedNode):
         except PowerCut:
             pass  # the world switches it off next
 
-    def boot(self, now_us):
+    def boot(self):
         self._is_cut = False
-        super().boot(now_us)
+        super().boot()
         self.revisions.append(revision_of(self))
 
-    def send(self, view):
-        return self.config.txpower == MUTE["txpower"] or super().send(view)
+    def reset(self, why=""):
+        others = [node for node in self.world.alive() if node.trial > 0 and node is not self]
+        assert not (others and self.site.checks_turns), "node %d restarts out of turn" % self.id
+        super().reset(why)
 
     @property
     def trial(self):
         return self.identity.numbers.get(nvs.TRIAL)
 
 
-class Site(World):
+class Site(Observer):
     """A cluster that has a leader. It checks that no trial begins during another."""
 
-    nodes: dict[int, Board]
     cuts_all = False  # a power cut of one node hits the others too
     checks_turns = True
 
     def __init__(self, seed=1, nodes=3):
-        super().__init__(seed, nodes)
-        self.run_until_true(lambda: self.leader() and self.checks.all_equal(), 5000)
+        self.world = World(seed, nodes, kind=Board, observers=[self])
+        self.world.run_until_true(
+            lambda: self.world.leader() and self.world.checks.all_equal(), 5000
+        )
 
-    def node_class(self, number):
-        return Board
-
-    def reset(self, node_id, why=""):
-        others = [node.id for node in self.alive() if node.trial > 0 and node.id != node_id]
-        assert not (others and self.checks_turns), "node %d restarts out of turn" % node_id
-        super().reset(node_id, why)
+    def added(self, node):
+        node.site = self
 
     def on_cut(self, node):
-        for node_id in self.nodes if self.cuts_all else [node.id]:
-            self.at(self.now_us, self.crash, node_id)
-            self.at(self.now_us + 1000 * OFF_MS, self.restart, node_id)
+        for node_id in self.world.nodes if self.cuts_all else [node.id]:
+            self.world.at(self.world.now_us, self.world.crash, node_id)
+            self.world.at(self.world.now_us + 1000 * OFF_MS, self.world.restart, node_id)
 
     def begin(self, revision, own=None):
         """Push settings, as often as it takes the leader to accept them."""
         before = self.wanted()
-        while not self.run_until_true(lambda: self.wanted() != before, 1):
-            push_settings(self, revision, own)
-            self.run_until_true(lambda: self.wanted() != before, 1000)
+        while not self.world.run_until_true(lambda: self.wanted() != before, 1):
+            push_settings(self.world, revision, own)
+            self.world.run_until_true(lambda: self.wanted() != before, 1000)
 
     def roll_out(self, revision, own=None):
         """Push settings, and return the revision of each node once the cluster has settled."""
@@ -127,28 +129,28 @@ class Site(World):
         return self.settled()
 
     def settled(self):
-        demand_one_settings(self)
-        return [node.revisions[-1] for node in self.nodes.values()]
+        demand_one_settings(self.world)
+        return [node.revisions[-1] for node in self.world.nodes.values()]
 
     def wanted(self):
         """Return the metadata of the settings, as of the latest entry that any node has applied."""
-        if self.alive():
-            newest = max(self.alive(), key=lambda node: node.raft.applied_index)
+        if self.world.alive():
+            newest = max(self.world.alive(), key=lambda node: node.raft.applied_index)
             if newest.raft.applied_index >= getattr(self, "_seen_index", 0):
                 self._seen_index = newest.raft.applied_index
                 self._wanted = newest.running.replica.metadata()[SETTINGS:TURN]
         return self._wanted
 
     def followers(self):
-        return [node for node in self.nodes.values() if node.id != self.leader()]
+        return [node for node in self.world.nodes.values() if node.id != self.world.leader()]
 
 
 def test_each_node_restarts_once_and_the_leadership_changes_once():
     site = Site(nodes=5)
-    term = site.nodes[1].raft.term
+    term = site.world.nodes[1].raft.term
     assert site.roll_out(1) == [1] * 5
-    assert [node.revisions for node in site.nodes.values()] == [[0, 1]] * 5
-    assert site.nodes[1].raft.term == term + 1
+    assert [node.revisions for node in site.world.nodes.values()] == [[0, 1]] * 5
+    assert site.world.nodes[1].raft.term == term + 1
 
 
 def test_cluster_that_can_spare_no_voter_changes_its_settings():
@@ -158,7 +160,9 @@ def test_cluster_that_can_spare_no_voter_changes_its_settings():
 def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
     site, learners = Site(), {2: {"vote": False}, 3: {"vote": False}}
     site.roll_out(1, learners)
-    assert site.run_until_true(lambda: site.nodes[1].raft.configuration.majority == 1, 3000)
+    assert site.world.run_until_true(
+        lambda: site.world.nodes[1].raft.configuration.majority == 1, 3000
+    )
     assert site.roll_out(2, learners) == [2, 2, 2]
     assert site.roll_out(3, learners | {1: MUTE}) == [2, 2, 2]
 
@@ -166,16 +170,18 @@ def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
 def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push():
     site = Site()
     site.roll_out(1)
-    last = site.nodes[site.leader()]
+    last = site.world.nodes[site.world.leader()]
     assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
-    assert all(node.revisions == [0, 1, 2, 1] for node in site.nodes.values()) and last.trial < 0
+    assert (
+        all(node.revisions == [0, 1, 2, 1] for node in site.world.nodes.values()) and last.trial < 0
+    )
     assert site.roll_out(3) == [3, 3, 3]
 
 
 def test_no_node_tries_settings_after_the_first_has_failed():
     site = Site(nodes=5)
-    assert site.roll_out(1, dict.fromkeys(site.nodes, INVALID)) == [0] * 5
-    assert sorted(node.boots for node in site.nodes.values()) == [1, 1, 1, 1, 2]
+    assert site.roll_out(1, dict.fromkeys(site.world.nodes, INVALID)) == [0] * 5
+    assert sorted(node.boots for node in site.world.nodes.values()) == [1, 1, 1, 1, 2]
 
 
 def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
@@ -183,8 +189,8 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
     site.begin(1)
     weak = site.followers()[0]
     for boots in range(1, TRIAL_BOOTS_MAX + 1):
-        site.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
-        site.reset(weak.id)
+        site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
+        site.world.reset(weak.id)
     assert site.settled() == [0, 0, 0]
 
 
@@ -192,38 +198,44 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
 def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone(own, tries):
     site = Site()
     late = site.followers()[0]
-    site.crash(late.id)
+    site.world.crash(late.id)
     for revision in 1, 2:
         site.begin(revision, {late.id: own} if revision == 2 else {})
-        site.run(6000)
-        site.app(revision)
-        site.run(1000)
-    site.run(PROVEN_MS)
-    site.restart(late.id)
-    assert site.settled() == [0 if own and node is late else 2 for node in site.nodes.values()]
+        site.world.run(6000)
+        site.world.app(revision)
+        site.world.run(1000)
+    site.world.run(PROVEN_MS)
+    site.world.restart(late.id)
+    assert site.settled() == [
+        0 if own and node is late else 2 for node in site.world.nodes.values()
+    ]
     assert late.boots == 2 + tries
-    assert len({node.apps.running_app for node in site.alive()}) == 1
+    assert len({node.apps.running_app for node in site.world.alive()}) == 1
 
 
 def test_turn_of_a_node_that_dies_expires():
     site = Site(nodes=5)
     site.begin(1)
-    dead = site.run_until_true(lambda: [node for node in site.alive() if node.boots > 1], 1000)[0]
-    site.crash(dead.id)
-    site.run(TURN_MS + 10_000)
-    assert [node.revisions for node in site.alive()] == [[0, 1]] * 4
-    site.restart(dead.id)
+    dead = site.world.run_until_true(
+        lambda: [node for node in site.world.alive() if node.boots > 1], 1000
+    )[0]
+    site.world.crash(dead.id)
+    site.world.run(TURN_MS + 10_000)
+    assert [node.revisions for node in site.world.alive()] == [[0, 1]] * 4
+    site.world.restart(dead.id)
     assert site.settled() == [1] * 5
 
 
 def test_delayed_request_does_not_take_the_turn_from_another_node():
     site = Site()
     site.begin(1)
-    first = site.run_until_true(lambda: [node for node in site.alive() if node.boots > 1], 1000)[0]
-    site.crash(first.id)
+    first = site.world.run_until_true(
+        lambda: [node for node in site.world.alive() if node.boots > 1], 1000
+    )[0]
+    site.world.crash(first.id)
     (second,) = [node for node in site.followers() if node is not first]
-    second.running.replica.tell(site.leader(), ADMIN_TURN, 1 << 8 | second.id)
-    site.run(2000)
+    second.running.replica.tell(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
+    site.world.run(2000)
     assert second.boots == 1
 
 
@@ -231,10 +243,12 @@ def test_flash_overrules_earlier_pushes_but_not_later_ones():
     site = Site()
     site.roll_out(1)
     node = site.followers()[0]
-    site.crash(node.id)
+    site.world.crash(node.id)
     node.flash(node.first_settings | marks_of(1) | {"txpower": 8})
-    site.restart(node.id)
-    assert site.roll_out(2, {site.leader(): INVALID}) == [1, 1, 1] and node.config.txpower == 8
+    site.world.restart(node.id)
+    assert (
+        site.roll_out(2, {site.world.leader(): INVALID}) == [1, 1, 1] and node.config.txpower == 8
+    )
     assert site.roll_out(3) == [3, 3, 3] and node.config.txpower == 20
 
 
@@ -242,9 +256,9 @@ def test_node_that_a_push_leaves_out_keeps_its_pushed_settings():
     site = Site()
     site.roll_out(1)
     older_copy = {node.id: node.first_settings | marks_of(2) for node in site.followers()}
-    left_out = site.nodes[site.leader()]
-    site.push(bundle_of(older_copy), ADMIN_CONFIGURE)
-    site.run(1000)
+    left_out = site.world.nodes[site.world.leader()]
+    site.world.push(bundle_of(older_copy), ADMIN_CONFIGURE)
+    site.world.run(1000)
     assert sorted(site.settled()) == [1, 2, 2] and left_out.revisions == [0, 1, 1]
 
 
@@ -252,14 +266,14 @@ def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_on
     site = Site()
     site.roll_out(1)
     site.roll_out(2)
-    site.run(PROVEN_MS)
+    site.world.run(PROVEN_MS)
     flashed, crashing = site.followers()
     flashed.flash(flashed.first_settings | marks_of(2))
     assert not give_up(flashed.files, flashed.identity.numbers)
-    site.reset(flashed.id)
-    site.crash(crashing.id)
+    site.world.reset(flashed.id)
+    site.world.crash(crashing.id)
     assert give_up(crashing.files, crashing.identity.numbers)
-    site.restart(crashing.id)
+    site.world.restart(crashing.id)
     assert sorted(site.settled()) == [0, 2, 2] and crashing.revisions == [0, 1, 2, 0]
     assert site.roll_out(3) == [3, 3, 3]
 
@@ -267,11 +281,11 @@ def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_on
 def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back():
     site = Site()
     site.roll_out(1)
-    site.join(4)
-    site.run_until_true(lambda: site.nodes[4].boots == 2, 10_000)
-    site.partition([[1, 2, 3], [4]])
-    site.run(TRIAL_MS + 1000)
-    site.heal()
+    site.world.join(4)
+    site.world.run_until_true(lambda: site.world.nodes[4].boots == 2, 10_000)
+    site.world.partition([[1, 2, 3], [4]])
+    site.world.run(TRIAL_MS + 1000)
+    site.world.heal()
     assert site.settled() == [1, 1, 1, 0]
 
 
@@ -281,13 +295,13 @@ def test_node_whose_file_is_lost_fetches_its_settings_again():
     node = site.followers()[0]
     for name in node.files.names():
         node.files.remove(name)
-    site.reset(node.id)
+    site.world.reset(node.id)
     assert site.settled() == [1, 1, 1] and node.revisions == [0, 1, 0, 1]
 
 
 def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
     site = Site()
-    full = site.nodes[site.leader()]
+    full = site.world.nodes[site.world.leader()]
     full.identity.numbers.set = lambda name, value: False
     assert site.roll_out(1) == [0, 0, 0] and full.boots == 1
 
@@ -302,12 +316,12 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
     for operation in count(1):
         site = Site()
         site.roll_out(1)
-        leader = site.nodes[site.leader()]
+        leader = site.world.nodes[site.world.leader()]
         victim = leader if case in ("leader", "fails") else site.followers()[0]
         victim.cut_in, site.cuts_all = operation, cuts_all
         must_fail = case in ("goes back", "fails")
         assert site.roll_out(2, {leader.id: INVALID} if must_fail else {}) == [2 - must_fail] * 3
-        assert all(0 not in node.revisions[1:] for node in site.nodes.values())
+        assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
         if victim.cut_in:
             break
     assert operation > 12
@@ -318,19 +332,19 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
 def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     site, draws = Site(seed, nodes=3 + 2 * (seed % 2)), Random(seed)
     site.checks_turns = False  # faults may outlast a turn
-    RandomFaults(site, 20)
+    RandomFaults(site.world, 20)
     for revision in range(1, 5):
-        node = draws.choice(list(site.nodes.values()))
+        node = draws.choice(list(site.world.nodes.values()))
         node.cut_in = draws.randrange(20)
-        push_settings(site, revision, {node.id: draws.choice([{}, {}, INVALID, MUTE])})
-        site.run(draws.randrange(2500))
-        site.app(revision)
-        site.run(draws.randrange(2500))
-    site.run_until(25_000)
-    for node in site.nodes.values():
+        push_settings(site.world, revision, {node.id: draws.choice([{}, {}, INVALID, MUTE])})
+        site.world.run(draws.randrange(2500))
+        site.world.app(revision)
+        site.world.run(draws.randrange(2500))
+    site.world.run_until(25_000)
+    for node in site.world.nodes.values():
         node.cut_in = 0
     site.repair()
     site.settled()
     assert set(site.roll_out(5)) == {5}
-    demand_no_rollback(site, SETTINGS)
-    settle(site)
+    demand_no_rollback(site.world, SETTINGS)
+    settle(site.world)

@@ -14,8 +14,8 @@ from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_REQUEST
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim import node as node_module
 from raftnow.tools.sim.faults import RandomFaults
+from raftnow.tools.sim.radio import RXBUF_BYTES
 from raftnow.tools.sim.world import World
 from rigs import __main__ as rigs
 from rigs.bench.cluster import BenchCluster
@@ -180,11 +180,11 @@ def test_a_full_receive_buffer_drops_the_newest():
     world = led()
     node = world.nodes[1]
     for number in range(100):
-        node.enqueue_frame(bytes([number]) * 250, -50)
-    assert node.rxbuf_drops == 100 - node_module.RXBUF_BYTES // 263
+        node.radio.enqueue_frame(bytes([number]) * 250, -50)
+    assert node.radio.rxbuf_drops == 100 - RXBUF_BYTES // 263
     radio = (ROOT / "firmware" / "board" / "espnow.py").read_text()
-    assert "\nRXBUF_BYTES = const(%d)" % node_module.RXBUF_BYTES in radio
-    assert node.receive() == 250 and node.frame[0] == 0
+    assert "\nRXBUF_BYTES = const(%d)" % RXBUF_BYTES in radio
+    assert node.radio.receive() == 250 and node.radio.frame[0] == 0
 
 
 def test_replay_attack_does_no_harm():

@@ -7,6 +7,7 @@ import pytest
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import ACK, COMMITTED
 from raftnow.tools.sim import probes
+from raftnow.tools.sim.holders import start_holder
 from raftnow.tools.sim.timing import SECTORS, TICK_US, Costs, Processor, Timing, costs
 from raftnow.tools.sim.world import World
 from rigs.bench import chip
@@ -14,10 +15,18 @@ from rigs.bench.cluster import BenchCluster
 from rigs.costs.staleness import python_calls
 
 
+def is_quiescent(world):
+    """Return True if no node is busy or has flash sectors left to erase."""
+    return not any(
+        node.busy_until_us > world.now_us or node.running.persistence.journal.storage.dirty
+        for node in world.alive()
+    )
+
+
 def world(**hardware):
     built = World(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
     assert built.run_until_true(lambda: built.leader() and built.checks.all_equal(), 5000)
-    assert built.run_until_true(built.is_quiescent, 20_000)
+    assert built.run_until_true(lambda: is_quiescent(built), 20_000)
     write_ms(built)  # it opens a session first
     return built
 
@@ -54,7 +63,7 @@ def test_every_kind_of_work_is_charged(monkeypatch):
     cluster.world.restart(behind)
     cluster.settled()
     cluster.world.cut_link(cluster.leader(), behind)
-    cluster.world.lock(behind)
+    start_holder(cluster.world, behind)
     cluster.world.run(2000)
     assert charged == set(probes.KINDS)
 

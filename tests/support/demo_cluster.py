@@ -27,7 +27,8 @@ from raftnow.host_ui.client import link, simulated
 from raftnow.raft.message import FORWARD
 from raftnow.tools.demo import bugs, demo
 from raftnow.tools.demo.demo import STEP_S, Demo
-from raftnow.tools.demo.world import LiveWorld, random_ranges
+from raftnow.tools.demo.live import random_ranges
+from raftnow.tools.sim.world import World
 from rigs import clock
 
 
@@ -59,7 +60,7 @@ class LossySocket:
         on_sent: Called with each datagram from the collector.
     """
 
-    def __init__(self, udp: socket.socket, world: LiveWorld):
+    def __init__(self, udp: socket.socket, world: World):
         self.is_down = False
         self.delay_ms = 0
         self.loses: Callable[[bytes], object] = lambda datagram: False
@@ -146,10 +147,10 @@ class DemoCluster(Demo):
         time.sleep(seconds)
 
     def kill(self, node: int) -> None:
-        self.world.kill(node)
+        self.world.nodes[node].kill()
 
     def revive(self, node: int) -> None:
-        self.world.start(node)
+        self.world.nodes[node].start()
 
     def inject(self, datagram: bytes) -> None:
         """Send any datagram to all subscribed clients."""

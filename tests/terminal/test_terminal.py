@@ -23,7 +23,7 @@ from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.terminal import Terminal
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.demo.world import example_app
+from raftnow.tools.demo.live import example_app
 from tests.harness import waiting
 from tests.harness.waiting import REAL_WAIT_S
 from tests.support.demo_cluster import DemoCluster

@@ -9,7 +9,7 @@ from tests.viewer.test_viewer import column, open_window  # noqa: F401
 
 def test_a_click_starts_an_example_and_its_output_appears(open_window, qtbot, tmp_path):  # noqa: F811
     demo = Demo(3, file=tmp_path / "cluster.toml")
-    demo.world.run_example(FIRST)
+    demo.live.run_example(FIRST)
     with demo:
         window = open_window(demo.cluster.port, demo.cluster.secret, offers_examples=True)
         examples = window.examples

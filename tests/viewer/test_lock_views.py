@@ -35,7 +35,7 @@ def demo():
 
 def pumping(demo: DemoCluster) -> int:
     """Return the id of the node whose output is on."""
-    (node,) = [n for n, parts in demo.world.parts().items() if parts and parts[0]["level"]]
+    (node,) = [n for n, parts in demo.live.parts().items() if parts and parts[0]["level"]]
     return node
 
 

@@ -146,7 +146,7 @@ def demo(
             running.close()
             raise
     if not app:
-        running.world.run_example(example)
+        running.live.run_example(example)
     if row:
         running.world.row()
     for link in links:

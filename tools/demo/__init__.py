@@ -2,7 +2,8 @@
 
 demo.py          runs the nodes in a thread, behind a UDP port
 running_demo.py  lets other commands detect and find a running demo
-world.py         the simulator's world, with a clock that follows real time
+live.py          a simulated world that follows real time, and its controls
+node.py          its kind of node
 collector.py     bridges the nodes to hosts, and forwards controls: buttons, power, speed
 gateway.py       simulated Wi-Fi and settings for the MQTT gateway
 bugs.py          a demo with one deliberately buggy node, for teaching

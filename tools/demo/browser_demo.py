@@ -16,7 +16,7 @@ from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.timeline import History, Live
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.demo.collector import SimulatedCollector
-from raftnow.tools.demo.world import LiveWorld, example_app
+from raftnow.tools.demo.live import LiveCluster, example_app
 from raftnow.tools.sim.board.apps import STEP_MS
 
 NODES = 5
@@ -31,7 +31,7 @@ class End:
         ends: The list shared by both ends, to which this one adds itself.
     """
 
-    def __init__(self, ends: list["End"]):
+    def __init__(self, ends: list["End"]) -> None:
         self._ends = ends
         self._received: deque[bytes] = deque()
         ends.append(self)
@@ -55,9 +55,10 @@ class BrowserDemo:
 
     def __init__(self) -> None:
         self.cluster = ClusterConfig.create("demo", range(1, NODES + 1), faults=True)
-        self.world = LiveWorld(self.cluster, SEED)
+        self._nodes = LiveCluster(self.cluster, SEED)
+        self.world = self._nodes.world
         cable: list[End] = []
-        self._collector = SimulatedCollector(self.cluster, self.world, End(cable))
+        self._collector = SimulatedCollector(self.cluster, self._nodes, End(cable))
         network_name, secret = self.cluster.network_name, self.cluster.secret
         self._link = Link("here", 0, network_name, secret, udp=cast(socket.socket, End(cable)))
         self._live = Live(network_name, self._link.now_ms())
@@ -77,7 +78,7 @@ class BrowserDemo:
     def step(self) -> str:
         """Advance the simulation. Return the view state as JSON, or "" if none is due yet."""
         now_s = time.monotonic()
-        self.world.advance(now_s)
+        self._nodes.advance(now_s)
         self._collector.advance(now_s)
         self._live.follow(self._link, self._link.now_ms())
         self._link.client.finished()  # drain the list; the presenter tracks its own commands
@@ -104,7 +105,7 @@ class BrowserDemo:
         self._is_new_app = True
         app = self.world.own_app = {"app": source.encode()} if source.strip() else {}
         if name in EXAMPLES:
-            self.world.run_example(name, app)
+            self._nodes.run_example(name, app)
 
 
 def run_scenario(name: str) -> History:

@@ -11,12 +11,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import ModuleType
+from typing import Any, Self
 
 from raftnow.host_ui.client import admin
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.tools.demo import world
 from raftnow.tools.demo.demo import Demo
+from raftnow.tools.demo.node import DemoNode
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.sim.mutants import MutatedSources, read_catalogue
 
@@ -48,14 +50,14 @@ class Bug:
     show: Callable
     settings: dict = field(default_factory=dict)
 
-    def node_class(self):
-        """Return a LiveNode class whose firmware has this bug."""
+    def node_class(self) -> type[DemoNode]:
+        """Return a kind of node whose firmware has this bug."""
         texts = {}
         for mutant in read_catalogue(MUTANTS):
             if mutant.name in self.mutants:
                 texts.update(mutant.texts())
         with _separate_imports(texts):
-            return importlib.import_module(world.__name__).LiveNode
+            return importlib.import_module(DemoNode.__module__).DemoNode
 
 
 @contextlib.contextmanager
@@ -84,17 +86,17 @@ def _unload() -> dict[str, ModuleType]:
 class BugControls:
     """The operations with which `Bug.show` drives `cluster`, through the client `link`."""
 
-    def __init__(self, cluster, link, ended):
+    def __init__(self, cluster: ClusterConfig, link: Link, ended: threading.Event) -> None:
         self.cluster = cluster
         self.simulated = SimulationControl(link)
         self.nodes = cluster.nodes
         self.link = link
         self._ended = ended
 
-    def pause(self, seconds):
+    def pause(self, seconds: float) -> None:
         self.link.run(self._ended.is_set, seconds)
 
-    def other_leader(self):
+    def other_leader(self) -> int:
         """Ensure that a node other than the buggy one is leader, and return its id."""
         leader = self.link.wait_leader(WAIT_S)
         if leader == NODE:  # its bug may prevent a leadership transfer
@@ -104,7 +106,7 @@ class BugControls:
         self.pause(0.5)  # lets the viewer poll the state of all nodes
         return leader
 
-    def elected_leader(self):
+    def elected_leader(self) -> int:
         """Elect a new leader with the buggy node's vote, and return its id.
 
         Enough nodes are powered off during the election that the candidate needs that vote.
@@ -119,29 +121,29 @@ class BugControls:
             self.simulated.start(node)
         return successor
 
-    def write(self, node, value):
+    def write(self, node: int, value: int) -> None:
         self.link.set(node, 0, value, WAIT_S)
 
-    def repair(self):
+    def repair(self) -> None:
         """Undo the previous attempt's faults: heal partitions and power all nodes on."""
         self.simulated.heal()
         state = self.simulated.state
         for node in [node for node, parts in state.nodes.items() if parts is None] if state else []:
             self.simulated.start(node)
 
-    def restart(self):
+    def restart(self) -> None:
         """Power-cycle the buggy node."""
         self.simulated.kill(NODE)
         self.simulated.start(NODE)
 
-    def halves(self, leader):
+    def halves(self, leader: int) -> tuple[list[int], list[int]]:
         """Split the correct nodes into two groups. The first contains `leader`."""
         others = [node for node in self.nodes if node not in (NODE, leader)]
         half = (len(self.nodes) - 1) // 2
         return [leader] + others[: half - 1], others[half - 1 :]
 
 
-def _leader_dies(scene):
+def _leader_dies(scene: BugControls) -> None:
     leader = scene.elected_leader()
     scene.pause(1)
     scene.simulated.kill(leader)
@@ -149,13 +151,13 @@ def _leader_dies(scene):
     scene.simulated.start(leader)
 
 
-def _reboots(scene):
+def _reboots(scene: BugControls) -> None:
     scene.elected_leader()
     scene.pause(2.5)  # the viewer polls each node's state every two seconds
     scene.restart()
 
 
-def _loses_a_write(scene):
+def _loses_a_write(scene: BugControls) -> None:
     """Commit a write on a bare majority that includes the buggy node.
 
     That node then restarts, and forms a majority with the nodes that never received the write.
@@ -170,7 +172,7 @@ def _loses_a_write(scene):
     scene.pause(1)
 
 
-def _inherits_much(scene):
+def _inherits_much(scene: BugControls) -> None:
     """Make the buggy node a leader that has to replicate many entries of an earlier term.
 
     The leader, which only reaches the buggy node, appends more entries than fit in a frame and is
@@ -195,7 +197,7 @@ def _inherits_much(scene):
         scene.pause(1)
 
 
-def _answers_alone(scene):
+def _answers_alone(scene: BugControls) -> None:
     """Read from a stale leader.
 
     The buggy node leads, and is partitioned off with one follower. The others elect a new leader
@@ -210,7 +212,7 @@ def _answers_alone(scene):
     scene.link.read(follower, 1)
 
 
-def _writes(scene):
+def _writes(scene: BugControls) -> None:
     scene.write(scene.other_leader(), 34)
 
 
@@ -260,7 +262,7 @@ BUGS = {
 class BrokenDemo(Demo):
     """A Demo in which node NODE has `bug`, a key of BUGS, and repeatedly exposes it."""
 
-    def __init__(self, bug: str, nodes: int = 5, **options):
+    def __init__(self, bug: str, nodes: int = 5, **options: Any) -> None:
         if nodes < 5:
             raise DemoError("a bug needs five nodes or more, not %d: use --nodes 5" % nodes)
         self.bug = BUGS[bug]
@@ -269,17 +271,17 @@ class BrokenDemo(Demo):
         self._shown = threading.Event()
         self._showing = threading.Thread(target=self._show, daemon=True)
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         super().__enter__()
         self._showing.start()
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self._shown.set()
         self._showing.join(2 * WAIT_S)
         super().__exit__()
 
-    def _show(self):
+    def _show(self) -> None:
         with Link.to(self.cluster) as link:
             scene = BugControls(self.cluster, link, self._shown)
             while not self._shown.is_set():

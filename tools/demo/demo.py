@@ -14,12 +14,14 @@ import threading
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.demo.collector import SimulatedCollector
+from raftnow.tools.demo.gateway import HostNetwork
+from raftnow.tools.demo.live import LiveCluster
 from raftnow.tools.demo.running_demo import CLUSTER_FILE, HOST, DemoError, is_running, mark_running
-from raftnow.tools.demo.world import LiveWorld
-from raftnow.tools.sim.world import mac_of
+from raftnow.tools.sim.node import mac_of
 
 STEP_S = 0.005
 
@@ -48,10 +50,10 @@ class Demo:
         nodes: The number of nodes.
         port: The collector's UDP port, or 0 for any free port.
         app: The app as {module name: source}. Its first module defines `main`.
-        seed: See tools.demo.world.LiveWorld.
+        seed: See LiveCluster.
         file: Where to write the cluster file, through which other commands find the demo. If
             another demo uses it, the port is added to the name: see `cluster.path`.
-        special: See tools.demo.world.LiveWorld.
+        special: See LiveCluster.
         names: The names of the first nodes, which `check_names` must have accepted.
         learners: The names of further nodes that never vote. A name may be empty.
         **settings: Passed to ClusterConfig.create.
@@ -70,8 +72,8 @@ class Demo:
         special: dict | None = None,
         names: Sequence[str] = (),
         learners: Sequence[str] = (),
-        **settings,
-    ):
+        **settings: Any,
+    ) -> None:
         self._udp = bound(port)
         port = self._udp.getsockname()[1]
         if is_running(file):
@@ -83,12 +85,14 @@ class Demo:
             board = BoardEntry(mac_of(node_id).hex(), "node", node_id, is_ready=True, name=name)
             board.vote = node_id <= nodes
             self.cluster.boards.append(board)
-        self.world = LiveWorld(self.cluster, seed, special=special)
+        self._network = HostNetwork()
+        self.live = LiveCluster(self.cluster, seed, special, [self._network])
+        self.world = self.live.world
         self.world.own_app = app or {}
         file.parent.mkdir(parents=True, exist_ok=True)
         self.cluster.save(file)
         self._mark = mark_running(file)
-        self._collector = SimulatedCollector(self.cluster, self.world, self._udp)
+        self._collector = SimulatedCollector(self.cluster, self.live, self._udp)
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._live, daemon=True, name="simulated nodes")
 
@@ -96,7 +100,7 @@ class Demo:
         self._thread.start()
         return self
 
-    def __exit__(self, *_) -> None:
+    def __exit__(self, *_: object) -> None:
         self._ended.set()
         self._thread.join()
         self.close()
@@ -104,15 +108,16 @@ class Demo:
     def close(self) -> None:
         """Free the port and the cluster file. The end of the `with` block does that."""
         self.world.close()
+        self._network.close()
         self._udp.close()
         self._mark.close()
 
-    def _live(self):
+    def _live(self) -> None:
         while not self._ended.is_set():
             self._step(time.monotonic())
             with contextlib.suppress(OSError):  # on Windows, if a client has closed its socket
                 select.select([self._udp], [], [], STEP_S)
 
     def _step(self, now_s: float) -> None:
-        self.world.advance(now_s)
+        self.live.advance(now_s)
         self._collector.advance(now_s)

@@ -5,13 +5,16 @@ import select
 import socket
 from urllib.parse import urlsplit
 
+from raftnow.raft.interfaces import Buffer
 from raftnow.tools.demo.running_demo import DemoError
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
 
 _PORT = 1883
 _READ = 512  # bytes at a time, as on a board
 
 
-def gateway_settings(broker: str, port: int, **others) -> dict:
+def gateway_settings(broker: str, port: int, **others: object) -> dict:
     """Return the cluster file's [gateway] table for a broker, with dummy Wi-Fi credentials."""
     router = {"wifi": "home", "wifi_password": "at the door"}
     return router | {"broker": broker, "port": port} | others
@@ -39,7 +42,7 @@ def gateway_settings_at(broker: str) -> dict:
 class HostStream:
     """A stand-in for firmware.board.stream.Stream, which needs `select.poll`. Windows lacks it."""
 
-    def __init__(self, host: str, port: int):
+    def __init__(self, host: str, port: int) -> None:
         self._socket = socket.socket()
         self._socket.setblocking(False)
         self._socket.connect_ex((host, port))  # if this fails, so does the first read or write
@@ -57,7 +60,7 @@ class HostStream:
             raise OSError("closed by the peer")
         return data
 
-    def write(self, data: bytes) -> int:
+    def write(self, data: Buffer) -> int:
         with contextlib.suppress(BlockingIOError):
             return self._socket.send(data)
         return 0
@@ -66,38 +69,52 @@ class HostStream:
         self._socket.close()
 
 
+class HostNetwork(Observer[SimulatedNode]):
+    """Gives each node that may be the gateway a router to the host's network."""
+
+    def __init__(self) -> None:
+        self._streams: dict[int, HostStream] = {}  # the latest of each node
+
+    def added(self, node: SimulatedNode) -> None:
+        node.new_router = lambda: node.config.gateway and SimulatedRouter(node, self._streams)
+
+    def close(self) -> None:
+        for stream in self._streams.values():
+            stream.close()
+
+
 class SimulatedRouter:
     """A stand-in for firmware.board.wifi.Router on a simulated `node`."""
 
-    def __init__(self, node):
-        self._node = node
+    def __init__(self, node: SimulatedNode, streams: dict[int, HostStream]) -> None:
+        self._node, self._streams = node, streams
         self._is_connected = False
 
-    def join(self):
+    def join(self) -> None:
         self._is_connected = True
 
-    def is_connected(self):
+    def is_connected(self) -> bool:
         return self._is_connected
 
-    def failure_reason(self):
+    def failure_reason(self) -> int:
         return 0
 
-    def settle(self):
-        return self._node.channel
+    def settle(self) -> int:
+        return self._node.radio.channel
 
-    def leave(self, channel):
+    def leave(self, channel: int) -> None:
         self._is_connected = False
 
-    def make_room(self):
+    def make_room(self) -> None:
         pass
 
-    def dns_server(self):
+    def dns_server(self) -> str:
         raise OSError("simulated nodes have no Internet")
 
-    def connect(self, host, port, is_udp=False):
+    def connect(self, host: str, port: int, is_udp: bool = False) -> HostStream:
         if is_udp:
             raise OSError("simulated nodes have no Internet")
-        if self._node.stream is not None:  # a power cut has left it open, as on a board
-            self._node.stream.close()
-        self._node.stream = HostStream(host, port)
-        return self._node.stream
+        if self._node.id in self._streams:  # a power cut has left it open, as on a board
+            self._streams[self._node.id].close()
+        self._streams[self._node.id] = stream = HostStream(host, port)
+        return stream

@@ -22,11 +22,12 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from math import dist, log10
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from raftnow.tools.rates import RATES, airtime_us
 from raftnow.tools.sim.links import Links, check_probability
 
+T = TypeVar("T")
 QUEUE_MAX = 32  # frames in a transmit queue; a full queue drops the newest
 SLOT_US = 9  # backoff slot time (802.11g)
 _NEAR_DBM = -40  # signal strength if the sender or the receiver has no position
@@ -67,7 +68,7 @@ class Station:
     """A radio, with its channel, transmit queue and counters."""
 
     mac: bytes
-    medium: _Medium | None = None  # its channel
+    medium: _Medium  # its channel
     on: bool = False
     rate: float = 1  # Mbit/s
     position: tuple[float, float] | None = None  # metres; None: in range of all stations
@@ -88,20 +89,18 @@ class Frame:
     length: int
     token: Any
     order: int  # tie-breaker for frames that may begin at the same time: lowest first
-    medium: _Medium | None = None
-    begin_us: int | None = None
-    end_us: int | None = None
-    rate: float | None = None
+    medium: _Medium
+    begin_us: int = 0  # these three are set when the transmission begins
+    end_us: int = 0
+    rate: float = 0
     listeners: list[Station] = field(default_factory=list)  # stations reachable over the links
-    overlapping: list[Station] = field(
-        default_factory=list
-    )  # stations whose transmissions overlap it
+    overlapping: list[Station] = field(default_factory=list)  # those that transmit meanwhile
 
 
 class Air(Links):
     """All channels and all stations. MACs are bytes of length 6."""
 
-    def __init__(self, rng: Random, profile: str = "plain"):
+    def __init__(self, rng: Random, profile: str = "plain") -> None:
         """Create an empty medium. See `use` for `profile`."""
         super().__init__(rng)
         self.stations = {}
@@ -119,7 +118,7 @@ class Air(Links):
         self._levels = {}  # (Station, Station) -> dBm, a cache
         self.use(profile)
 
-    def use(self, profile: str):
+    def use(self, profile: str) -> None:
         """Select the access profile: "plain" has no gaps or collisions, "radio" follows 802.11."""
         self.profile = PROFILES[profile]
 
@@ -136,18 +135,18 @@ class Air(Links):
             on: False: the station receives nothing, but frames already queued are still sent.
             rate: Mbit/s, or None to leave it unchanged.
         """
+        medium = self._media.setdefault(channel, _Medium(channel))
         station = self.stations.get(mac)
         if station is None:
-            station = self.stations[mac] = Station(bytes(mac))
+            station = self.stations[mac] = Station(bytes(mac), medium)
         station.rate = rate or station.rate
-        before = station.medium
-        station.medium = self._media.setdefault(channel, _Medium(channel))
+        before, station.medium = station.medium, medium
         station.on = on
         if before is not station.medium and station in self._waiting:
             self._plan(station)
         return station
 
-    def place(self, mac: bytes, position: tuple[float, float] | None):
+    def place(self, mac: bytes, position: tuple[float, float] | None) -> None:
         """Move a station to (x, y) in metres. With None, it is in range of all stations."""
         self.stations[mac].position = position
         self._levels.clear()
@@ -168,7 +167,7 @@ class Air(Links):
         """
         sender = self.stations[src]
         self._run(now_us)
-        frame = Frame(sender, length, token, self._next())
+        frame = Frame(sender, length, token, self._next(), sender.medium)
         if len(sender.queue) >= QUEUE_MAX:
             self.lost["overflow"] += 1
             self._output.append((now_us, frame, [], True))
@@ -199,21 +198,21 @@ class Air(Links):
         output, self._output = self._output, []
         return output
 
-    def _run(self, now_us):
+    def _run(self, now_us: int) -> None:
         events = self._events
         while events and events[0][0] <= now_us:
             self._now_us, _, _, method, argument = heappop(events)
             method(argument)
         self._now_us = now_us
 
-    def _next(self):
+    def _next(self) -> int:
         self._serial += 1
         return self._serial
 
-    def _at(self, at_us, phase, method, argument):
+    def _at(self, at_us: int, phase: int, method: Callable[[T], None], argument: T) -> None:
         heappush(self._events, (at_us, phase, self._next(), method, argument))
 
-    def _find_listeners(self, frame):
+    def _find_listeners(self, frame: Frame) -> None:
         """Set the frame's listeners to the stations reachable over the links."""
         sender = frame.sender
         medium = frame.medium = sender.medium
@@ -226,12 +225,12 @@ class Air(Links):
 
     # --- carrier sense ---
 
-    def _contend(self, station):
+    def _contend(self, station: Station) -> None:
         """Make `station` contend for its channel, to send the head of its queue."""
         self._waiting.append(station)
         self._plan(station)
 
-    def _plan(self, station):
+    def _plan(self, station: Station) -> None:
         """Choose a random backoff, and calculate when it ends."""
         slots = self.profile.slots
         station.slots = self.rng.randrange(slots + 1) if slots else 0
@@ -241,7 +240,7 @@ class Air(Links):
             self._defer(station, frame)
         self._schedule_start()
 
-    def _defer(self, station, frame):
+    def _defer(self, station: Station, frame: Frame) -> None:
         """Postpone the start of `station` if it senses `frame`."""
         if frame.sender is not station:
             if station.start_us < frame.begin_us + self.profile.blind_us:
@@ -254,18 +253,18 @@ class Air(Links):
         station.idle_us = max(station.idle_us, frame.end_us)
         self._count_down(station)
 
-    def _count_down(self, station):
+    def _count_down(self, station: Station) -> None:
         start_us = station.idle_us + self.profile.difs_us + station.slots * SLOT_US
         station.start_us = max(start_us, station.ready_us)
 
-    def _schedule_start(self):
+    def _schedule_start(self) -> None:
         """Schedule `_begins` for the earliest start time of a contending station."""
         due_us = min([station.start_us for station in self._waiting])
         if self._due_us is None or due_us < self._due_us:
             self._due_us = due_us
             self._at(due_us, _BEGINS, self._begins, due_us)
 
-    def _begins(self, due_us):
+    def _begins(self, due_us: int) -> None:
         if due_us != self._due_us:
             return  # superseded by an earlier event
         self._due_us = None
@@ -277,7 +276,7 @@ class Air(Links):
         if self._waiting:
             self._schedule_start()
 
-    def _start(self, station, frame):
+    def _start(self, station: Station, frame: Frame) -> None:
         """Begin transmitting `frame` from `station`."""
         if frame.medium is not station.medium:
             self._find_listeners(frame)  # the sender has changed its channel
@@ -301,7 +300,7 @@ class Air(Links):
 
     # --- reception ---
 
-    def _ends(self, frame):
+    def _ends(self, frame: Frame) -> None:
         received = []
         for station in frame.listeners:
             if not self._tuned(station, frame):
@@ -319,10 +318,12 @@ class Air(Links):
         if sender.queue:
             self._contend(sender)
 
-    def _tuned(self, station, frame):
+    def _tuned(self, station: Station, frame: Frame) -> bool:
         return station.on and station.medium is frame.medium
 
-    def _delivered(self, frame, received):
+    def _delivered(
+        self, frame: Frame, received: list[tuple[Station, int]]
+    ) -> list[tuple[bytes, int]]:
         """Return the immediate deliveries, and schedule the delayed ones."""
         least_us, most_us = self._delay_us
         if not (most_us or self._duplicate):
@@ -338,12 +339,12 @@ class Air(Links):
                     deliveries.append((station.mac, level))
         return deliveries
 
-    def _arrives(self, late):
+    def _arrives(self, late: tuple[Frame, Station, int]) -> None:
         frame, station, level = late
         if self._tuned(station, frame):
             self._output.append((self._now_us, frame, [(station.mac, level)], False))
 
-    def _received(self, frame, station):
+    def _received(self, frame: Frame, station: Station) -> tuple[int, str | None]:
         """Return (RSSI in dBm, reason for the loss), with reason None if `frame` is received."""
         level = self._level(frame.sender, station)
         if level < RATES[frame.rate].dbm or frame.rate < 1 <= station.rate:
@@ -355,7 +356,7 @@ class Air(Links):
                 return level, "collision"
         return level, None
 
-    def _level(self, sender, station):
+    def _level(self, sender: Station, station: Station) -> int:
         """Return the signal strength of `sender` at `station`, rounded to integer dBm."""
         if sender.position is None or station.position is None:
             return _NEAR_DBM
@@ -368,16 +369,16 @@ class Air(Links):
 
     # --- faults ---
 
-    def set_delay(self, min_ms: float, max_ms: float):
+    def set_delay(self, min_ms: float, max_ms: float) -> None:
         """Delay each delivery by a random time in this range, which can reorder frames."""
         self._delay_us = int(min_ms * 1000), int(max_ms * 1000)
 
-    def set_duplicate(self, p: float):
+    def set_duplicate(self, p: float) -> None:
         """Deliver each frame twice with probability `p`. The copy has its own delay."""
         check_probability(p)
         self._duplicate = p
 
-    def jam(self, now_us: int, until_us: int):
+    def jam(self, now_us: int, until_us: int) -> None:
         """Jam all channels until `until_us`: frames in flight are lost, and senders wait."""
         self._run(now_us)
         self._jammed_us = until_us
@@ -388,7 +389,7 @@ class Air(Links):
         for station in self._waiting:
             self._plan(station)
 
-    def calm(self, now_us: int):
+    def calm(self, now_us: int) -> None:
         """Return to the plain profile, without positions, noise, loss, delay or duplication.
 
         Cuts and partitions remain until `heal` is called.

@@ -9,12 +9,13 @@ import re
 from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import product
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from raftnow.raft.message import LEARNER, LEASE, LINEARIZABLE, REMOVED, STALE, VOTER
 
 _CAPITALS = re.compile(r"[A-Z]+(?:\.\.)?")
 ALL, FIRST, LAST = slice(None), slice(1), slice(-1, None)  # which of several frames
+Command = TypeVar("Command", bound=Callable)
 
 
 class CommandError(Exception):
@@ -30,13 +31,13 @@ class _Kind(NamedTuple):
     write: Callable[[Any], str]
 
 
-def _one_of(meanings):
+def _one_of(meanings: dict[str, int]) -> _Kind:
     """Return an enumerated argument type for {text: value}."""
     texts = {meaning: text for text, meaning in meanings.items()}
     return _Kind("|".join(meanings), next(iter(meanings)), meanings.get, texts.__getitem__)
 
 
-def _read_ms(word):
+def _read_ms(word: str) -> float:
     return float(word.rstrip("ms")) * (1 if word.endswith("ms") else 1000)
 
 
@@ -57,11 +58,11 @@ def read_settings(words: Iterable[str]) -> dict[str, Any]:
     return settings
 
 
-def _read_groups(text):
+def _read_groups(text: str) -> list[list[int]]:
     return [[int(word) for word in group.split()] for group in text.split("|")]
 
 
-def _write_groups(groups):
+def _write_groups(groups: list[list[int]]) -> str:
     return " | ".join(" ".join(map(str, group)) for group in groups)
 
 
@@ -98,18 +99,18 @@ _KINDS = {
 }
 
 
-def form(*forms: str) -> Callable:
-    """Mark a method as a scenario command with the syntax `forms`."""
+def form(*forms: str) -> Callable[[Command], Command]:
+    """Mark a function as a scenario command with the syntax `forms`."""
 
-    def mark(method):
-        method.forms = forms
-        return method
+    def mark(function: Command) -> Command:
+        vars(function)["forms"] = forms
+        return function
 
     return mark
 
 
 @cache
-def _pattern(form):
+def _pattern(form: str) -> re.Pattern[str]:
     return re.compile(_CAPITALS.sub(lambda name: "(%s)" % _KINDS[name[0]].pattern, form))
 
 
@@ -147,7 +148,7 @@ def spelled(forms: tuple[str, ...], arguments: tuple) -> str:
     return _CAPITALS.sub(lambda name: _KINDS[name[0]].write(next(given)), form)
 
 
-def _parse_argument(name, text, nodes):
+def _parse_argument(name: str, text: str, nodes: list[int] | None) -> list:
     """Parse `text` as argument `name`; return one value, or one per node if it names several."""
     if read := _KINDS[name].read:
         return [read(text)]

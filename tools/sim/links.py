@@ -6,7 +6,7 @@ from random import Random
 _IN_NONE = frozenset((-1,))
 
 
-def check_probability(p: float):
+def check_probability(p: float) -> None:
     if not 0.0 <= p <= 1.0:
         raise ValueError("a probability is a number from 0 to 1")
 
@@ -17,7 +17,7 @@ class Links:
     A change affects only frames submitted later, not those already queued or in flight.
     """
 
-    def __init__(self, rng: Random):
+    def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.lost = Counter()  # missed deliveries, by reason
         # (src, dst) -> when a fault last cost that link a frame. A collision is not a fault.
@@ -28,7 +28,7 @@ class Links:
         self._cuts = set()  # (src, dst)
         self._groups = {}  # MAC -> frozenset of group numbers
 
-    def set_loss(self, p: float, src: bytes | None = None, dst: bytes | None = None):
+    def set_loss(self, p: float, src: bytes | None = None, dst: bytes | None = None) -> None:
         """Set the loss probability `p` (0..1) from `src` to `dst`, or by default on every link."""
         check_probability(p)
         if src is None:
@@ -37,18 +37,18 @@ class Links:
         else:
             self._loss[src, dst] = p
 
-    def cut(self, src: bytes, dst: bytes):
+    def cut(self, src: bytes, dst: bytes) -> None:
         """Cut one direction: nothing from `src` reaches `dst`."""
         self._cuts.add((src, dst))
 
-    def heal(self, src: bytes | None = None, dst: bytes | None = None):
+    def heal(self, src: bytes | None = None, dst: bytes | None = None) -> None:
         """Undo this cut; without arguments, undo all cuts and partitions."""
         if src is None:
             self._cuts.clear()
             self._groups = {}
         self._cuts.discard((src, dst))
 
-    def partition(self, groups: list[list[bytes]]):
+    def partition(self, groups: list[list[bytes]]) -> None:
         """Partition the stations: two can communicate only if they share a group.
 
         A station may be in several groups. Unlisted stations form one additional group.
@@ -58,7 +58,7 @@ class Links:
             for mac in group:
                 self._groups[mac] = self._groups.get(mac, frozenset()) | {number}
 
-    def _passes(self, src, dst):
+    def _passes(self, src: bytes, dst: bytes) -> bool:
         """Return True if a frame gets through on this link; otherwise count the loss."""
         if (src, dst) in self._cuts or not self._share_a_group(src, dst):
             self._lose(src, dst, "cut")
@@ -74,7 +74,7 @@ class Links:
         if reason not in ("collision", "deaf"):
             self.faulty_us[src, dst] = self._now_us
 
-    def _share_a_group(self, src, dst):
+    def _share_a_group(self, src: bytes, dst: bytes) -> bool:
         if not self._groups:
             return True
         return bool(self._groups.get(src, _IN_NONE) & self._groups.get(dst, _IN_NONE))

@@ -8,12 +8,21 @@ done and raises FlashPowerCut, and nothing changes until `power_on` is called.
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
+    import builtins
+    from collections.abc import Sequence
     from typing import Protocol
 
-    class OperationLog(Protocol):
-        """A sink for operations: (address, the data to write or None for a sector erase)."""
+    from raftnow.raft.interfaces import Buffer
 
-        def append(self, operation: tuple) -> object: ...
+    Operation = tuple[int, bytes | None]  # (address, the data to write or None for a sector erase)
+
+    class OperationLog(Protocol):
+        def append(self, operation: Operation, /) -> object: ...
+
+    class Rng(Protocol):
+        def below(self, n: int, /) -> int: ...
+        def pick(self, some: Sequence[int], /) -> int: ...
+        def bytes(self, n: int, /) -> "builtins.bytes": ...
 
 
 SECTOR = 4096
@@ -42,7 +51,9 @@ class MemoryFlash:
             are fully written or erased.
     """
 
-    def __init__(self, sectors=8, rng=None, image=None):
+    def __init__(
+        self, sectors: int = 8, rng: "Rng | None" = None, image: "bytearray | None" = None
+    ) -> None:
         self.image = bytearray(ERASED * sectors) if image is None else image
         self.sectors = len(self.image) // SECTOR
         self.operations = 0
@@ -55,11 +66,11 @@ class MemoryFlash:
         self.weak = {}
         self._rng = rng
 
-    def power_on(self):
+    def power_on(self) -> None:
         self.is_off = False
         self.cut_at = 0
 
-    def readblocks(self, sector, buffer, offset=0):
+    def readblocks(self, sector: int, buffer: bytearray, offset: int = 0) -> None:
         begin = self._range(sector, offset, len(buffer))
         for touched in self.unreadable:
             if begin < (touched + 1) * SECTOR and begin + len(buffer) > touched * SECTOR:
@@ -70,10 +81,10 @@ class MemoryFlash:
                 assert self._rng is not None, "weak bits need an rng"
                 buffer[at - begin] &= ~(bits & self._rng.below(256))
 
-    def writeblocks(self, sector, data, offset):
+    def writeblocks(self, sector: int, data: "Buffer", offset: int) -> None:
         self._do((self._range(sector, offset, len(data)), bytes(data)))
 
-    def ioctl(self, op, arg):
+    def ioctl(self, op: int, arg: int) -> int:
         if op == 4:
             return self.sectors
         if op == 5:
@@ -85,13 +96,13 @@ class MemoryFlash:
         self._do((self._range(arg, 0, SECTOR), None))
         return 0
 
-    def _range(self, sector, offset, size):
+    def _range(self, sector: int, offset: int, size: int) -> int:
         begin = sector * SECTOR + offset
         if not 0 <= begin <= len(self.image) - size:
             raise OSError(-260, "ESP_ERR_INVALID_SIZE")
         return begin
 
-    def _do(self, operation):
+    def _do(self, operation: "Operation") -> None:
         if self.is_off:
             raise FlashPowerCut()
         self.operations += 1
@@ -103,12 +114,13 @@ class MemoryFlash:
             self.cut_at -= 1
             if not self.cut_at:
                 self.is_off = True
+                assert self._rng is not None, "a power cut needs an rng"
                 do_partly(self.image, operation, self._rng, self.weak)
                 raise FlashPowerCut()
         do(self.image, operation, self.weak)
 
 
-def do(image, operation, weak=None):
+def do(image: bytearray, operation: "Operation", weak: "dict[int, int] | None" = None) -> None:
     """Apply an operation to `image` in full."""
     at, data = operation
     if weak:
@@ -122,12 +134,12 @@ def do(image, operation, weak=None):
         image[at : at + len(data)] = (old & _number(data)).to_bytes(len(data), "little")
 
 
-def _number(data):
+def _number(data: "Buffer") -> int:
     """Return `data` as one integer: bytewise operations would dominate a campaign's run time."""
     return int.from_bytes(data, "little")
 
 
-def _settle(weak, at, data):
+def _settle(weak: "dict[int, int]", at: int, data: "bytes | None") -> None:
     """Update the weak bits after a complete operation."""
     for address in list(weak):
         if data is None:
@@ -137,7 +149,7 @@ def _settle(weak, at, data):
             weak[address] &= data[address - at]
 
 
-def do_partly(image, operation, rng, weak):
+def do_partly(image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]") -> None:
     """Apply an operation that is interrupted by a power cut.
 
     The effect is chosen at random: nothing, everything, a part, random bits, or all but a few bits,
@@ -149,9 +161,7 @@ def do_partly(image, operation, rng, weak):
         do(image, operation, weak)
     elif effect == 4:
         _do_nearly(image, operation, rng, weak)
-    elif effect and data is None:
-        _erase_partly(image, at, effect, rng)
-    elif effect:
+    elif effect and data is not None:
         done = rng.below(len(data))
         if effect == 3:
             done -= done % BURST
@@ -159,9 +169,11 @@ def do_partly(image, operation, rng, weak):
         if effect == 3:
             for i in range(done, min(done + BURST, len(data))):
                 image[at + i] &= data[i] | rng.below(256)
+    elif effect:
+        _erase_partly(image, at, effect, rng)
 
 
-def _erase_partly(image, at, effect, rng):
+def _erase_partly(image: bytearray, at: int, effect: int, rng: "Rng") -> None:
     if effect == 2:
         first = at + rng.below(SECTOR)
         last = first + rng.below(at + SECTOR - first + 1)
@@ -172,7 +184,9 @@ def _erase_partly(image, at, effect, rng):
         image[at : at + SECTOR] = (old | some).to_bytes(SECTOR, "little")
 
 
-def _do_nearly(image, operation, rng, weak):
+def _do_nearly(
+    image: bytearray, operation: "Operation", rng: "Rng", weak: "dict[int, int]"
+) -> None:
     at, data = operation
     size = SECTOR if data is None else len(data)
     old = bytes(image[at : at + size])

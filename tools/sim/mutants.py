@@ -18,11 +18,13 @@ it. Code is compared as syntax trees, so files, formatting and comments do not m
 import ast
 import functools
 import importlib.abc
+import importlib.machinery
 import importlib.util
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from types import ModuleType
 
 from raftnow.tools.build import ROOT
 
@@ -75,14 +77,16 @@ class Mutant:
 class MutatedSources(importlib.abc.Loader, importlib.abc.MetaPathFinder):
     """A `sys.meta_path` hook that imports from `texts`, {"raft/core.py": source}, not from disk."""
 
-    def __init__(self, texts: dict[str, str]):
+    def __init__(self, texts: dict[str, str]) -> None:
         self._texts = {"raftnow/" + file: text for file, text in texts.items()}
 
-    def find_spec(self, name, path, target=None):
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> importlib.machinery.ModuleSpec | None:
         file = name.replace(".", "/") + ".py"
         return importlib.util.spec_from_loader(name, self) if file in self._texts else None
 
-    def exec_module(self, module):
+    def exec_module(self, module: ModuleType) -> None:
         file = module.__name__.replace(".", "/") + ".py"
         exec(compile(self._texts[file], file, "exec"), vars(module))
 

@@ -6,338 +6,139 @@ Only the flash survives a power cut: the driver, the receive buffer and the core
 import json
 from binascii import crc32
 from collections import deque
-from functools import lru_cache, partial
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from random import Random
-from typing import TypeVar
+from traceback import walk_tb
+from typing import Self, TypeVar
 
 from raftnow.firmware.assemble import assemble
-from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import Console
 from raftnow.firmware.board.housekeeping import RadioCheck, Watchdog
 from raftnow.firmware.config import Config
 from raftnow.firmware.frame_types import Codec
+from raftnow.firmware.interfaces import JournalStorage, Router
 from raftnow.firmware.node.driver import Driver
+from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.services.time_of_day import TimeOfDay
 from raftnow.firmware.storage import nvs, settings_files
 from raftnow.firmware.storage.app_files import load
+from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.apps import read_modules
-from raftnow.host_ui.client.client import original_of
-from raftnow.raft.message import COUNTER_LIMIT, NOBODY, Message, identity
-from raftnow.raft.wire import EPOCH_MS, FRAME_MAX
+from raftnow.raft.core import Raft
+from raftnow.raft.interfaces import Buffer
+from raftnow.raft.message import COUNTER_LIMIT, NOBODY, Message
+from raftnow.raft.wire import EPOCH_MS
+from raftnow.tools.sim.clock import NodeClock
+from raftnow.tools.sim.environment import Environment, Violation
+from raftnow.tools.sim.journal import (
+    DurableView,
+    FlashFaults,
+    PowerCut,
+    SimulatedStorage,
+    WatchedJournal,
+)
+from raftnow.tools.sim.memory_flash import MemoryFlash
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
+from raftnow.tools.sim.radio import SimulatedRadio
 from raftnow.tools.sim.timed_files import TimedFiles
-from raftnow.tools.sim.timing import FlashTime, Processor, erased_partition
+from raftnow.tools.sim.timing import FlashTime, Processor, Timing, erased_partition
 
-RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
-RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
-_DRIFT = 1_000_000
+_AGAIN_US = 100  # the shortest time between two steps of a node
 _UNFED_STEPS_MAX = 100  # not a time, because an injected stall must not count
 S = TypeVar("S")
 
 
-class PowerCut(Exception):
-    """A power cut during a flash write. It propagates through the driver and terminates it."""
+def mac_of(node_id: int) -> bytes:
+    return b"\x02raft" + bytes([node_id])
 
 
-class SimulatedStorage(MemoryStorage):
-    """The flash of `node`. A power cut loses whatever `sync` has not finished.
-
-    Each sync blocks the node for `write_us`, and with probability `stall` for another `stall_us`,
-    as if a sector were erased.
-    """
-
-    def __init__(self, node):
-        super().__init__(node.storage.image)
-        self._node = node
-
-    def sync(self):
-        # If the power is cut, raw flash keeps what was programmed until then.
-        self._cut_if_due(self._node.tears and len(self._pending))
-        super().sync()
-        self._take_time()
-
-    def finish(self):
-        self._cut_if_due(0)
-        super().finish()
-        self._take_time()
-
-    def _cut_if_due(self, torn_max):
-        node = self._node
-        if node.cut_at_sync:
-            node.cut_at_sync -= 1
-            if not node.cut_at_sync:
-                self.image += self._pending[: node.random.randrange(torn_max + 1)]
-                raise PowerCut()
-
-    def _take_time(self):
-        node = self._node
-        node.elapsed_us += node.write_us
-        if node.stall and node.random.random() < node.stall:
-            node.elapsed_us += node.stall_us
-
-
-class DurableView:
-    """The state that is known to be durable on a node's flash.
-
-    It is updated after each sync, so that no check has to parse the flash image.
-
-    Attributes:
-        identity: The node's identity, or 0 for none.
-        term: The durable term.
-        vote: The durable vote.
-        base: The last index covered by the snapshot.
-        terms: The terms of the log entries after `base`.
-        writes: The number of completed journal writes.
-    """
-
-    def __init__(self):
-        self.identity = 0
-        self.writes = 0
-        self.fresh = []  # (index, entry) written in the last step
-        self.clear()
-
-    def clear(self):
-        self.term = self.vote = self.base = 0
-        self.terms = []
-
-    @property
-    def last_index(self):
-        return self.base + len(self.terms)
-
-    def belongs_to(self, member, incarnation):
-        self.identity = identity(member, incarnation)
-
-    def set_hard_state(self, term, vote):
-        self.term, self.vote = term, vote
-
-    def append(self, index, term):
-        del self.terms[index - self.base - 1 :]
-        self.terms.append(term)
-
-    def install_snapshot(self, index, term):
-        """Replace all entries up to `index` with a snapshot."""
-        if self.holds(index, term):
-            del self.terms[: index - self.base]
-        else:
-            self.terms = []
-        self.base = index
-
-    def holds(self, index, term):
-        """Return True if the entry is in the log or covered by the snapshot."""
-        if index <= self.base:
-            return True
-        return index <= self.last_index and self.terms[index - self.base - 1] == term
-
-
-class WatchedJournal(Journal):
-    """A journal that notifies the checker before each write and keeps `node.durable` current."""
-
-    def __init__(self, storage, node):
-        super().__init__(storage)
-        self._node = node
-        self._durable = node.durable
-        self._noted = []  # (method of the view, its arguments): called after the next sync
-
-    def recover(self):
-        found = super().recover()
-        view = self._durable
-        view.identity = identity(*found.identity[:2]) if found.identity else 0
-        view.set_hard_state(found.term, found.vote)
-        view.base = 0 if found.snapshot is None else found.snapshot.index
-        view.terms = [entry[0] for entry in found.entries]
-        return found
-
-    def hard_state(self, term, vote):
-        super().hard_state(term, vote)
-        self._noted.append((self._durable.set_hard_state, term, vote))
-
-    def identity(self, member, incarnation, chip):
-        super().identity(member, incarnation, chip)
-        self._noted.append((self._durable.belongs_to, member, incarnation))
-
-    def entry(self, index, entry, applied_index=0):
-        super().entry(index, entry, applied_index)
-        self._durable.fresh.append((index, entry))
-        self._noted.append((self._durable.append, index, entry[0]))
-
-    def snapshot(self, snapshot):
-        super().snapshot(snapshot)
-        self._noted.append((self._durable.install_snapshot, snapshot.index, snapshot.term))
-
-    def sync(self):
-        self._node.writes()
-        super().sync()
-        self._now_durable()
-
-    def reset(self, member, incarnation, chip):
-        super().reset(member, incarnation, chip)
-        self._durable.clear()
-        self._now_durable()
-
-    def rewrite(self, term, vote, snapshot, log, applied_index=0):
-        self._node.writes()
-        super().rewrite(term, vote, snapshot, log, applied_index)
-        self._durable.clear()
-        self._now_durable()
-
-    def _now_durable(self):
-        self._durable.writes += 1
-        for change, *what in self._noted:
-            change(*what)
-        self._noted.clear()
-
-
-def watched(state_machine, on_apply):
-    """Patch `state_machine` to call `on_apply(command)` before each command, and return it."""
-    apply = state_machine.apply
-
-    def notify_and_apply(command):
-        on_apply(command)
-        return apply(command)
-
-    state_machine.apply = notify_and_apply
-    return state_machine
-
-
-def codec_of(config, *station):
-    """Return a Codec for this cluster. `station` is the id, incarnation and epoch."""
-    secrets = SecretRing(config.secret, config.secret_number)
-    return Codec(cluster_hash(config.cluster), secrets, *station)
-
-
-def reader(config):
-    """Return a function that decodes a frame to a Message, or to None if it is not valid here.
-
-    Each frame is decoded once for all receivers, which saves a third of the run time. The Message
-    is therefore shared and must not be modified.
-    """
-    codec = codec_of(config, 0, 0)
-
-    @lru_cache(64)  # more frames than are ever in flight at once
-    def read(frame):
-        message = Message()
-        is_good = codec.decode(bytearray(original_of(frame)), len(frame), message) is None
-        return message if is_good else None
-
-    return read
-
-
-def chip_of(mac):
+def chip_of(mac: bytes) -> int:
     """Return a node's chip id, computed as in firmware.board.identity."""
     return crc32(mac) & 0x3FFFFFFF
 
 
-class SimulatedNode:
-    """A node of a simulated cluster.
+def describe_error(error: BaseException) -> str:
+    """Return a text like "KeyError in tick: 3"."""
+    *_, (frame, _) = walk_tb(error.__traceback__)
+    return "%s in %s: %s" % (type(error).__name__, frame.f_code.co_name, error)
 
-    If the world's Timing has a partition, the journal uses the real RingStorage on it, and
-    `storage` stays empty.
+
+class SimulatedNode:
+    """The basic kind of node: the firmware without an app. A reset takes no time.
 
     Args:
-        world: The World that runs the node.
+        world: The world that it runs in.
         settings: The contents of its config file.
-        mac: Its MAC address.
-        drift: How much faster its clock runs, in parts per million.
-        joined: True to start as a member, with an identity and an empty log.
+        timing: The timing model, or None. If that has a partition, the journal uses the real
+            RingStorage on it, and `storage` stays empty.
+        drift_ppm: How much faster its clock runs.
+
+    Attributes:
+        is_reconfigured: `config` is made from other settings than `first_settings`.
+        new_router: Returns the router for the MQTT gateway, or None. It is called at each boot.
+        busy_until_us: The end of the last step, or of a stall.
+        calls: The calls of an app that are waiting for the processor.
+        call_began_us: When the last of them got the processor.
+        epoch_left_ms: The time from boot to the end of the epoch; None: the full 12 days.
     """
 
-    def __init__(self, world, settings, mac, drift=0, joined=True):
+    def __init__(
+        self, world: Environment, settings: dict, timing: Timing | None, drift_ppm: int
+    ) -> None:
         self.world = world
+        self.clock = NodeClock(world, drift_ppm)
+        self.clock_ms = self.clock.now_ms
+        self.files = MemoryFiles() if timing is None else TimedFiles(self.clock)
         self.first_settings = settings
-        self.is_reconfigured = False  # `config` is made from other settings
-        self.files = MemoryFiles() if world.timing is None else TimedFiles(self)
+        self.is_reconfigured = False
         self.flash(settings)
-        config = self.config
-        self.id = config.id
-        self.mac = mac
-        self.identity = MemoryIdentity(chip_of(mac))
+        self.id = self.config.id
+        self.mac = mac_of(self.id)
+        self.radio = SimulatedRadio(world, self.clock, self.mac, self._on_send)
+        self.radio.channel, self.radio.rate = self.config.channel, self.config.rate
+        self.new_router: Callable[[], Router | None] = lambda: None
+        self.identity = MemoryIdentity(chip_of(self.mac))
         self.crashes = crashes.Crashes(self.identity.numbers)
         self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs
         self.storage = MemoryStorage()
+        self.flash_faults = FlashFaults()
         self.durable = DurableView()
-        self.driver = None
-        self.apps: AppManager  # of the last boot; not a property, because every check reads it
         self.console = Console(self.files, self.clock_ms)
-        self._printed_s = 0
-        self.boots = 0
-        self.channel = config.channel
-        self.rate = config.rate
-        # ESP-NOW's receive buffer: if it is full, the newest frame is dropped.
-        self.frame = bytearray(FRAME_MAX)
-        self.rssi = 0
-        self.received = 0
-        self.rxbuf_limit = RXBUF_BYTES
-        self.rxbuf_drops = 0
-        self._ring = deque()
-        self._rxbuf_bytes = 0
-        # Flash faults: write latency, and the write during which the power is cut.
-        self.write_us = 0
-        self.stall = 0.0
-        self.stall_us = 0
-        self.cut_at_sync = 0  # 1: the power is cut in the next sync; 0: in none
-        self.tears = False
-        # With a Timing: the processor, and the journal's partition.
+        self.driver: Driver | None = None
         self.processor: Processor | None = None
-        self._partition = None
-        # Scheduling: the duration of this step so far, and the bounds on the start of the next.
-        self.elapsed_us = 0
+        self.apps: AppManager  # of the last boot; not a property, because every check reads it
+        self.boots = 0
         self.busy_until_us = 0
-        self.wake_us = 0
-        self.timer_us = None  # the world's earliest timer for this node
-        self.calls = []  # app calls that are waiting for the processor
-        self.call_began_us = 0  # when the last of them got the processor
-        # Time from boot to the end of the epoch; None: the full 12 days.
+        self.calls: list[Callable[[Driver], object]] = []
+        self.call_began_us = 0
         self.epoch_left_ms: int | None = None
         self.boot_epoch = 0
-        self._zero_us = 0
-        self._stopped_ms = 0  # lower bound of the clock, which keeps it monotonic
-        self._rate = _DRIFT + drift
-        self._raw = b""
-        self.now_us = 0  # when the present step began
-        self._paused_us = None  # when the processor stalled, if it did since the last step
-        self._stale_us = None  # in the step after a stall: the outdated time that the driver sees
-        if joined:
-            self.initialize_journal(self.open_storage())
-            self.identity.mark_joined()
+        self._timing = timing
+        self._partition: MemoryFlash | None = None
+        self._printed_s = 0
+        self._wake_us = 0  # when the next step is due
+        self._timer_us: int | None = None  # the earliest of its timers in the world's queue
+        self._paused_us: int | None = None  # when the processor stalled, if since the last step
 
-    def flash(self, settings: dict) -> None:
-        """Make `settings` the contents of its config file. Raises ConfigError."""
-        self.config = Config(settings)
-        self.files.put(settings_files.FLASHED, json.dumps(settings).encode())
+    @classmethod
+    def begin(cls, world: Environment, nodes: Mapping[int, Self]) -> None:
+        """Start what all `nodes` of this kind share. A new world calls this last."""
 
-    def initialize_journal(self, storage):
-        """Write the node's identity and an empty log to the journal on `storage`."""
-        journal = Journal(storage)
-        journal.recover()
-        journal.identity(
-            self.id, self.config.initial_configuration.find(self.id)[0], self.identity.chip
-        )
-        journal.sync()
+    def close(self) -> None:
+        """Free the threads and event loops that this kind of node has."""
 
-    def open_storage(self):
-        """Open the journal storage on the current contents of the flash."""
-        if self.world.timing is None or not self.world.timing.has_partition:
-            self.storage = SimulatedStorage(self)
-            return self.storage
-        if self._partition is None:
-            self._partition = erased_partition()
-            self._partition.log = FlashTime(self)
-        return RingStorage(self._partition)
-
-    def wipe(self):
-        """Erase the flash, except for the config and the joined flag."""
-        self.storage = MemoryStorage()
-        self._partition = None
-        self.durable = DurableView()
+    # State
 
     @property
-    def alive(self):
+    def alive(self) -> bool:
         return self.driver is not None
 
     @property
@@ -366,88 +167,10 @@ class SimulatedNode:
         return service
 
     @property
-    def raft(self):
+    def raft(self) -> Raft:
         return self.running.raft
 
-    def boot(self, now_us):
-        """Power the node on.
-
-        Raises:
-            PowerCut: The power is cut during a flash write at startup.
-            JournalDamaged: The journal cannot be recovered.
-        """
-        self.boots += 1
-        self.console = Console(self.files, self.clock_ms)
-        # Each node's clock has its own random origin.
-        self._zero_us = now_us + self.world.skipped_us - self.random.randrange(1_000_000)
-        self._stopped_ms = 0
-        self.elapsed_us = 0
-        self.now_us = now_us
-        if self.epoch_left_ms is not None:
-            # So that the clock passes 2**30 as the epoch ends.
-            self.shift_clock(COUNTER_LIMIT - EPOCH_MS)
-        self.restart_espnow()
-        self.is_silent = False  # as in EspNowRadio; only tests set it
-        numbers = self.identity.numbers
-        if self.config.pushed or numbers.get(nvs.SETTINGS) or numbers.get(nvs.TRIAL) > 0:
-            self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
-        checks = self.world.checks
-        state_machine = watched(self.config.new_state_machine(), partial(checks.commanded, self))
-        self.channel = self.identity.channel() or self.config.channel
-        self.rate = self.config.rate
-        epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
-        self.shift_clock(epoch_age_ms)
-        driver = assemble(self.config, self, partial(WatchedJournal, node=self), state_machine)
-        self.boot_epoch = driver.transport.codec.epoch
-        driver.transport.codec.began_ms -= epoch_age_ms
-        driver.transport.codec.decode = self._decode
-        driver.transport.on_accepted = self._on_accepted
-        if self.world.timing is not None:
-            self.processor = Processor(self, driver, self.world.timing)
-        self._unfed_steps = 0
-        self._watchdog = Watchdog(self._feed_watchdog, self.crashes.forget, self.clock_ms())
-        self._radio_check = RadioCheck(self)
-        self.driver = driver
-        self.apps = self.service(AppManager)
-        driver.start()
-
-    def _feed_watchdog(self) -> None:
-        self._unfed_steps = 0
-
-    # The node's hardware (firmware.interfaces.Hardware), with `open_storage` and `clock_ms`
-
-    @property
-    def radio(self) -> "SimulatedNode":
-        return self
-
-    def random_bytes(self, n: int) -> bytes:
-        return self.random.randbytes(n)
-
-    def set_rtc(self, ms: int) -> None:
-        """Do nothing: only apps read the RTC, and only the demo's nodes run them."""
-
-    def free_heap(self) -> None:
-        """Return None: a simulated node has no heap to measure."""
-
-    def read_log(self, query: bytes, size: int) -> bytes:
-        self._note_time()
-        return self.console.read_log(query, size)
-
-    def sleep_ms(self, ms: int) -> None:
-        self._soon(self.world.stall, ms)
-
-    def restart(self, reason: str) -> None:
-        self._soon(self.world.reset, reason)
-
-    def new_router(self):
-        """Return the router for the MQTT gateway, or None. Only the demo simulates one."""
-        return None
-
-    def random_below(self, n):
-        """Return a random integer below `n`, for the driver."""
-        return self.random.randrange(n)
-
-    def modules(self):
+    def modules(self) -> dict[str, bytes]:
         """Return {name: source} of the deployed app, main module first, or {} if there is none.
 
         Raises:
@@ -455,6 +178,235 @@ class SimulatedNode:
         """
         number = self.apps.running_app
         return read_modules(load(self.files, number)) if number else {}
+
+    # Flash
+
+    def flash(self, settings: dict) -> None:
+        """Make `settings` the contents of its config file. Raises ConfigError."""
+        self.config = Config(settings)
+        self.files.put(settings_files.FLASHED, json.dumps(settings).encode())
+
+    def initialize_journal(self, storage: JournalStorage) -> None:
+        """Write the node's identity and an empty log to the journal on `storage`."""
+        journal = Journal(storage)
+        journal.recover()
+        incarnation = self.config.initial_configuration.find(self.id)[0]
+        journal.identity(self.id, incarnation, self.identity.chip)
+        journal.sync()
+
+    def wipe(self) -> None:
+        """Cut the power, and erase the flash except for the config and the joined flag."""
+        self.power_off()
+        for observer in self.world.observers:
+            observer.wiping(self)
+        self.storage = MemoryStorage()
+        self._partition = None
+        self.durable = DurableView()
+
+    def receive_app_chunk(self, message: Message) -> None:
+        """Hand the node an APP_CHUNK without the radio, and finish its file operations at once."""
+        self.apps.on_app_chunk(message)
+        jobs = self.running.replica.jobs
+        while jobs:
+            deque(jobs.pop(0), maxlen=0)
+
+    # Power
+
+    def power_on(self) -> None:
+        """Boot, unless the node is running."""
+        if self.alive:
+            return
+        world = self.world
+        world.add_to_hash(b"boots", self.id)
+        try:
+            self.boot()
+        except PowerCut:
+            self._die("power off while it starts")
+            return
+        except JournalDamaged as error:
+            raise world.violation("durability", "node %d cannot start: %s" % (self.id, error))
+        self.radio.switch_on()
+        world.receivers[self.mac] = self._hear
+        for observer in world.observers:
+            observer.booted(self)
+        self._finish_step(self.clock.local_ms(world.now_us))
+
+    def power_off(self) -> None:
+        """Cut the power, if the node is running."""
+        if self.alive:
+            self._die("power off")
+
+    def reset(self, why: str = "") -> None:
+        """Restart, as the firmware does on its own for the reason `why`."""
+        self.power_off()
+        self.power_on()
+
+    def fail(self, error: BaseException) -> None:
+        """Handle an exception from the firmware. It is a Violation."""
+        facts = "node %d: %s" % (self.id, describe_error(error))
+        raise self.world.violation("no node fails", facts) from error
+
+    def boot(self) -> None:
+        """Start the firmware: the part of `power_on` that a kind of node can extend.
+
+        Raises:
+            PowerCut: The power is cut during a flash write at startup.
+            JournalDamaged: The journal cannot be recovered.
+        """
+        clock, radio, numbers = self.clock, self.radio, self.identity.numbers
+        self.boots += 1
+        self.console = Console(self.files, self.clock_ms)
+        clock.restart(self.world.now_us - self.random.randrange(1_000_000))  # a random origin
+        clock.begin_work(self.world.now_us)
+        if self.epoch_left_ms is not None:
+            clock.shift(COUNTER_LIMIT - EPOCH_MS)  # so that it passes 2**30 as the epoch ends
+        if self.config.pushed or numbers.get(nvs.SETTINGS) or numbers.get(nvs.TRIAL) > 0:
+            self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
+        radio.restart_espnow()
+        radio.is_silent = False
+        radio.channel, radio.rate = self.identity.channel() or self.config.channel, self.config.rate
+        epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
+        clock.shift(epoch_age_ms)
+        journal = partial(WatchedJournal, durable=self.durable, on_write=self._on_write)
+        driver = assemble(self.config, self, journal, self._watched_state_machine())
+        self.boot_epoch = driver.transport.codec.epoch
+        driver.transport.codec.began_ms -= epoch_age_ms
+        driver.transport.codec.decode = self._decode
+        driver.transport.on_accepted = self._on_accepted
+        if self._timing is not None:
+            self.processor = Processor(clock, driver, self._timing)
+        self._unfed_steps = 0
+        self._watchdog = Watchdog(self._feed_watchdog, self.crashes.forget, self.clock_ms())
+        self._radio_check = RadioCheck(radio)
+        self.driver = driver
+        self.apps = self.service(AppManager)
+        driver.start()
+
+    def halt(self) -> None:
+        """Lose what is in RAM: the part of each power cut that a kind of node can extend."""
+        self.driver = None
+        self.calls = []
+        self.flash_faults.cut_at_sync = 0
+        self.clock.stale_us = self._paused_us = None
+
+    def _die(self, how: str) -> None:
+        self.halt()
+        self.radio.switch_off()
+        self.world.receivers.pop(self.mac, None)
+        self.world.add_to_hash(b"dies", self.id)
+        for observer in self.world.observers:
+            observer.died(self, how)
+
+    # The processor
+
+    def wake(self) -> None:
+        """Run the node to handle new input, now or as soon as it is free."""
+        now_us = self.world.now_us
+        if self.busy_until_us > now_us:
+            self._arm(self.busy_until_us)
+        elif self.processor:
+            self._arm(min(self._wake_us, self.processor.notices_us(now_us)))
+        else:
+            self._run_step()
+
+    def call(self, function: Callable[[Driver], object]) -> None:
+        """Call `function(driver)` as an app would, as soon as the processor is free."""
+        if self.busy_until_us > self.world.now_us or self.processor:
+            self.calls.append(function)
+        else:
+            self.clock.begin_work(self.world.now_us)
+            function(self.running)
+        self.wake()
+
+    def stall(self, ms: float) -> None:
+        """Pause the processor of a running node, which outdates the time that it has read."""
+        if self.alive:
+            self._paused_us = self.world.now_us
+            end_us = self.world.now_us + round(ms * 1000)
+            self.busy_until_us = max(end_us, self.busy_until_us)  # it may still be writing to flash
+            self._arm(self.busy_until_us)
+
+    def has_input(self) -> bool:
+        """Return True if a frame or an app's call is waiting for the next step."""
+        return self.radio.has_frames() or bool(self.calls)
+
+    def step(self) -> int:
+        """Run the waiting calls and then the driver, and return its next deadline in ms."""
+        clock, processor, driver = self.clock, self.processor, self.running
+        clock.begin_work(self.world.now_us)
+        if processor:
+            processor.before_step()
+        calls, self.calls = self.calls, []
+        for call in calls:
+            self.call_began_us = clock.time_us
+            if processor:
+                processor.charge("call", len(calls))
+            call(driver)
+        clock.stale_us, self._paused_us = self._paused_us, None
+        deadline_ms = driver.step()
+        self._unfed_steps += 1
+        self._watchdog.check(deadline_ms, self.clock_ms())
+        assert self._unfed_steps < _UNFED_STEPS_MAX, "the watchdog would restart the board"
+        if failure := self._radio_check.failure(self.clock_ms(), driver.raft.leader != NOBODY):
+            self.restart(failure)
+        if processor:
+            processor.after_step()
+        return deadline_ms
+
+    def _run_step(self) -> None:
+        try:
+            deadline_ms = self.step()
+        except MustRejoin as reason:
+            self.reset(str(reason))
+        except Violation:
+            raise
+        except Exception as error:
+            for observer in self.world.observers:
+                observer.interrupted(self)
+            if isinstance(error, PowerCut):
+                self._die("power off in a flash write")
+            else:
+                self.fail(error)
+        else:
+            for observer in self.world.observers:
+                observer.stepped(self)
+            self._finish_step(deadline_ms)
+
+    def _finish_step(self, deadline_ms: int) -> None:
+        now_us = self.world.now_us
+        self.durable.fresh.clear()
+        self.busy_until_us = now_us + self.clock.elapsed_us
+        due_us = self.clock.world_us(deadline_ms)
+        if self.processor:
+            due_us = self.processor.wait(self.busy_until_us, self.has_input())
+        self._arm(max(due_us, self.busy_until_us, now_us + _AGAIN_US))
+
+    def _arm(self, at_us: int) -> None:
+        """Schedule a step at `at_us`. An earlier timer stays, and re-arms on expiry."""
+        self._wake_us = at_us
+        if self._timer_us is None or at_us < self._timer_us:
+            self._timer_us = at_us
+            self.world.at(at_us, self._on_timer, at_us)
+
+    def _on_timer(self, now_us: int) -> None:
+        if self._timer_us != now_us:
+            return
+        self._timer_us = None
+        if not self.alive:
+            return
+        if self._wake_us > now_us:
+            self._arm(self._wake_us)
+        else:
+            self._run_step()
+
+    def _hear(self, frame: bytes, rssi: int) -> None:
+        self.radio.enqueue_frame(frame, rssi)
+        self.wake()
+
+    def _feed_watchdog(self) -> None:
+        self._unfed_steps = 0
+
+    # The console
 
     def print(self, text: str) -> None:
         """Print `text` and a newline on the node's console, as MicroPython does."""
@@ -467,117 +419,60 @@ class SimulatedNode:
         if self.clock_ms() // 1000 > self._printed_s:
             self.console.note_time(self._printed_s)
 
-    def log(self, head: str, details: bytes):
+    def log(self, head: str, details: bytes) -> Iterable[object]:
         """Return the steps that write an entry to the node's crash log."""
         return crashes.write(self.files, head, lambda stream: stream.write(details))
 
-    def receive_app_chunk(self, message: Message) -> None:
-        """Hand the node an APP_CHUNK without the radio, and finish its file operations at once."""
-        self.apps.on_app_chunk(message)
-        jobs = self.running.replica.jobs
-        while jobs:
-            deque(jobs.pop(0), maxlen=0)
+    # The rest of firmware.interfaces.Hardware. A stall and a reset wait until the step has ended.
 
-    def _soon(self, action, what):
-        """Defer `action(id, what)` until after this step, because the driver itself requests it."""
-        self.world.at(self.world.now_us, lambda _: action(self.id, what), None)
+    def open_storage(self) -> JournalStorage:
+        if self._timing is None or not self._timing.has_partition:
+            image = self.storage.image
+            self.storage = SimulatedStorage(image, self.flash_faults, self.clock, self.random)
+            return self.storage
+        if self._partition is None:
+            self._partition = erased_partition()
+            self._partition.log = FlashTime(self.clock)
+        return RingStorage(self._partition)
 
-    def step(self, now_us):
-        """Run the driver once, and return its next deadline in ms of the node's clock.
+    def random_below(self, n: int) -> int:
+        return self.random.randrange(n)
 
-        Queued app calls run first. They see the time that the driver read before the processor
-        stalled.
-        """
-        self.wake_up(now_us)
-        processor = self.processor
-        if processor:
-            processor.before_step()
-        calls, self.calls = self.calls, []
-        for call in calls:
-            self.call_began_us = self.time_us
-            if processor:
-                processor.charge("call", len(calls))
-            call(self.driver)
-        self._stale_us, self._paused_us = self._paused_us, None
-        deadline_ms = self.running.step()
-        self._unfed_steps += 1
-        self._watchdog.check(deadline_ms, self.clock_ms())
-        assert self._unfed_steps < _UNFED_STEPS_MAX, "the watchdog would restart the board"
-        if failure := self._radio_check.failure(self.clock_ms(), self.raft.leader != NOBODY):
-            self.restart(failure)
-        if processor:
-            processor.after_step()
-        return deadline_ms
+    def random_bytes(self, n: int) -> bytes:
+        return self.random.randbytes(n)
 
-    @property
-    def time_us(self) -> int:
-        """The world time that the work of the present step has reached."""
-        return self.now_us + self.elapsed_us
+    def set_rtc(self, ms: int) -> None:
+        """Do nothing: only apps read the RTC."""
 
-    def has_input(self) -> bool:
-        """Return True if a frame or an app's call is waiting for the next step."""
-        return bool(self._ring or self.calls)
+    def free_heap(self) -> None:
+        """Return None: a simulated node has no heap to measure."""
 
-    def wake_up(self, now_us):
-        """Begin a period of processor work at `now_us`."""
-        self.elapsed_us = 0
-        self.now_us = now_us
-        self._stale_us = None
+    def read_log(self, query: bytes, size: int) -> bytes:
+        self._note_time()
+        return self.console.read_log(query, size)
 
-    def pause(self, now_us, end_us):
-        """Stall the processor until `end_us`, which outdates any time that it has already read."""
-        self.busy_until_us = max(end_us, self.busy_until_us)  # it may still be writing to flash
-        self._paused_us = now_us
+    def sleep_ms(self, ms: int) -> None:
+        self.world.at(self.world.now_us, self.stall, ms)
 
-    def power_off(self):
-        self.driver = None
-        self.calls = []
-        self.cut_at_sync = 0
-        self._stale_us = self._paused_us = None
+    def restart(self, reason: str) -> None:
+        self.world.at(self.world.now_us, self.reset, reason)
 
-    def clock_ms(self):
-        """Return the node's time in ms, which also advances during the flash writes of a step.
+    # Hooks in the firmware
 
-        After a stall, it returns the outdated time until the next frame is read.
-        """
-        if self._stale_us is not None:
-            return self.local_ms(self._stale_us)
-        return self.local_ms(self.now_us + self.elapsed_us)
+    def _watched_state_machine(self) -> KeyValueStore:
+        state_machine = self.config.new_state_machine()
+        apply = state_machine.apply
 
-    def local_ms(self, now_us):
-        """Convert world time to this node's clock."""
-        passed_us = now_us + self.world.skipped_us - self._zero_us
-        ms = passed_us * self._rate // (_DRIFT * 1000)
-        return ms if ms > self._stopped_ms else self._stopped_ms
+        def notify_and_apply(command: bytes) -> int:
+            for observer in self.world.observers:
+                observer.applying(self, command)
+            return apply(command)
 
-    def shift_clock(self, ms: float) -> None:
-        """Move the clock forward by `ms`, or stop it for `-ms` if `ms` is negative."""
-        if ms < 0:
-            self._stopped_ms = self.local_ms(max(self.world.now_us, self.now_us + self.elapsed_us))
-        self._zero_us -= round(ms * 1000) * _DRIFT // self._rate
+        state_machine.apply = notify_and_apply
+        return state_machine
 
-    def world_us(self, local_ms):
-        """Return the world time at which this node's clock reaches `local_ms`."""
-        skipped_us = self.world.skipped_us
-        return self._zero_us - skipped_us - (-local_ms * 1000 * _DRIFT // self._rate)
-
-    # The driver's radio
-
-    def receive(self):
-        """Read the next frame into `frame` and return its length, or 0 if there is none."""
-        self._stale_us = None
-        if not self._ring:
-            return 0
-        frame, self.rssi = self._ring.popleft()
-        self.received += 1
-        self._raw = original_of(frame)
-        length = len(frame)
-        self._rxbuf_bytes -= length + RXBUF_OVERHEAD
-        self.frame[:length] = frame
-        return length
-
-    def _decode(self, frame, length, message):
-        known = self.world.message_of(self._raw)
+    def _decode(self, frame: Buffer, length: int, message: Message) -> str | None:
+        known = self.world.message_of(self.radio.original)
         if known is None:
             # To get the drop reason.
             return Codec.decode(self.running.transport.codec, frame, length, message)
@@ -585,41 +480,14 @@ class SimulatedNode:
         return None
 
     def _on_accepted(self, message: Message) -> None:
-        self.world.checks.check_accepted(self, self._raw, message)
+        for observer in self.world.observers:
+            observer.accepted(self, self.radio.original, message)
 
-    def counts(self):
-        """Return the counters of EspNowRadio. Only receive buffer overflows are simulated."""
-        return 0, self.rxbuf_drops, 0, 0, 0, 0, 0
+    def _on_send(self, frame: bytes) -> None:
+        for observer in self.world.observers:
+            observer.sending(self, frame)
 
-    def writes(self):
+    def _on_write(self) -> None:
         if self.alive:
-            self.world.checks.writing(self)
-
-    def restart_espnow(self) -> None:
-        """Drop the frames in the receive buffer, as EspNowRadio does."""
-        self._ring.clear()
-        self._rxbuf_bytes = 0
-
-    def tune(self, channel):
-        self.channel = channel
-        self.world.tuned(self)
-        return True
-
-    def send(self, view):
-        codec = self.running.transport.codec
-        if codec.seq > codec.clock(codec.now_ms):
-            self.world.checks.seq_leads(codec.seq - codec.clock(codec.now_ms))
-        self.world.transmit(self, bytes(view))
-        return True
-
-    def sleep_us(self, us):
-        self.elapsed_us += us
-
-    def enqueue_frame(self, frame, rssi):
-        """Add a frame to the receive buffer, or drop it if the buffer is full."""
-        size = len(frame) + RXBUF_OVERHEAD
-        if self._rxbuf_bytes + size > self.rxbuf_limit:
-            self.rxbuf_drops += 1
-            return
-        self._rxbuf_bytes += size
-        self._ring.append((frame, rssi))
+            for observer in self.world.observers:
+                observer.writing(self)

@@ -7,6 +7,22 @@ This file runs on MicroPython too. The wrappers have fixed arguments, so that th
 
 import sys
 
+TYPE_CHECKING = False  # MicroPython has no module `typing`
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import Any
+
+    from raftnow.firmware.interfaces import Service
+    from raftnow.firmware.node.driver import Driver
+    from raftnow.firmware.node.relay import Relay
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.interfaces import Answer, Buffer, Entry, Spool
+    from raftnow.raft.message import Message
+    from raftnow.raft.proposals import PendingCommand
+    from raftnow.raft.snapshot import Snapshot
+
+    Mark = Callable[[int, str | None, int, int], None]
+
 # How a mark changes the stack of unfinished work.
 ENTER = 0  # nested work begins
 LEAVE = 1  # it ends, and the enclosing work continues
@@ -50,7 +66,7 @@ KINDS = {
 }
 
 
-def attach(driver, mark) -> None:
+def attach(driver: "Driver", mark: "Mark") -> None:
     """Make `driver` call `mark(move, kind, frame_type, size)` at each point.
 
     `kind` is None if the mark names no work, and `frame_type` is 0 unless it is "in" or "out".
@@ -63,20 +79,20 @@ def attach(driver, mark) -> None:
     _attach_relay(driver.transport.relay, mark)
     raft, persistence, journal = driver.raft, driver.persistence, driver.persistence.journal
     step, run_core, tick, persist = driver.step, driver.run_core, driver.tick, persistence.save
-    entry, sync, save = journal.entry, journal.sync, journal.snapshot
+    add_entry, sync, save = journal.entry, journal.sync, journal.snapshot
 
-    def marked_step():
+    def marked_step() -> int:
         mark(ENTER, "step", 0, 0)
         due_ms = step()
         mark(LEAVE, None, 0, 0)
         return due_ms
 
-    def marked_run_core():
+    def marked_run_core() -> None:
         mark(ENTER, "core", 0, 0)
         run_core()
         mark(LEAVE, None, 0, 0)
 
-    def marked_tick(now_ms):
+    def marked_tick(now_ms: int) -> None:
         mark(ENTER, None, 0, 0)
         heartbeat_ms = raft.heartbeat_at_ms
         tick(now_ms)
@@ -86,22 +102,22 @@ def attach(driver, mark) -> None:
             mark(LABEL, "broadcast", 0, len(raft.configuration.members))
         mark(LEAVE, None, 0, 0)
 
-    def marked_persist():
+    def marked_persist() -> None:
         mark(ENTER, "persist", 0, 0)
         persist()
         mark(LEAVE, None, 0, 0)
 
-    def marked_entry(index, log_entry, applied_index=0):
-        mark(ENTER, "entry", 0, len(log_entry[2]))
-        entry(index, log_entry, applied_index)
+    def marked_entry(index: int, entry: "Entry", applied_index: int = 0) -> None:
+        mark(ENTER, "entry", 0, len(entry[2]))
+        add_entry(index, entry, applied_index)
         mark(LEAVE, None, 0, 0)
 
-    def marked_sync():
+    def marked_sync() -> None:
         mark(ENTER, "sync", 0, 0)
         sync()
         mark(LEAVE, None, 0, 0)
 
-    def marked_save(snapshot):
+    def marked_save(snapshot: "Snapshot") -> None:
         mark(ENTER, "save", 0, snapshot.size)
         save(snapshot)
         mark(LEAVE, None, 0, 0)
@@ -111,22 +127,24 @@ def attach(driver, mark) -> None:
     journal.entry, journal.sync, journal.snapshot = marked_entry, marked_sync, marked_save
 
 
-def _attach_proposals(replica, mark) -> None:
+def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
     proposals = replica.proposals
     propose, send, collect = replica.propose, proposals.send_batch, proposals.complete_applied
 
-    def marked_propose(command, answer, fence=b""):
+    def marked_propose(
+        command: bytes, answer: "Answer", fence: bytes = b""
+    ) -> "PendingCommand | None":
         mark(ENTER, "propose", 0, 0)
         pending = propose(command, answer, fence)
         mark(LEAVE, None, 0, 0)
         return pending
 
-    def marked_send(due):
+    def marked_send(due: "list[PendingCommand]") -> None:
         mark(ENTER, "batch", 0, len(due))
         send(due)
         mark(LEAVE, None, 0, 0)
 
-    def marked_collect():
+    def marked_collect() -> int:
         mark(ENTER, None, 0, 0)
         count = collect()
         mark(LABEL, "results", 0, count)
@@ -137,16 +155,16 @@ def _attach_proposals(replica, mark) -> None:
     proposals.complete_applied = marked_collect
 
 
-def _attach_spool(spool, mark) -> None:
+def _attach_spool(spool: "Spool", mark: "Mark") -> None:
     read, write = spool.read, spool.write
 
-    def marked_read(offset, size):
+    def marked_read(offset: int, size: int) -> "Buffer":
         mark(ENTER, "spool_read", 0, size)
         data = read(offset, size)
         mark(LEAVE, None, 0, 0)
         return data
 
-    def marked_write(offset, data):
+    def marked_write(offset: int, data: "Buffer") -> None:
         mark(ENTER, "spool_write", 0, len(data))
         write(offset, data)
         mark(LEAVE, None, 0, 0)
@@ -154,29 +172,29 @@ def _attach_spool(spool, mark) -> None:
     spool.read, spool.write = marked_read, marked_write
 
 
-def _attach_leases(replica, mark) -> None:
+def _attach_leases(replica: "Replica", mark: "Mark") -> None:
     """Attach to the node's Leases, which may be added later. An import would load them."""
     add = replica.add
 
-    def attach_to(leases):
+    def attach_to(leases: "Any") -> None:
         if type(leases).__name__ != "Leases":
             return
         tick, on_renewed = leases.tick, leases.on_renewed
 
-        def marked_tick(now_ms):
+        def marked_tick(now_ms: int) -> int:
             mark(ENTER, "leases", 0, len(leases.held))
             due_ms = tick(now_ms)
             mark(LEAVE, None, 0, 0)
             return due_ms
 
-        def marked_on_renewed(code):
+        def marked_on_renewed(code: int) -> None:
             mark(ENTER, "leases", 0, len(leases.held))
             on_renewed(code)
             mark(LEAVE, None, 0, 0)
 
         leases.tick, leases.on_renewed = marked_tick, marked_on_renewed
 
-    def attach_and_add(service):
+    def attach_and_add(service: "Service") -> None:
         attach_to(service)
         add(service)
 
@@ -185,21 +203,21 @@ def _attach_leases(replica, mark) -> None:
     replica.add = attach_and_add
 
 
-def _attach_relay(relay, mark) -> None:
+def _attach_relay(relay: "Relay", mark: "Mark") -> None:
     inspect, on_frame, send_copy = relay.inspect, relay.on_frame, relay.send_copy
 
-    def marked_inspect(length, now_ms):
+    def marked_inspect(length: int, now_ms: int) -> bool:
         mark(ENTER, "relay", 0, len(relay.relays))
         is_new = inspect(length, now_ms)
         mark(LEAVE, None, 0, 0)
         return is_new
 
-    def marked_on_frame(message, length, now_ms):
+    def marked_on_frame(message: "Message", length: int, now_ms: int) -> None:
         mark(ENTER, "relay", 0, len(relay.relays))
         on_frame(message, length, now_ms)
         mark(LEAVE, None, 0, 0)
 
-    def marked_send_copy(length):
+    def marked_send_copy(length: int) -> None:
         mark(ENTER, "copy", 0, length)
         send_copy(length)
         mark(LEAVE, None, 0, 0)
@@ -208,33 +226,33 @@ def _attach_relay(relay, mark) -> None:
     relay.send_copy = marked_send_copy
 
 
-def _attach_frames(driver, mark) -> None:
+def _attach_frames(driver: "Driver", mark: "Mark") -> None:
     radio, codec = driver.transport.radio, driver.transport.codec
     # Taken from the class, because a simulated radio outlives its driver and is attached again.
     receive, send, sleep_us = type(radio).receive, type(radio).send, type(radio).sleep_us
     decode, to_radio = codec.decode, driver.transport.send
 
-    def marked_receive():
+    def marked_receive() -> int:
         length = receive(radio)
         if length:
             mark(SWITCH, "skip", 0, 0)
         return length
 
-    def marked_decode(frame, length, message):
+    def marked_decode(frame: "Buffer", length: int, message: "Message") -> "str | None":
         mark(SWITCH, "in", frame[1] & _TYPE, length)
         return decode(frame, length, message)
 
-    def marked_to_radio(message):
+    def marked_to_radio(message: "Message") -> None:
         mark(ENTER, None, 0, 0)
         to_radio(message)
         mark(LEAVE, None, 0, 0)
 
-    def marked_send(frame):
+    def marked_send(frame: "memoryview | bytearray") -> object:
         if frame[1] <= _TYPE:  # otherwise it is a copy
             mark(LABEL, "out", frame[1], len(frame))
         return send(radio, frame)
 
-    def marked_sleep(us):
+    def marked_sleep(us: int) -> None:
         # A chip waits in a loop. That is no work: the simulator passes this time by itself.
         mark(ENTER, None, 0, 0)
         sleep_us(radio, us)
@@ -244,34 +262,33 @@ def _attach_frames(driver, mark) -> None:
     codec.decode, driver.transport.send = marked_decode, marked_to_radio
 
 
-def _attach_state_machine(driver, mark) -> None:
+def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
     raft, state_machine = driver.raft, driver.state_machine
     apply_entries, apply = raft.apply, state_machine.apply
     pack, restore = raft.pack_snapshot, state_machine.restore
     position = 0
 
-    def marked_apply_entries(on_applied):
+    def marked_apply_entries(applied: "Callable") -> None:
         nonlocal position
         position = 0
         mark(ENTER, "apply", 0, 0)
-        result = apply_entries(on_applied)
+        apply_entries(applied)
         mark(LEAVE, None, 0, 0)
-        return result
 
-    def marked_apply(command):
+    def marked_apply(command: bytes) -> int:
         nonlocal position
         position += 1
         mark(SWITCH, "command", 0, position)
         return apply(command)
 
-    def marked_pack():
+    def marked_pack() -> "Snapshot":
         mark(ENTER, None, 0, 0)
         snapshot = pack()
         mark(LABEL, "pack", 0, snapshot.size)
         mark(LEAVE, None, 0, 0)
         return snapshot
 
-    def marked_restore(parts):
+    def marked_restore(parts: "Iterable[Buffer]") -> None:
         mark(ENTER, None, 0, 0)
         try:
             restore(parts)

@@ -1,4 +1,4 @@
-"""Recording of a simulated cluster's frames, for the viewer."""
+"""Recording of a simulated cluster: its frames for the viewer, or its actions for a scenario."""
 
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.logs import ObservedLog
@@ -7,7 +7,11 @@ from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.report import Report
 from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import FOLLOWER
-from raftnow.tools.sim.node import SimulatedNode, codec_of
+from raftnow.tools.sim.environment import codec_of
+from raftnow.tools.sim.forms import spelled
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World
 
 # Actions that the viewer shows in its topology view, with its names for them.
 _FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
@@ -15,13 +19,24 @@ _FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "
 _UNLISTED = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
 
 
-class Recorder:
+class Transcript(Observer[SimulatedNode]):
+    """An observer that appends each action to `lines`, as (time in us, scenario line)."""
+
+    def __init__(self, world: World, lines: list[tuple[int, str]]) -> None:
+        self._world, self._lines = world, lines
+        world.observers.append(self)
+
+    def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
+        self._lines.append((self._world.now_us, spelled(forms, arguments)))
+
+
+class Recorder(Observer[SimulatedNode]):
     """A recorder of all frames sent in `world` by nodes, clients and attackers.
 
     The recording, `live`, starts from the nodes' durable state. It does not affect the run.
     """
 
-    def __init__(self, world):
+    def __init__(self, world: World) -> None:
         config = next(iter(world.nodes.values())).config
         self._codec = codec_of(config, 0, 0)
         now_ms = world.now_us // 1000
@@ -33,26 +48,25 @@ class Recorder:
             self.live.model.nodes[node_id] = known
         self.live.checkpoints[0].model = self.live.model.copy()
         self._world = world
-        world.on_frame = self._receive
-        world.transcript = self
+        world.observers.append(self)
 
-    def _receive(self, frame):
+    def transmitted(self, node_id: int, frame: bytes) -> None:
         self.live.take([ReceivedFrame.by(self._codec, self._world.now_us // 1000, bytes(frame))])
 
-    def append(self, done):
-        """Record an action, (time_us, scenario line). This object is the World's transcript."""
-        command, *words = done[1].split()
+    def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
+        line = spelled(forms, arguments)
+        command, *words = line.split()
         if command in _FAULT_NAMES:
             self.note(FAULT + " ".join([_FAULT_NAMES[command], *words]))
         elif command not in _UNLISTED:
-            self.note(done[1])
+            self.note(line)
 
     def report(self) -> None:
         """Record the true state of each node of which the frames have given a different picture."""
         for node in self._world.nodes.values():
             self.live.report(_report(node, self._world.now_us // 1000))
 
-    def note(self, text):
+    def note(self, text: str) -> None:
         """Add a line of text to the event list."""
         self.live.note(self._world.now_us // 1000, None, text)
 

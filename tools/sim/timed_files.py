@@ -6,8 +6,11 @@ device. docs/reference/benchmarks.md gives the source of each duration.
 
 from collections import Counter
 from posixpath import dirname
+from typing import BinaryIO
 
 from raftnow.firmware.storage.base import APP_FOLDER
+from raftnow.raft.interfaces import Buffer
+from raftnow.tools.sim.clock import NodeClock
 from raftnow.tools.sim.memory_storage import MemoryFiles
 from raftnow.tools.sim.timing import ERASE_US, READ_US, program_us
 
@@ -21,49 +24,49 @@ _FREE_READS = 2100  # to count the used blocks, and to list the reserve
 
 
 class TimedFiles(MemoryFiles):
-    """The files of `node`, which add the time of each operation to its `elapsed_us`."""
+    """The files of a node, which add the time of each operation to its `clock`."""
 
-    def __init__(self, node) -> None:
+    def __init__(self, clock: NodeClock) -> None:
         super().__init__()
-        self._node = node
+        self._clock = clock
         self._commits: Counter[str] = Counter()  # by folder, since its last compaction
 
-    def names(self):
+    def names(self) -> list[str]:
         self._scan(APP_FOLDER, _LIST_READS)
         return super().names()
 
-    def size(self, name):
+    def size(self, name: str) -> int:
         self.charge_read(_OPEN_READS)
         return super().size(name)
 
-    def open(self, name, mode):
+    def open(self, name: str, mode: str) -> "_TimedFile":
         self.charge_read(_OPEN_READS)
         if mode != "rb" and name not in self._contents:
             self.charge_commit(name)
         return _TimedFile(self, name, super().open(name, mode), mode)
 
-    def rename(self, name, new):
+    def rename(self, name: str, new: str) -> None:
         self._scan(dirname(name), _RENAME_READS)
         self.charge_commit(name)
         super().rename(name, new)
 
-    def remove(self, name):
+    def remove(self, name: str) -> None:
         self.charge_read(_OPEN_READS)
         self.charge_commit(name)
         super().remove(name)
 
-    def free_kb(self):
+    def free_kb(self) -> int:
         self.charge_read(_FREE_READS)
         return super().free_kb()
 
     def charge_read(self, count: float) -> None:
-        self._node.elapsed_us += round(count * READ_US)
+        self._clock.elapsed_us += round(count * READ_US)
 
     def charge_program(self, count: int) -> None:
-        self._node.elapsed_us += count * (program_us(_CACHE) + READ_US)
+        self._clock.elapsed_us += count * (program_us(_CACHE) + READ_US)
 
     def charge_erase(self) -> None:
-        self._node.elapsed_us += ERASE_US
+        self._clock.elapsed_us += ERASE_US
 
     def _scan(self, folder: str, reads: float) -> None:
         files = sum(dirname(name) == folder for name in self._contents)
@@ -82,7 +85,7 @@ class TimedFiles(MemoryFiles):
 class _TimedFile:
     """An open `file` of `files`."""
 
-    def __init__(self, files: TimedFiles, name: str, file, mode: str) -> None:
+    def __init__(self, files: TimedFiles, name: str, file: BinaryIO, mode: str) -> None:
         self.tell = file.tell
         self._files, self._name, self._file = files, name, file
         self._needs_commit = mode != "rb"
@@ -96,7 +99,7 @@ class _TimedFile:
         self._files.charge_read(max(size, len(data)) * 4 // _CACHE + 1)  # like reads of 32 bytes
         return data
 
-    def write(self, data) -> None:
+    def write(self, data: Buffer) -> None:
         start, end = self.tell(), self.tell() + len(data)
         self._file.write(data)
         if end <= _CACHE:

@@ -14,11 +14,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from raftnow.firmware.board.housekeeping import GARBAGE_MAX, IdleGc
+from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft.message import APPEND, LEADER
 from raftnow.tools.sim import probes
+from raftnow.tools.sim.clock import NodeClock
 from raftnow.tools.sim.memory_flash import MemoryFlash
 
 COSTS = pathlib.Path(__file__).with_name("costs.json")
@@ -132,17 +134,17 @@ def _price(
 
 
 class Processor:
-    """The processor and main loop of a simulated `node`, from one boot of its `driver`.
+    """The processor and main loop of a simulated node, from one boot of its `driver`.
 
-    It adds the time of all work to `node.elapsed_us`.
+    It adds the time of all work to the node's `clock`.
 
     Attributes:
         busy_us: The time that the processor has worked, without the flash chip's.
     """
 
-    def __init__(self, node, driver, timing: Timing) -> None:
+    def __init__(self, clock: NodeClock, driver: Driver, timing: Timing) -> None:
         self.busy_us = 0
-        self._node, self._driver = node, driver
+        self._clock, self._driver = clock, driver
         self._mhz, self._flash_mhz = timing.mhz, timing.flash_mhz
         self._costs = costs()
         self._allocated = self._frames = 0
@@ -161,7 +163,7 @@ class Processor:
         """Spend the time of some work, and collect garbage if the heap has no room for more."""
         is_leader = self._driver.raft.role == LEADER
         time_us, allocated = _price(self._mhz, self._flash_mhz, kind, frame_type, is_leader, size)
-        self._node.elapsed_us += time_us
+        self._clock.elapsed_us += time_us
         self.busy_us += time_us
         self._allocated += allocated
         if self._allocated >= GARBAGE_MAX:
@@ -214,7 +216,7 @@ class Processor:
 
     def notices_us(self, at_us: int) -> int:
         """Return when the waiting loop notices something that happens at `at_us`."""
-        phase_us = self._node.id * 3819  # spreads the nodes' ticks evenly
+        phase_us = self._driver.raft.id * 3819  # spreads the nodes' ticks evenly
         return at_us + (phase_us - at_us) % self._poll_us
 
 
@@ -229,11 +231,11 @@ def erased_partition() -> MemoryFlash:
 
 
 class FlashTime:
-    """An OperationLog that charges the time of each flash operation to `node`."""
+    """An OperationLog that charges the time of each flash operation to a node's `clock`."""
 
-    def __init__(self, node) -> None:
-        self._node = node
+    def __init__(self, clock: NodeClock) -> None:
+        self._clock = clock
 
     def append(self, operation: tuple) -> None:
         data = operation[1]
-        self._node.elapsed_us += ERASE_US if data is None else program_us(len(data))
+        self._clock.elapsed_us += ERASE_US if data is None else program_us(len(data))

@@ -3,8 +3,11 @@
 Most writes carry a unique value, so that each can be recognised wherever it is applied.
 """
 
+from random import Random
+
 from raftnow.firmware.store.encoding import KEY_MAX_BYTES, VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import (
+    KeyValueStore,
     add_command,
     cas_command,
     delete_command,
@@ -16,11 +19,11 @@ from raftnow.firmware.store.kvstore import (
 class Workload:
     """A generator of random commands for `store`. The number of keys scales with its capacity."""
 
-    def __init__(self, store):
+    def __init__(self, store: KeyValueStore) -> None:
         self._keys = [*range(6), 0xFFFF, "lamp", "größe", "x" * KEY_MAX_BYTES]
         self._keys += ["name %d" % n for n in range(store.bytes_max // 100)]
 
-    def command(self, random, value):
+    def command(self, random: Random, value: int) -> bytes:
         """Return a random command. `value` must not have been used before."""
         key = random.choice(self._keys)
         made = random.choice(
@@ -47,6 +50,6 @@ class Workload:
             return set_command(key, ("%d " % value * VALUE_MAX_BYTES)[:VALUE_MAX_BYTES])
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
-    def unconditional_command(self, value):
+    def unconditional_command(self, value: int) -> bytes:
         """Return a command that is never rejected, whatever the store contains."""
         return delete_command("nothing %d" % value)

@@ -103,8 +103,8 @@ def test_app_reactivated_while_stopping_starts_again():
 def test_no_finally_runs_when_the_power_is_cut():
     world, output = runs(app_endings.SOURCE % "pass")
     world.run(500)
-    world.kill(1)
-    world.start(1)
+    world.nodes[1].kill()
+    world.nodes[1].start()
     world.run(500)
     gc.collect()
     assert output == []
@@ -271,7 +271,7 @@ def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled()
     pauses = [text for text in texts(output) if "restarts in" in text]
     assert pauses == ["app.py restarts in %d s" % seconds for seconds in (1, 2, 4, 8, 16)]
     assert reports(world)[0].error == "app.py has called machine.reset"
-    world.kill(1, 0.1)
+    world.nodes[1].kill(0.1)
     assert world.run_until_true(lambda: boots(world) == [8], 1000), "a power cut ends the pause"
 
 
@@ -297,9 +297,9 @@ def test_crashes_far_apart_do_not_disable_the_app():
 def test_a_node_that_restarts_is_not_shown_as_switched_off():
     world, _ = runs(RESETS)
     assert world.run_until_true(lambda: not world.alive(), 100)
-    assert world.parts() == {1: []}
-    world.kill(1)
-    assert world.parts() == {1: None}
+    assert world.nodes[1].parts() == []
+    world.nodes[1].kill()
+    assert world.nodes[1].parts() is None
 
 
 def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
@@ -379,7 +379,9 @@ def test_each_wake_up_continues_the_search_for_the_channel():
     world, sleeper = with_a_sleeper()
     world.partition([[1, 2, 3], [LEARNER]])
     visited, boots = set(), sleeper.boots
-    world.run_until_true(lambda: visited.add(sleeper.channel) or sleeper.boots > boots + 5, 40_000)
+    world.run_until_true(
+        lambda: visited.add(sleeper.radio.channel) or sleeper.boots > boots + 5, 40_000
+    )
     assert len(visited) == 13
 
 
@@ -387,9 +389,9 @@ def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
     world, sleeper = with_a_sleeper()
     world.configure(LEARNER, ["vote=false"])
     world.partition([[1, 2, 3], [LEARNER]])
-    assert world.run_until_true(lambda: sleeper.alive, 5000)
+    world.restart(LEARNER)
     visited = set()
-    world.run_until_true(lambda: visited.add(sleeper.channel) or not sleeper.alive, 10_000)
+    world.run_until_true(lambda: visited.add(sleeper.radio.channel) or not sleeper.alive, 10_000)
     assert len(visited) == 13
 
 
@@ -403,13 +405,13 @@ def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sle
 @pytest.mark.slow
 def test_power_cut_while_a_sleeper_tries_proven_settings_only_delays_them():
     world, sleeper = with_a_sleeper()
-    world.kill(LEARNER)
+    world.nodes[LEARNER].kill()
     push_settings(world, 1)
     world.run(15_000)
-    world.start(LEARNER)
+    world.nodes[LEARNER].start()
     assert world.run_until_true(lambda: sleeper.config.pushed, 10_000)
     for node_id in 1, 2, 3:
-        world.kill(node_id, 40)
+        world.nodes[node_id].kill(40)
     world.run(60_000)
     assert [revision_of(node) for node in world.nodes.values()] == [1] * 4
 
@@ -441,8 +443,8 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world.propose(1, set_command("temp/node1", 35.5))  # too warm for the greenhouse
     world.run(1500)
     world.set_time(int(datetime(2026, 6, 1, 6).timestamp()))  # for the irrigation
-    world.set_input(1, 34, 1)  # the knob of the thermostat
-    world.set_input(1, 0, 1)  # the button of the lamp and of the quiz buzzer
+    world.nodes[1].operate(34, 1)  # the knob of the thermostat
+    world.nodes[1].operate(0, 1)  # the button of the lamp and of the quiz buzzer
     chip = world.nodes[1].platform.chip
     # The push only takes milliseconds, so a blinking output is still on when it completes.
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
@@ -455,7 +457,7 @@ def test_node_stays_in_safe_mode_after_three_crashes_in_a_row():
     world, output = runs("async def main(cluster): pass")
     for _ in range(3):
         assert world.run_until_true(world.alive, 1000)
-        world.reset_after_crash(1, "after an error")
+        world.nodes[1].reset("after an error", is_crash=True)
     assert not world.run_until_true(world.alive, 2000) and "safe mode" in texts(output)[-1]
 
 

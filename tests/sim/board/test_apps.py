@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.tools.demo.live import LiveCluster
 from tests.demo.test_world import LEADER_MS, lives
 
 
@@ -17,7 +18,7 @@ def shown(world, kind="lamp", what="level"):
     """Return {node id: the field `what` of its first part of this kind} for powered nodes."""
     return {
         node_id: next((part[what] for part in parts if part["kind"] == kind), None)
-        for node_id, parts in world.parts().items()
+        for node_id, parts in world.find(LiveCluster).parts().items()
         if parts is not None
     }
 
@@ -138,11 +139,11 @@ async def main(cluster):
 """)
     world.run(100)
     for pin, value in ((34, 1), (4, 30.5), (15, -3), (0, 1), (0, 0)):
-        world.set_input(1, pin, value)
+        world.nodes[1].operate(pin, value)
         world.run(20)
     world.run(1600)
     assert [text for _, text in output] == ["pressed", "65535 30.5 21.0", "65535 30.5 -3.0"]
-    assert [part["kind"] for part in world.parts()[1]] == [
+    assert [part["kind"] for part in world.nodes[1].parts()] == [
         *("button", "lamp", "thermometer", "lights", "thermometer", "slider")
     ]
     assert shown(world, "lights", "colours") == {1: [[0, 0, 0], [255, 0, 9]]}

@@ -1,7 +1,6 @@
 """I2C, SPI and UART on a simulated node, and the SSD1306 display."""
 
 import errno
-import io
 
 import pytest
 
@@ -15,7 +14,7 @@ CORNER = b"\x40\x01\x02"  # data: the pixels (0, 0) and (1, 1)
 
 @pytest.fixture
 def chip():
-    return FakeChip(bytes(6), Circuit(), io.BytesIO(), lambda: 0, lambda ms, call: None)
+    return FakeChip(bytes(6), Circuit(), lambda: 0, lambda ms, call: None)
 
 
 @pytest.fixture

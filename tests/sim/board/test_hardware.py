@@ -19,9 +19,9 @@ from raftnow.tools.app import chips
 from raftnow.tools.cli.main import app as cli
 from raftnow.tools.cluster import status
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.demo.world import LiveWorld, example_app
-from raftnow.tools.sim.board.circuit import TIMER_WAKE
-from raftnow.tools.sim.board.fakes._models import MODELS
+from raftnow.tools.demo.live import LiveCluster, example_app
+from raftnow.tools.sim.board.app_node import Output
+from raftnow.tools.sim.board.fakes._models import MODELS, TIMER_WAKE
 from tests.harness.waiting import wait_until
 
 _HEAD = "import asyncio, esp32, machine, time\nfrom machine import Pin\nasync def main(cluster):\n"
@@ -289,19 +289,19 @@ def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
 
 
 def test_demo_shows_a_sleeping_learner_and_its_controls():
-    cluster, lines = ClusterConfig.create("demo", [1]), []
+    cluster, output = ClusterConfig.create("demo", [1]), Output()
     cluster.boards.append(BoardEntry("02", "node", 2, vote=False))
-    world = LiveWorld(cluster, 1, lambda node_id, text: lines.append(text))
+    world = LiveCluster(cluster, 1, observers=[output]).world
     world.own_app = example_app("sleeper")
     door = Board(world.nodes[2]).button("door", latching=True)
-    assert world.run_until_true(lambda: is_asleep(world.parts()[2]), 5000)
+    assert world.run_until_true(lambda: is_asleep(world.nodes[2].parts()), 5000)
     for is_open in 1, 0:
         for value in 1, 0:
-            world.set_input(2, world.parts()[2][0]["pin"], value)
+            world.nodes[2].operate(world.nodes[2].parts()[0]["pin"], value)
         world.run(300)
-        assert door() == world.parts()[2][0]["value"] == is_open
-    assert world.run_until_true(lambda: lines[-1].startswith("was awake for"), 61_000)
-    assert lines[-1].endswith("slept for 60 s")
+        assert door() == world.nodes[2].parts()[0]["value"] == is_open
+    assert world.run_until_true(lambda: output.lines[-1][1].startswith("was awake for"), 61_000)
+    assert output.lines[-1][1].endswith("slept for 60 s")
 
 
 def test_view_that_starts_during_a_sleep_shows_the_sleeper(tmp_path, simulated_time):
@@ -323,7 +323,7 @@ def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, 
         wait_until(lambda: demo.world.nodes[3].is_asleep)
         found = status.collect(demo.cluster, 1)
         assert (found["state"], found["nodes"][2]["role"]) == (status.HEALTHY, "asleep")
-        demo.world.kill(3)
+        demo.world.nodes[3].kill()
         found = status.collect(demo.cluster, 1)
         assert (found["state"], found["nodes"][2]["role"]) == (status.DEGRADED, "silent")
 
@@ -342,7 +342,7 @@ def test_wake_up_that_ends_before_the_handshake_is_not_out_of_range(tmp_path, si
                 watching.poll()
 
         watch(5)
-        demo.world.end_sleep(2, TIMER_WAKE)
+        demo.world.nodes[2].end_sleep(TIMER_WAKE)
         watch(5)
         assert model.nodes[2].silent
         assert [event.text for event in model.events if "range" in event.text] == []

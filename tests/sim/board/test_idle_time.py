@@ -3,7 +3,7 @@
 import pytest
 
 from raftnow.testing import Simulation
-from raftnow.tools.demo.world import AppWorld
+from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.board.apps import SimulatedPlatform
 
 # Each task waits in another way, and prints when it wakes.
@@ -56,9 +56,9 @@ def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(tmp_path, monke
     app = tmp_path / "app.py"
     app.write_text(APP)
     # After any step, a node pauses for this long, which could delay a frame and so change its fate.
-    monkeypatch.setattr("raftnow.tools.sim.world._AGAIN_US", 1)
+    monkeypatch.setattr("raftnow.tools.sim.node._AGAIN_US", 1)
     skipping = outputs(app, seed)
-    monkeypatch.setattr(AppWorld, "_is_idle", lambda self, node: False)
+    monkeypatch.setattr(AppNode, "_is_idle", lambda node: False)
     assert skipping == outputs(app, seed)
     assert all(len(lines) > 5 for lines in skipping)
 

@@ -4,7 +4,9 @@ import pytest
 
 from raftnow.firmware.api.runner import Runner
 from raftnow.raft.message import LEARNER, REMOVED
-from raftnow.tools.demo.world import AppWorld, Unchecked
+from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World
 from rigs import lock_apps
 from rigs.lock_apps import BODIES, LEFT_ON, OUTPUT
 from tests.sim.board.test_app_life_cycle import IDLE, boots, push, reports, texts
@@ -15,43 +17,44 @@ from tests.support.sleeping_apps import HANDLER_SLEEPS
 _LATE = "did not leave the lock 'pump' in time"
 
 
-class Pumps(AppWorld):
+class Pumps(Observer):
     """Three nodes that run `source`, one of which has switched its output on."""
-
-    checks_class = Unchecked
 
     def __init__(self, source: str):
         self.lines: list[str] = []
         self.overlaps: list[list[int]] = []
-        super().__init__(lambda node_id, text: self.lines.append(text), 1, 3)
-        self.own_app = {"app": source.encode()}
-        [self.first] = self.run_until_true(self.on, 5000)
+        self.world = World(1, 3, kind=AppNode, observers=[self], is_checked=False)
+        self.world.own_app = {"app": source.encode()}
+        [self.first] = self.world.run_until_true(self.on, 5000)
 
     def on(self) -> list[int]:
         """Return the nodes whose output is on, whether or not their firmware runs."""
-        return [n.id for n in self.nodes.values() if n.outputs.get(OUTPUT, {}).get("level")]
+        return [node.id for node in self.world.nodes.values() if node.output_level(OUTPUT)]
 
-    def outputs_changed(self) -> None:
+    def printed(self, node, text) -> None:
+        self.lines.append(text)
+
+    def output_changed(self, node) -> None:
         if len(self.on()) > 1:
             self.overlaps.append(self.on())
 
     def cut_off(self) -> None:
-        self.partition([[self.first], [n for n in self.nodes if n != self.first]])
+        self.world.partition([[self.first], [n for n in self.world.nodes if n != self.first]])
 
     def await_next_holder(self) -> None:
-        assert self.run_until_true(lambda: set(self.on()) - {self.first}, 8000), self.lines
+        assert self.world.run_until_true(lambda: set(self.on()) - {self.first}, 8000), self.lines
         assert not self.overlaps and LEFT_ON not in self.lines, self.lines
 
     def report(self) -> str:
         """Return what the first holder tells a client, once it has had time to restart."""
-        self.run(600)
-        return reports(self)[self.first - 1].error
+        self.world.run(600)
+        return reports(self.world)[self.first - 1].error
 
 
 ENDINGS = {
-    "cut off": lambda world: None,
-    "restarted": lambda world: world.reset(world.first),
-    "crashed": lambda world: world.reset_after_crash(world.first, "after an error"),
+    "cut off": lambda node: None,
+    "restarted": lambda node: node.reset(),
+    "crashed": lambda node: node.reset("after an error", is_crash=True),
 }
 ENTERING = [name for name in BODIES if not name.startswith("enters")]
 WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
@@ -60,43 +63,43 @@ WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("body", WAITING)
 def test_output_is_off_before_the_next_holder_enters(body, ending):
-    world = Pumps(lock_apps.source(body, ttl=1))
-    world.cut_off()  # or it would be the next holder itself
-    ENDINGS[ending](world)
-    world.await_next_holder()
+    pumps = Pumps(lock_apps.source(body, ttl=1))
+    pumps.cut_off()  # or it would be the next holder itself
+    ENDINGS[ending](pumps.world.nodes[pumps.first])
+    pumps.await_next_holder()
 
 
 @pytest.mark.parametrize("body", [name for name in ENTERING if name not in WAITING])
 def test_output_is_off_when_the_body_ends_its_app(body):
-    world = Pumps(lock_apps.source(body, ttl=1))
-    world.await_next_holder()
+    pumps = Pumps(lock_apps.source(body, ttl=1))
+    pumps.await_next_holder()
 
 
 @pytest.mark.parametrize("body", WAITING)
 def test_output_is_off_when_the_app_is_replaced(body):
-    world = Pumps(lock_apps.source(body))
-    push(world, "idle", IDLE)
-    assert world.run_until_true(lambda: world.lines.count("idle") == 3, 8000), world.lines
-    assert not world.on() and not world.overlaps
-    assert [report.error for report in reports(world)] == 3 * [""]
+    pumps = Pumps(lock_apps.source(body))
+    push(pumps.world, "idle", IDLE)
+    assert pumps.world.run_until_true(lambda: pumps.lines.count("idle") == 3, 8000), pumps.lines
+    assert not pumps.on() and not pumps.overlaps
+    assert [report.error for report in reports(pumps.world)] == 3 * [""]
 
 
 def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
-    world = Pumps(lock_apps.source("careful"))
-    assert world.change(REMOVED, world.first)
-    world.run(4000)
-    assert world.nodes[world.first].raft.configuration.find(world.first)[1] == LEARNER
-    assert len(world.on()) == 1 and not world.overlaps
+    pumps = Pumps(lock_apps.source("careful"))
+    assert pumps.world.change(REMOVED, pumps.first)
+    pumps.world.run(4000)
+    assert pumps.world.nodes[pumps.first].raft.configuration.find(pumps.first)[1] == LEARNER
+    assert len(pumps.on()) == 1 and not pumps.overlaps
 
 
 @pytest.mark.parametrize(
     "body", ["careful", "short finally", "sleeps", "sleeps briefly", "sleeps in a child"]
 )
 def test_body_that_leaves_in_time_causes_no_restart(body):
-    world = Pumps(lock_apps.source(body))
-    world.cut_off()
-    world.await_next_holder()
-    assert world.lines == ["lost"] and boots(world) == [1, 1, 1]
+    pumps = Pumps(lock_apps.source(body))
+    pumps.cut_off()
+    pumps.await_next_holder()
+    assert pumps.lines == ["lost"] and boots(pumps.world) == [1, 1, 1]
 
 
 @pytest.mark.parametrize(
@@ -111,11 +114,11 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
     ],
 )
 def test_body_that_stays_is_reported_with_its_line(body, statement):
-    world = Pumps(lock_apps.source(body))
-    world.cut_off()
-    world.await_next_holder()
+    pumps = Pumps(lock_apps.source(body))
+    pumps.cut_off()
+    pumps.await_next_holder()
     line = lock_apps.line_of(statement, body)
-    assert world.report().startswith("app.py line %d %s" % (line, _LATE))
+    assert pumps.report().startswith("app.py line %d %s" % (line, _LATE))
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
@@ -125,30 +128,30 @@ def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, end
         raise MemoryError
 
     monkeypatch.setattr(Runner, "_line_of", fail)
-    world = Pumps(lock_apps.source(body, ttl=1))
-    world.cut_off()
-    ENDINGS[ending](world)
-    world.await_next_holder()
+    pumps = Pumps(lock_apps.source(body, ttl=1))
+    pumps.cut_off()
+    ENDINGS[ending](pumps.world.nodes[pumps.first])
+    pumps.await_next_holder()
 
 
 def test_app_runs_again_however_often_an_outage_ends_it_by_force():
-    world = Pumps(lock_apps.source("bare except", ttl=1))
+    pumps = Pumps(lock_apps.source("bare except", ttl=1))
     for _ in range(3):
-        world.partition([[1], [2], [3]])
-        assert world.run_until_true(lambda: not world.on(), 2000)
-        world.heal()
-        assert world.run_until_true(world.on, 8000)
-    assert sum(boots(world)) == 6 and not any("disabled" in line for line in world.lines)
+        pumps.world.partition([[1], [2], [3]])
+        assert pumps.world.run_until_true(lambda: not pumps.on(), 2000)
+        pumps.world.heal()
+        assert pumps.world.run_until_true(pumps.on, 8000)
+    assert sum(boots(pumps.world)) == 6 and not any("disabled" in line for line in pumps.lines)
 
 
 def test_handler_that_blocks_causes_the_overlap_that_a_board_would_have():
-    world = Pumps(HANDLER_SLEEPS.replace("time.sleep(10)", "time.sleep_us(5_000_000)"))
-    assert world.run_until_true(lambda: world.overlaps, 8000), world.lines
+    pumps = Pumps(HANDLER_SLEEPS.replace("time.sleep(10)", "time.sleep_us(5_000_000)"))
+    assert pumps.world.run_until_true(lambda: pumps.overlaps, 8000), pumps.lines
 
 
 def test_handler_that_sleeps_is_ended_by_force_in_time():
-    world = Pumps(HANDLER_SLEEPS)
-    world.await_next_holder()
+    pumps = Pumps(HANDLER_SLEEPS)
+    pumps.await_next_holder()
 
 
 def test_entering_with_wait_for_is_refused():
@@ -164,26 +167,26 @@ def test_task_that_ends_inside_a_lock_restarts_its_node_with_backoff():
     world.run(6000)
     assert "app.py has a task that ended inside the lock 'pump'" in str(texts(output))
     assert "app.py restarts in 2 s" in texts(output)
-    assert boots(world) == [4] and not world.nodes[1].outputs.get(OUTPUT, {}).get("level")
+    assert boots(world) == [4] and not world.nodes[1].output_level(OUTPUT)
 
 
 def test_app_that_is_being_stopped_cannot_enter_again():
     source = lock_apps.source("careful").replace("except raftnow.Error", "except")
-    world = Pumps(source)
-    push(world, "idle", IDLE)
-    world.run(3000)
-    assert not world.on() and boots(world) == [1, 1, 1]
+    pumps = Pumps(source)
+    push(pumps.world, "idle", IDLE)
+    pumps.world.run(3000)
+    assert not pumps.on() and boots(pumps.world) == [1, 1, 1]
 
 
 def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopped():
     source = lock_apps.source("short finally", ttl=1)
     for delay_ms in range(200, 500, 50):
-        world = Pumps(source)
-        world.cut_off()
-        world.run(delay_ms)
-        world.own_app = {"app": IDLE.encode()}
-        world.run(700)
-        assert not world.on() and boots(world) == [1, 1, 1]
+        pumps = Pumps(source)
+        pumps.cut_off()
+        pumps.world.run(delay_ms)
+        pumps.world.own_app = {"app": IDLE.encode()}
+        pumps.world.run(700)
+        assert not pumps.on() and boots(pumps.world) == [1, 1, 1]
 
 
 def test_every_finally_runs_before_the_firmware_restarts():
@@ -202,9 +205,12 @@ async def main(cluster):
     if cluster.node.id == 1:
         pin.on()
 """
-    world = Pumps(source % OUTPUT)
-    for restart, on in ((lambda: world.reset(1), [1]), (lambda: world.sleep(1, 0), [])):
+    pumps = Pumps(source % OUTPUT)
+    for restart, on in (
+        (lambda: pumps.world.reset(1), [1]),
+        (lambda: pumps.world.nodes[1].sleep(0), []),
+    ):
         restart()
-        assert world.on() == on
-        world.run(1000)
-        assert world.lines[-1] == str(len(on))
+        assert pumps.on() == on
+        pumps.world.run(1000)
+        assert pumps.lines[-1] == str(len(on))

@@ -49,13 +49,13 @@ def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler():
 
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
-    world = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
-    world.run(500)
-    world.cut_off()
-    assert world.run_until_true(lambda: not world.on(), 3000)
-    left_ms = world.now_ms
-    world.await_next_holder()
-    assert world.now_ms - left_ms >= 300 and "restarts by force" not in world.lines
+    pumps = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
+    pumps.world.run(500)
+    pumps.cut_off()
+    assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
+    left_ms = pumps.world.now_ms
+    pumps.await_next_holder()
+    assert pumps.world.now_ms - left_ms >= 300 and "restarts by force" not in pumps.lines
 
 
 @pytest.mark.parametrize(
@@ -67,19 +67,19 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     ids=itertools.count(),
 )
 def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps(source):
-    world = Pumps(source)
-    world.cut_off()
-    world.await_next_holder()
-    assert "restarts by force" not in world.lines
+    pumps = Pumps(source)
+    pumps.cut_off()
+    pumps.await_next_holder()
+    assert "restarts by force" not in pumps.lines
 
 
 def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
     def leaves_after_ms(work: str) -> float:
-        world = Pumps(lock_apps.source("careful").replace("await forever()", work))
-        world.cut_off()
-        began_ms = world.now_ms
-        assert world.run_until_true(lambda: not world.on(), 3000)
-        return world.now_ms - began_ms
+        pumps = Pumps(lock_apps.source("careful").replace("await forever()", work))
+        pumps.cut_off()
+        began_ms = pumps.world.now_ms
+        assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
+        return pumps.world.now_ms - began_ms
 
     assert leaves_after_ms("time.sleep(100)") <= leaves_after_ms("await forever()") + apps.STEP_MS
 
@@ -106,7 +106,7 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
     assert world.run_until_true(lambda: texts(output).count("HOLDS") >= 3, 10_000)
     world.push(pack("idle.py", {"idle": IDLE.encode()}).bundle)
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 20_000), output
-    assert not any(node.outputs.get(lock_apps.OUTPUT, {}).get("level") for node in world.alive())
+    assert not any(node.output_level(lock_apps.OUTPUT) for node in world.alive())
 
 
 @pytest.mark.parametrize(
@@ -134,16 +134,16 @@ def test_app_that_sleeps_in_a_bare_except_is_replaced():
 
 
 def test_finally_block_may_sleep_after_machine_reset():
-    world = Pumps(
+    pumps = Pumps(
         lock_apps.source("resets").replace("  pump.off()", "  time.sleep(0.3); pump.off()")
     )
-    world.await_next_holder()
+    pumps.await_next_holder()
 
 
 def test_power_cut_during_a_sleep_runs_no_finally():
     world, output = runs(app_endings.SOURCE % "time.sleep(100)")
     world.run(500)
-    world.kill(1)
+    world.nodes[1].kill()
     assert output == []
 
 
@@ -167,9 +167,9 @@ def test_app_may_block_for_seconds_while_the_cluster_goes_on():
 @pytest.mark.parametrize("seconds", [1, 5])
 def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
     work = "while True: await asyncio.sleep(2); time.sleep_us(%d_000_000)" % seconds
-    world = Pumps(lock_apps.source("careful", 2 * seconds + 1).replace("await forever()", work))
-    world.run(2000 * (2 + seconds))
-    assert world.on() == [world.first] and all("blocked this node" in line for line in world.lines)
+    pumps = Pumps(lock_apps.source("careful", 2 * seconds + 1).replace("await forever()", work))
+    pumps.world.run(2000 * (2 + seconds))
+    assert pumps.on() == [pumps.first] and all("blocked this node" in line for line in pumps.lines)
 
 
 def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():

@@ -7,14 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.message import (
-    COMMITTED,
-    LEASE,
-)
+from raftnow.raft.message import COMMITTED, LEASE
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.checks import invariants
-from raftnow.tools.sim.checks.histories import LINEARIZABILITY, check_linearizability
-from raftnow.tools.sim.checks.invariants import Checks, Violation
+from raftnow.tools.sim.checks.invariants import Checks
+from raftnow.tools.sim.environment import Violation
+from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
 from rigs.fuzz import api_runs, campaign, expiry_runs, output_runs, settings_pushes
 from rigs.fuzz.campaign import fuzz
@@ -66,7 +64,7 @@ def test_caught_clock_drift_beyond_the_bound():
 @pytest.mark.slow
 def test_caught_by_the_linearizability_check_alone(monkeypatch):
     """The client history reveals the same bug, without inspecting the nodes."""
-    monkeypatch.setattr(Checks, "read_ends", lambda *_: None)
+    monkeypatch.setattr(Checks, "read_confirmed", lambda *_: None)
     with pytest.raises(Violation) as violation:
         for seed in range(1, 61):
             check_linearizability(isolated_leader(seed, 600_000))

@@ -13,7 +13,7 @@ HAS_THREADS = sys.platform != "emscripten"  # Python in a browser has none
 class PausableCall:
     """A call of `function`, which begins at the first `resume`."""
 
-    def __init__(self, function: Callable[[], object]):
+    def __init__(self, function: Callable[[], object]) -> None:
         self._error: BaseException | None = None
         self._is_done = False
         # Each side waits for its own lock, which the other side releases.

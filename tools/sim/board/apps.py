@@ -10,9 +10,11 @@ import operator
 import re
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from random import Random
 from traceback import walk_tb
-from types import CoroutineType
+from types import CoroutineType, ModuleType
+from typing import Any
 
 from raftnow.firmware.api.cluster import wake_tasks
 from raftnow.firmware.api.runner import BLOCKED, IDLE_APP_MS, SLOW_MS, Run, Runner, must_serve
@@ -20,10 +22,14 @@ from raftnow.tools.sim.board import stdlib
 from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset
+from raftnow.tools.sim.histories import recorded
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.world import World
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
 _ROUNDS = 8  # maximum number of asyncio loop iterations per step
 _CALLS_MAX = 8  # below `main`: in a deeper sleep, a board may lack the stack to step its node
+_Coroutine = Coroutine | Generator[Any, None, Any]
 _OUTPUT_KINDS = ("lamp", "lights", "display")
 _NAMES_TIME = re.compile(rb"\bu?time\b")  # no other app can sleep
 
@@ -31,22 +37,22 @@ _NAMES_TIME = re.compile(rb"\bu?time\b")  # no other app can sleep
 class Loop(asyncio.BaseEventLoop):
     """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
 
-    def __init__(self, now_s: Callable[[], float]):
+    def __init__(self, now_s: Callable[[], float]) -> None:
         super().__init__()
         self.time = now_s
         self._selector = self
         self._is_idle = False
 
-    def select(self, timeout):
+    def select(self, timeout: float | None) -> tuple[()]:
         """Act as the selector: instead of waiting for I/O, stop the loop and note if it is idle."""
         self._is_idle = timeout != 0
         self.stop()
         return ()
 
-    def _process_events(self, events):
+    def _process_events(self, events: object) -> None:
         pass
 
-    def _write_to_self(self):
+    def _write_to_self(self) -> None:
         pass
 
     def is_due(self, now_us: int) -> bool:
@@ -69,15 +75,22 @@ class Loop(asyncio.BaseEventLoop):
 
 
 class SimulatedPlatform:
-    """Runs the current app on `node`, a tools.demo.world.LiveNode.
+    """Runs the current app on `node`. `sleep(ms)` puts that node into deep sleep.
 
     Attributes:
         chip: The fake chip while an app is running, else None.
     """
 
-    def __init__(self, node):
+    def __init__(
+        self,
+        world: World,
+        node: SimulatedNode,
+        circuit: Circuit,
+        sleep: Callable[[float | None], None],
+    ) -> None:
         self.chip: FakeChip | None = None
-        self._node = node
+        self._world, self._node, self._circuit, self._sleep = world, node, circuit, sleep
+        self._random = Random("%d/app %d" % (world.seed, node.id))
         self._runner: Runner | None = None
         self._is_boot = True
         self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
@@ -99,7 +112,7 @@ class SimulatedPlatform:
 
     def parts(self) -> list[dict]:
         """Return the app's peripherals (lamps, buttons, ...) by pin, then the user's controls."""
-        circuit = self._node.circuit
+        circuit = self._circuit
         parts = self._wake_buttons if self.chip is None else self.chip.parts
         return [
             part | {"value": circuit.hands[part["pin"]]}
@@ -117,7 +130,7 @@ class SimulatedPlatform:
 
     def _surroundings(self, own: dict[str, bytes]) -> tuple:
         """Return what may wake or stop an app, apart from its own timers."""
-        driver = self._node.driver
+        driver = self._node.running
         state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
         return state, self._node.apps.running_app, self._node.apps.must_restart, own
 
@@ -128,7 +141,7 @@ class SimulatedPlatform:
             own: The built-in app as {module name: source}. Its first module defines `main`.
         """
         self._seen = () if self._tasks else self._surroundings(own)  # a sleep wakes no other task
-        self._idle_until_us = self._node.now_us + 1000 * IDLE_APP_MS
+        self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
         runner = self._current_runner(own)
         if runner is None or not (runner.run or runner.start_if_due()):
             return
@@ -143,10 +156,11 @@ class SimulatedPlatform:
                 runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
             # sys.exit(), a reset and deep sleep end a run too, but are not failures.
             if not had_failed and (run.violation or isinstance(run.error, Exception)):
+                assert run.error is not None
                 stdlib.explain(run.error)
-                self._node.world.app_failed(self._node, run.error)
+                self._report_failure(run.error)
             if self._chip.held_us:
-                self._node.world.stall(self._node.id, self._chip.held_us / 1000)
+                self._node.stall(self._chip.held_us / 1000)
                 self._chip.held_us = 0
 
     def halt(self, crash: Exception | None) -> None:
@@ -162,18 +176,31 @@ class SimulatedPlatform:
             with contextlib.suppress(Exception, SystemExit):  # the crash may happen again
                 while self._tasks or runner.supervise():
                     self._run_tasks(runner)
-                    node.wake_up(node.now_us + self._chip.held_us + 1000 * STEP_MS)
+                    node.clock.begin_work(node.clock.began_us + self._chip.held_us + 1000 * STEP_MS)
             runner.confirm_stopped()
 
     @contextlib.contextmanager
-    def _restarting_by_force(self):
-        node = self._node
+    def _restarting_by_force(self) -> Iterator[None]:
         try:
             yield
         except Reset as error:
-            node.world.app_failed(node, error)
-            node.world.on_output(node.id, "restarts by force")
-            node.world.sleep(node.id, 0)
+            self._report_failure(error)
+            self.report("restarts by force")
+            self._sleep(0)
+
+    def report(self, text: str) -> None:
+        """Show `text` to the world's observers, without printing it on the node's console."""
+        for observer in self._world.observers:
+            observer.printed(self._node, text)
+
+    def _report_failure(self, error: BaseException) -> None:
+        for observer in self._world.observers:
+            observer.app_failed(self._node, error)
+
+    def _set_output(self, message: dict) -> None:
+        self._circuit.outputs[message["pin"]] = message
+        for observer in self._world.observers:
+            observer.output_changed(self._node)
 
     def power_off(self) -> None:
         """Drop the app without running any more of its code."""
@@ -191,7 +218,7 @@ class SimulatedPlatform:
                 return runner
         self._own, self._runner = own, None
         if self._node.apps.running_app or own:
-            replica = self._node.world.recorded(self._node)
+            replica = recorded(self._world, self._node)
             self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
         else:
             self._node.apps.started("")
@@ -272,7 +299,7 @@ class SimulatedPlatform:
     def _later(self, ms: float, call: Callable[[], object]) -> None:
         """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
 
-        def handler():
+        def handler() -> None:
             self._handlers.pop(handler).cancel()
             self._chip.is_in_handler = True
             try:
@@ -284,7 +311,7 @@ class SimulatedPlatform:
 
     # Platform interface.
 
-    def log(self, error: BaseException, prefix: str):
+    def log(self, error: BaseException, prefix: str) -> Iterable[object]:
         frames = [frame for frame in self.traceback(error) if frame[0][:-3] in self._sources]
         lines = ['  File "%s", line %d\n' % frame for frame in frames]
         text = "Traceback (most recent call last):\n" + "".join(lines)
@@ -303,20 +330,23 @@ class SimulatedPlatform:
         return list(self._sources)
 
     def open(self, run: Run) -> None:
-        node = self._node
+        node, circuit = self._node, self._circuit
         loop = self._loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
 
-        def task_factory(loop, coroutine, **options):
+        def task_factory(
+            loop: asyncio.AbstractEventLoop, coroutine: _Coroutine, /, **options: object
+        ) -> asyncio.Task:
             task = run.create_task(coroutine)
             task.add_done_callback(lambda task: loop.call_soon(check_done, task, coroutine))
             return task
 
-        def check_done(task, coroutine):
+        def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
             coroutine.close()  # avoids a warning if the task was cancelled before it started
-            if not task.cancelled() and task._log_traceback:  # no other task has awaited it
-                run.fail(task.exception())
+            is_unawaited = not task.cancelled() and task._log_traceback
+            if is_unawaited and (error := task.exception()) is not None:
+                run.fail(error)
 
-        def on_error(loop, context):
+        def on_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
             if "exception" in context:
                 run.fail(context["exception"])
 
@@ -324,15 +354,14 @@ class SimulatedPlatform:
         loop.set_exception_handler(on_error)
         self._can_pause = HAS_THREADS and any(map(_NAMES_TIME.search, self._sources.values()))
         self._handlers = {}
-        self.chip = FakeChip(node.mac, node.circuit, node.rtc, lambda: node.now_us, self._later)
+        self.chip = FakeChip(node.mac, circuit, lambda: node.clock.began_us, self._later)
         self.chip.sleep_ms = self._sleep_ms
         self.chip.runner, self.chip.run_handlers = self._runner, lambda: self._run_handlers(run)
         self.chip.unix_offset_us = lambda: node.world.unix_offset_us
-        self.chip.settings["uptime_us"] = node.now_us - node.woke_us
-        self.chip.rtc_time = node.rtc_time
-        self.chip.random, self.chip.on_output = node.app_random, node.set_output
+        self.chip.settings["uptime_us"] = node.clock.began_us - circuit.woke_us
+        self.chip.random, self.chip.on_output = self._random, self._set_output
         self.chip.settings["high_pins"] = [
-            pin for pin, output in node.outputs.items() if output.get("level") == 1
+            pin for pin, output in circuit.outputs.items() if output.get("level") == 1
         ]
         self._modules = Modules(self.chip, self._sources, self.print_line)
         vars(self._modules.load("machine")).update(run.power_functions())
@@ -348,7 +377,7 @@ class SimulatedPlatform:
                 unwind()
         sys.settrace(before)
         self._loop.close()
-        circuit, parts = self._node.circuit, self._chip.parts
+        circuit, parts = self._circuit, self._chip.parts
         circuit.stop_watching()
         self._wake_buttons = {pin: parts[pin] for pin in circuit.wake_pins() if pin in parts}
         self.chip = None
@@ -359,10 +388,10 @@ class SimulatedPlatform:
     def is_heap_full(self) -> bool:
         return False
 
-    def create_task(self, coroutine) -> asyncio.Task:
+    def create_task(self, coroutine: Coroutine) -> asyncio.Task:
         return asyncio.Task(coroutine, loop=self._loop)
 
-    def import_module(self, name: str):
+    def import_module(self, name: str) -> ModuleType:
         module = self._modules.load(name)
         self._chip.begin_slice()  # as on a board, a slow import causes no warning
         return module
@@ -390,11 +419,11 @@ class SimulatedPlatform:
 
     def print_line(self, text: str) -> None:
         self._node.print(text)
-        self._node.world.on_output(self._node.id, text)
+        self.report(text)
 
-    def rtc_memory(self, *data: bytes):
-        node = self._node
-        chip = FakeChip(node.mac, Circuit(), node.rtc, lambda: node.now_us, lambda ms, call: None)
+    def rtc_memory(self, *data: bytes) -> bytes | None:
+        chip = FakeChip(self._node.mac, Circuit(), lambda: 0, lambda ms, call: None)
+        chip.rtc = self._circuit.rtc
         return Modules(chip, {}, self.print_line).load("machine").RTC().memory(*data)
 
     def force_restart(self, why: str) -> None:
@@ -402,9 +431,9 @@ class SimulatedPlatform:
         raise self._chip.halted
 
     def reset(self) -> None:
-        self._node.world.reset(self._node.id, "after machine.reset()")
+        self._node.reset("after machine.reset()")
 
     def deepsleep(self, *time_ms: int) -> None:
         ms = max(0, operator.index(*time_ms)) if time_ms else None
-        self._node.circuit.check_wake_sources()
-        self._node.world.sleep(self._node.id, ms)
+        self._circuit.check_wake_sources()
+        self._sleep(ms)

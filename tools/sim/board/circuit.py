@@ -1,15 +1,21 @@
 """The state of a simulated board that outlasts a run of its app: pins, wiring and deep sleep."""
 
 from collections.abc import Callable
+from io import BytesIO
 from typing import Any
 
-from raftnow.tools.sim.board.fakes._models import MODELS
+from raftnow.tools.sim.board.fakes._models import (
+    DEEPSLEEP_RESET,
+    EXT0_WAKE,
+    EXT1_WAKE,
+    HARD_RESET,
+    MODELS,
+    PWRON_RESET,
+)
 
-# The results of machine.reset_cause() and machine.wake_reason().
-PWRON_RESET, HARD_RESET, DEEPSLEEP_RESET = 1, 2, 4
-TIMER_WAKE = 4
-_PIN_WAKES = {"ext0": 2, "ext1": 3, "gpio": 7}
+_PIN_WAKES = {"ext0": EXT0_WAKE, "ext1": EXT1_WAKE, "gpio": 7}
 _UNUSED = None, 0
+RTC_BYTES = 2050
 
 
 class Circuit:
@@ -26,6 +32,11 @@ class Circuit:
         wake_sources: Maps "ext0", "ext1" or "gpio" to (pins, the level that wakes the chip).
         reset_cause: Why the chip has booted, or will next.
         wake_reason: What has ended the deep sleep before that boot, or 0.
+        woke_us: When the chip last began to boot. At power-on, a boot takes no time.
+        outputs: Maps a pin to its last output (FakeChip.tell). As on an ESP32, that outlasts the
+            app and a reset, but not deep sleep or a power cut.
+        rtc: The RTC memory, which only a power cut erases.
+        rtc_time: Once the RTC has been set, its "offset_us" from the world's time.
     """
 
     def __init__(self) -> None:
@@ -38,6 +49,10 @@ class Circuit:
         self.pads: dict[int, tuple[float | None, int]] = {}
         self.wake_sources: dict[str, tuple[tuple[int, ...], bool]] = {}
         self.reset_cause, self.wake_reason = PWRON_RESET, 0
+        self.woke_us = 0
+        self.outputs: dict[int, dict] = {}
+        self.rtc = BytesIO(bytes(RTC_BYTES))
+        self.rtc_time: dict[str, int] = {}
         self._watchers: dict[int, tuple[int, Callable[[int], object]]] = {}  # with the last level
 
     # Pins
@@ -86,10 +101,14 @@ class Circuit:
     def stop(self, cause: int) -> None:
         """Stop the chip until a boot with this `cause`. Only a reset leaves the outputs on."""
         self.reset_cause, self.wake_reason = cause, 0
+        if cause != HARD_RESET:
+            self.outputs.clear()
         if cause == DEEPSLEEP_RESET:
             self.pads = {pin: (None, pull) for pin, (_, pull) in self.pads.items()}
         elif cause == PWRON_RESET:
             self.pads = {}
+            self.rtc = BytesIO(bytes(RTC_BYTES))
+            self.rtc_time.clear()
 
     def wake_pins(self) -> list[int]:
         return [pin for pins, _ in self.wake_sources.values() for pin in pins]

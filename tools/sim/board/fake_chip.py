@@ -9,26 +9,26 @@ import __future__
 import ast
 import calendar
 import importlib.util
-import io
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cache, lru_cache
 from pathlib import Path
 from random import Random
 from traceback import walk_stack
-from types import CodeType, ModuleType, SimpleNamespace
-from typing import Any
+from types import CodeType, FrameType, ModuleType, SimpleNamespace
+from typing import Any, NoReturn
 
 from raftnow.firmware.api.runner import BLOCKED, INTERRUPTS_MAX, LOCK_OVERDUE, WATCH_MS, Runner
-from raftnow.firmware.services.time_of_day import check_board_time
 from raftnow.tools.app import subset
+from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board import framebuf, stdlib
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.part_names import name_in_caller
 
 FAKES = Path(__file__).parent / "fakes"
-RTC_BYTES = 2050
+_APP_TIME = ROOT / "firmware" / "board" / "app_time.py"
+_NO_HINTS = __future__.annotations.compiler_flag  # MicroPython does not evaluate type hints
 _SCHEDULER_DEPTH = 8  # MicroPython drops an interrupt if this many handlers are waiting
 _LINE_US = 10  # a real chip executes about 100 lines per ms
 _FREE_US = 10_000  # of each step, lines take no simulated time: it is the interval between steps
@@ -50,7 +50,6 @@ class FakeChip:
     Args:
         mac: The node's MAC address.
         circuit: The pins, and the user's hardware.
-        rtc: The backing file of the RTC memory.
         now_us: Returns the node's clock.
         later: `later(ms, call)` schedules `call()` between two steps of the app.
 
@@ -60,7 +59,6 @@ class FakeChip:
         sources: The app, in which parts get their names.
         run_handlers: Runs the pin and timer handlers that are due, unless one is running.
         unix_offset_us: Returns the true Unix time minus `ticks_us`.
-        rtc_time: Once the RTC has been set, its "offset_us" from `ticks_us`.
         runner: The supervisor of the app, if there is one.
         sleep_ms: Implements time.sleep_ms and time.sleep.
     """
@@ -69,12 +67,11 @@ class FakeChip:
         self,
         mac: bytes,
         circuit: Circuit,
-        rtc: io.BytesIO,
         now_us: Callable[[], int],
         later: Callable[[float, Callable], Any],
-    ):
+    ) -> None:
         self.link = SimpleNamespace(mac=mac)
-        self.rtc = rtc
+        self.rtc, self.rtc_time = circuit.rtc, circuit.rtc_time
         self.random = Random()
         self.on_output: Callable[[dict], object] = lambda message: None
         self.sources: dict[str, bytes] = {}
@@ -82,7 +79,6 @@ class FakeChip:
         self.read_pin, self.watch = circuit.level, circuit.watch
         self.run_handlers: Callable[[], object] = lambda: None
         self.unix_offset_us: Callable[[], int] = lambda: 0
-        self.rtc_time: dict[str, int] = {}
         self.runner: Runner | None = None
         self.sleep_ms: Callable[[int], object] = lambda ms: self.sleep_us(1000 * ms)
         self.settings: dict = {"chip": circuit.chip}
@@ -110,7 +106,7 @@ class FakeChip:
             self._put(kind, **message)
             self.on_output(message)
 
-    def _put(self, kind, pin, **how):
+    def _put(self, kind: str, pin: int, **how: object) -> None:
         part = self.parts.get(pin)
         if part is None:
             # The app names only the bus of a display.
@@ -136,7 +132,7 @@ class FakeChip:
     def interrupt(self, handler: Callable[[Any], object], pin: Any) -> None:
         """Schedule `handler(pin)`, unless the scheduler's queue is full."""
 
-        def run():
+        def run() -> None:
             self._waiting -= 1
             handler(pin)
 
@@ -148,10 +144,10 @@ class FakeChip:
         """Return a chip's error `text`, with the `advice` on how to change the simulation."""
         return "%s: %s %s" % (text, advice, stdlib.HOW_TO_SUPPLY)
 
-    def count(self, timer, run: int) -> None:
+    def count(self, timer: Any, run: int) -> None:
         """Schedule a machine.Timer's callback. It is skipped if the generation `run` is stale."""
 
-        def ring():
+        def ring() -> None:
             if run == timer._run:
                 if timer._mode:  # PERIODIC
                     self.count(timer, run)
@@ -201,10 +197,10 @@ class FakeChip:
         self.resume_counting()
         sys._getframe(1).f_trace = self._on_line
 
-    def _on_call(self, frame, event, argument):
+    def _on_call(self, frame: FrameType, event: str, argument: object) -> Callable | None:
         return self._on_line if frame.f_code.co_filename in self._app_files else None
 
-    def _on_line(self, frame, event, argument):
+    def _on_line(self, frame: FrameType, event: str, argument: object) -> Callable:
         if self.busy_us >= _FREE_US:
             self.held_us += _LINE_US
         self._spend(_LINE_US)
@@ -253,7 +249,7 @@ class FakeChip:
 class StandardOutput:
     """An app's `sys.stdout` and `sys.stderr`. It passes each complete line to `print_line`."""
 
-    def __init__(self, print_line: Callable[[str], object]):
+    def __init__(self, print_line: Callable[[str], object]) -> None:
         self._print_line = print_line
         self._begun = ""
 
@@ -276,7 +272,7 @@ class Modules:
 
     def __init__(
         self, chip: FakeChip, sources: dict[str, bytes], on_output: Callable[[str], object]
-    ):
+    ) -> None:
         self.names = {name + ".py" for name in sources}
         self._sources = chip.sources = sources
         self._chip = chip
@@ -294,8 +290,9 @@ class Modules:
         )
         self._loaded = {"_chip": chip, "utime": clock}
         # The fake is built on that `utime`. For the app, both names are the same module.
-        self._loaded["utime"] = self.load("time")
-        _as_for_apps(self._loaded["time"], chip)
+        fake = self._loaded["utime"] = self.load("time")
+        fake.sleep_ms = chip.sleep_ms
+        fake.gmtime = fake.localtime = self._run(_module("_app_time"), _compile(_APP_TIME)).gmtime
 
     def load(self, name: str) -> Any:
         """Import and return the module `name`. Exceptions from its code propagate."""
@@ -306,7 +303,7 @@ class Modules:
         if self._is_own(name):
             return self._load_own(name)
         if (FAKES / (name + ".py")).exists():
-            return self._run(_module(name), _fake(name))
+            return self._run(_module(name), _compile(FAKES / (name + ".py")))
         if name == "raftnow" or (name + ".").startswith(OURS):
             return importlib.import_module(name)
         if (full_name := subset.module_named(name)) not in (None, name):
@@ -360,7 +357,14 @@ class Modules:
         vars(module).update(self._supplied_in(module.__name__))
         return module
 
-    def _import(self, name, globals=None, locals=None, fromlist=(), level=0):
+    def _import(
+        self,
+        name: str,
+        globals: dict | None = None,
+        locals: object = None,
+        fromlist: Sequence[str] | bool | None = (),
+        level: int = 0,
+    ) -> ModuleType:
         if level:
             package = (globals or sys._getframe(1).f_globals).get("__package__")
             name = importlib.util.resolve_name("." * level + name, package)
@@ -375,27 +379,15 @@ class Modules:
                 stdlib.check_import(name, child)
         return module if fromlist else self.load(name.split(".")[0])  # `import a.b` binds `a`
 
-    def _print(self, *values, sep=" ", end="\n", file=None):
+    def _print(
+        self, *values: object, sep: str = " ", end: str = "\n", file: StandardOutput | None = None
+    ) -> None:
         (self._stdout if file is None else file).write(sep.join(map(str, values)) + end)
-
-
-def _as_for_apps(clock: Any, chip: FakeChip) -> None:
-    """Change the fake module `time` as firmware.board.app_time changes the real one."""
-    convert = clock.gmtime
-
-    def gmtime(*seconds: int):
-        check_board_time(*seconds)
-        return convert(*seconds)
-
-    clock.sleep_ms, clock.gmtime, clock.localtime = chip.sleep_ms, gmtime, gmtime
 
 
 @lru_cache(maxsize=64)
 def _compile_app(source: bytes, file: str) -> CodeType:
-    """Compile a module of an app, with a checkpoint in each `except` and `finally` block.
-
-    As in MicroPython, type hints are not evaluated.
-    """
+    """Compile a module of an app, with a checkpoint in each `except` and `finally` block."""
     tree = stdlib.Checks().visit(ast.parse(source, file))
     for node in ast.walk(tree):
         blocks = []
@@ -406,25 +398,23 @@ def _compile_app(source: bytes, file: str) -> CodeType:
         for block in filter(None, blocks):
             call = ast.Expr(ast.Call(ast.Name(_CHECKPOINT, ast.Load()), [], []))
             block.insert(0, ast.copy_location(call, block[0]))
-    flags = __future__.annotations.compiler_flag
     try:
-        return compile(ast.fix_missing_locations(tree), file, "exec", flags)
+        return compile(ast.fix_missing_locations(tree), file, "exec", _NO_HINTS)
     except SyntaxError as error:  # as for `await` in a generator; mpy-cross has accepted it
         text = "%s: only boards can run this module. Supply a fake %s"
         raise SyntaxError(text % (error.msg, stdlib.HOW_TO_SUPPLY), error.args[1]) from None
 
 
-def _no_files(*arguments, **options):
+def _no_files(*arguments: object, **options: object) -> NoReturn:
     raise OSError(stdlib.not_simulated("builtins.open"))
 
 
-def _module(name, **names):
+def _module(name: str, **names: object) -> ModuleType:
     module = ModuleType(name)
     vars(module).update(names)
     return module
 
 
 @cache
-def _fake(name) -> CodeType:
-    path = FAKES / (name + ".py")
-    return compile(path.read_bytes(), str(path), "exec")
+def _compile(path: Path) -> CodeType:
+    return compile(path.read_bytes(), str(path), "exec", _NO_HINTS)

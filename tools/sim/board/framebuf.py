@@ -34,7 +34,7 @@ class _Canvas:
 
     def __init__(
         self, buffer: Any, width: int, height: int, format: int, stride: int | None = None
-    ):
+    ) -> None:
         stride = width if stride is None else stride
         if not (0 < width <= stride <= _SIDE_MAX and 0 < height <= _SIDE_MAX):
             raise ValueError
@@ -129,7 +129,7 @@ class FrameBuffer:
     attribute has a name that they do not use. As on a board, coordinates must be integers.
     """
 
-    def __init__(self, buffer: Any, /, *layout: int):
+    def __init__(self, buffer: Any, /, *layout: int) -> None:
         if memoryview(buffer).readonly:
             raise TypeError("object with buffer protocol required")
         self._framebuf_canvas = _Canvas(buffer, *map(index, layout))

@@ -7,13 +7,11 @@ from inspect import iscoroutinefunction
 from os import PathLike
 from pathlib import Path
 from traceback import walk_tb
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftnow.host_ui.client.errors import UserError
+from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.board.fakes._models import MODELS
-
-if TYPE_CHECKING:
-    from raftnow.tools.demo.world import LiveNode
 
 _I2C_ADDRESSES = range(0x80)
 
@@ -32,7 +30,7 @@ class Board:
             a module, such as `"machine.TouchPad"`. The app imports them instead of the originals.
     """
 
-    def __init__(self, node: "LiveNode"):
+    def __init__(self, node: AppNode) -> None:
         self.id: int = node.id
         self.name: str = node.config.name or "node%d" % node.id
         self.i2c: dict[int, Any] = node.circuit.i2c
@@ -151,7 +149,7 @@ def attach_to(board: Board, function: Callable[[Board], object]) -> None:
             raise ValueError("%r is no I2C address: use an integer of 7 bits, like 0x76" % address)
 
 
-def attach(file: Path, nodes: Iterable["LiveNode"]) -> None:
+def attach(file: Path, nodes: Iterable[AppNode]) -> None:
     """Call the `attach(board)` of `file` for each node of a demo.
 
     Raises:

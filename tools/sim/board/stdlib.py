@@ -13,7 +13,7 @@ import importlib
 import operator
 import struct
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Generator, Mapping
 from random import Random
 from types import AsyncGeneratorType, ModuleType, SimpleNamespace
 from typing import Any
@@ -181,7 +181,7 @@ def _like_boards(function: Callable) -> Callable:
 class deque(collections.deque):
     """MicroPython's deque, which needs a size. With the flag 1, it raises when it is full."""
 
-    def __init__(self, *arguments: Any, **keywords: Any):
+    def __init__(self, *arguments: Any, **keywords: Any) -> None:
         if why := subset.why_rejected("collections", "deque", len(arguments), keywords):
             raise TypeError(why)
         items, size, *flags = arguments
@@ -212,13 +212,13 @@ class deque(collections.deque):
 class _Sleep:
     """The result of asyncio.sleep_ms. As on a board, it can be awaited, but is not a coroutine."""
 
-    def __init__(self, ms: int):
+    def __init__(self, ms: int) -> None:
         if operator.index(ms) > _SLEEP_MAX_MS:
             text = "MicroPython cannot sleep for over %d s: use a loop, or `asyncio.Event().wait()`"
             raise OverflowError(text % (_SLEEP_MAX_MS // 1000))
         self._seconds = ms / 1000
 
-    def __await__(self):
+    def __await__(self) -> Generator[Any, None, None]:
         return asyncio.sleep(self._seconds).__await__()
 
 

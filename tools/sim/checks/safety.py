@@ -5,11 +5,13 @@ inspects a core after each step, and compares each committed entry only once.
 """
 
 from collections import Counter
+from collections.abc import Iterable
 
 from raftnow.host_ui.client.names import ROLE_NAMES
 from raftnow.host_ui.model.trace_checker import format_identity
 from raftnow.raft import membership
 from raftnow.raft.core import Raft
+from raftnow.raft.interfaces import Entry
 from raftnow.raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER
 
 _NOBODY = membership.Configuration()
@@ -18,7 +20,13 @@ _NOBODY = membership.Configuration()
 class Seen:
     """The state of a core after its last step. `entries` is its log, starting at index 1."""
 
-    def __init__(self, term=0, role=FOLLOWER, commit_index=0, entries=()):
+    def __init__(
+        self,
+        term: int = 0,
+        role: int = FOLLOWER,
+        commit_index: int = 0,
+        entries: Iterable[Entry] = (),
+    ) -> None:
         self.term = term
         self.role = role
         self.commit_index = commit_index
@@ -32,7 +40,7 @@ class SafetyChecks:
     A subclass provides access to the nodes by defining `broken`, `holders` and `others`.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.leaders = {}  # term -> leader id
         self.committed = []  # all committed entries; the first node to commit one defines it
         self.committed_in = []  # for each committed entry, the term in which it was committed
@@ -40,19 +48,19 @@ class SafetyChecks:
         self.counts = Counter()  # how often each kind of event has happened
         self._known_changes = set()  # (index, term) of configurations that were checked
 
-    def broken(self, name, template, *facts):
+    def broken(self, name: str, template: str, *facts: object) -> None:
         """Raise an exception: property `name` is violated, as `template % facts` describes."""
         raise NotImplementedError
 
-    def holders(self, index, term):
+    def holders(self, index: int, term: int) -> list[int]:
         """Return the identities of the nodes that have this entry on flash."""
         raise NotImplementedError
 
-    def others(self):
+    def others(self) -> list[tuple[int, Raft]]:
         """Return (id, core) for each running node."""
         raise NotImplementedError
 
-    def check_step(self, node_id, raft, seen, durable_term):
+    def check_step(self, node_id: int, raft: Raft, seen: Seen, durable_term: int) -> None:
         """Check a core after a step.
 
         Args:
@@ -91,7 +99,7 @@ class SafetyChecks:
         seen.role = raft.role
         seen.commit_index = raft.commit_index
 
-    def leads(self, term, node_id):
+    def leads(self, term: int, node_id: int) -> None:
         """Record that node `node_id` leads `term`, and check election safety."""
         if self.leaders.setdefault(term, node_id) != node_id:
             template = "nodes %d and %d both lead term %d"
@@ -110,7 +118,7 @@ class SafetyChecks:
             )
             self.broken("stable candidate", template, node_id, before, raft.term, after)
 
-    def _append_only(self, node_id, raft, seen, still_leads):
+    def _append_only(self, node_id: int, raft: Raft, seen: Seen, still_leads: bool) -> None:
         """Check that no node removes a committed entry, and that a leader removes none at all."""
         log = raft.log
         keeps = len(seen.entries) if still_leads else seen.commit_index
@@ -126,7 +134,7 @@ class SafetyChecks:
                     name, template, node_id, seen.entries[index - 1], index, log.entry(index)
                 )
 
-    def _log_matching(self, node_id, raft, seen, durable_term):
+    def _log_matching(self, node_id: int, raft: Raft, seen: Seen, durable_term: int) -> None:
         """Check that index and term determine an entry and the preceding term.
 
         By induction they determine the entire prefix. Committed entries were checked earlier.
@@ -135,7 +143,7 @@ class SafetyChecks:
         first = max(seen.commit_index, log.base_index) + 1
         held = seen.entries[first - 1 :]
         del seen.entries[first - 1 :]
-        before = log.term_at(first - 1)
+        before = log.term_at(first - 1) or 0
         for index in range(first, log.last_index + 1):
             entry = log.entry(index)
             known = (entry, before)
@@ -157,7 +165,7 @@ class SafetyChecks:
         if seen.entries[first - 1 : first - 1 + len(held)] != held:
             self.counts["truncations"] += 1
 
-    def _one_voter_changes(self, node_id, raft, index, entry):
+    def _one_voter_changes(self, node_id: int, raft: Raft, index: int, entry: Entry) -> None:
         before = membership.find_newest(raft, index - 1)[1].voters
         after = membership.decode(entry[2]).voters
         changed = [who for who in before + after if (who in before) != (who in after)]
@@ -169,7 +177,7 @@ class SafetyChecks:
                 "membership", template, node_id, index, [format_identity(who) for who in changed]
             )
 
-    def _complete(self, node_id, raft, index):
+    def _complete(self, node_id: int, raft: Raft, index: int) -> None:
         """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
         log, entry = raft.log, self.committed[index - 1]
         if index > log.base_index and (log.last_index < index or log.entry(index) != entry):
@@ -178,7 +186,7 @@ class SafetyChecks:
             facts = (node_id, raft.term, held, index, self.committed_in[index - 1], entry)
             self.broken("leader completeness", template, *facts)
 
-    def commits(self, node_id, raft, seen, index):
+    def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         """Check and record that core `raft` commits the entry at `index`."""
         entry = seen.entries[index - 1]
         if index <= len(self.committed):

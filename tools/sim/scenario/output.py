@@ -1,6 +1,7 @@
 """The scenario commands that print node state, and the frame names that scenarios use."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 
 from raftnow.firmware.store.results import RESULT_TEXTS
@@ -9,6 +10,7 @@ from raftnow.host_ui.client.store_text import natural_order
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.model.node_state import CRASHED
 from raftnow.host_ui.model.trace_checker import format_identity
+from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -20,10 +22,12 @@ from raftnow.raft.message import (
     PRE_CANDIDATE,
     VOTE,
     VOTE_REQUEST,
+    Message,
 )
-from raftnow.tools.sim.actions import Proposal
-from raftnow.tools.sim.checks.histories import check_linearizability
 from raftnow.tools.sim.forms import CommandError, form
+from raftnow.tools.sim.histories import check_linearizability
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Proposal
 from raftnow.tools.sim.world import World
 
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
@@ -39,7 +43,7 @@ _KINDS += [
 class SentFrame:
     """A transmitted frame: its `raw` bytes, `src`, `dst`, `kind`, and a description in `text`."""
 
-    def __init__(self, raw, message):
+    def __init__(self, raw: bytes, message: Message) -> None:
         self.raw = raw
         self.type = message.type
         self.src = message.src
@@ -47,14 +51,14 @@ class SentFrame:
         self.kind = frames.kind_of(message)
         self.text = frames.described(message)
 
-    def fits(self, kind):
+    def fits(self, kind: str) -> bool:
         return kind in ("*", self.kind) or kind == "AppendEntries" and self.type == APPEND
 
-    def is_for(self, node_id):
+    def is_for(self, node_id: int) -> bool:
         return self.dst in (node_id, EVERYONE)
 
 
-def check_kind(word: str):
+def check_kind(word: str) -> None:
     """Raise CommandError unless `word` is a frame name or `*`."""
     if word != "*" and word not in _KINDS:
         raise CommandError("there are no frames '%s'; there are %s" % (word, ", ".join(_KINDS)))
@@ -71,7 +75,7 @@ class ScenarioOutput(ABC):
     def world(self) -> World: ...
 
     @form("logs")
-    def logs(self):
+    def logs(self) -> list[str]:
         """Print the entry terms of each node's log. Committed entries are in brackets, and `s` is
         an entry compacted into a snapshot. `*` marks the leader, `.` a follower, `?` a candidate,
         `~` a pre-candidate, and `x` a powered-off node, whose flash is shown. Long logs are
@@ -88,7 +92,7 @@ class ScenarioOutput(ABC):
         return lines
 
     @form("state")
-    def state(self):
+    def state(self) -> list[str]:
         """Print role, term, vote, leader, commit index, applied index and last index of each
         node."""
         lines = ["  role           term  vote  leader  commit  applied  last"]
@@ -118,7 +122,7 @@ class ScenarioOutput(ABC):
         return lines
 
     @form("progress")
-    def progress(self):
+    def progress(self) -> list[str]:
         """Print the leader's match index for each follower."""
         node_id = self.world.leader()
         if node_id is None:
@@ -131,7 +135,7 @@ class ScenarioOutput(ABC):
         return lines
 
     @form("results")
-    def results(self):
+    def results(self) -> list[str]:
         """Print the result of each proposal."""
         lines = []
         for label, several in self._proposed:
@@ -142,7 +146,7 @@ class ScenarioOutput(ABC):
         return lines or ["no proposals"]
 
     @form("reads")
-    def reads(self):
+    def reads(self) -> list[str]:
         """Print the result of each read."""
         lines = []
         for read in self.world.readings:
@@ -153,7 +157,7 @@ class ScenarioOutput(ABC):
         return lines or ["no reads"]
 
     @form("members")
-    def members(self):
+    def members(self) -> list[str]:
         """Print each node's configuration: voters, then learners in brackets. `3.2` is the second
         incarnation of node 3. `x`: the node is powered off; `!`: it has not joined.
         """
@@ -170,13 +174,13 @@ class ScenarioOutput(ABC):
         )
 
     @form("store")
-    def store(self):
+    def store(self) -> list[str]:
         """Print the store of each running node: the values from key 0 up; `7=1` is key 7."""
         stores = self.world.stores()
         return _together((node_id, _listed(values)) for node_id, values in stores.items())
 
     @form("frames", "frames WORDS")
-    def frames(self, kinds=()):
+    def frames(self, kinds: Sequence[str] = ()) -> list[str]:
         """Print the frames sent since the last `frames`, optionally only those of the given kinds.
         An Append has entries, a Heartbeat has none. A Refusal is a negative Ack.
         """
@@ -191,12 +195,12 @@ class ScenarioOutput(ABC):
         return lines or ["none"]
 
     @form("forget")
-    def forget(self):
+    def forget(self) -> None:
         """Omit the frames sent so far from the next `frames`."""
         self._shown = len(self._frames)
 
     @form("check")
-    def check(self):
+    def check(self) -> list[str]:
         """Check that every property in docs/design/reliability.md has held so far, and that the
         client history is linearizable. Prints the leaders and the number of committed entries.
         Every scenario ends with this command.
@@ -209,7 +213,7 @@ class ScenarioOutput(ABC):
         return ["safe; %d committed; terms led: %s" % (len(checks.committed), led or "none")]
 
 
-def _listed(values):
+def _listed(values: dict[str, object]) -> str:
     items = sorted(values.items(), key=lambda item: natural_order(item[0]))
     return (
         " ".join(
@@ -220,11 +224,11 @@ def _listed(values):
     )
 
 
-def _result(code):
+def _result(code: int | None) -> str:
     return "no answer yet" if code is None else RESULT_TEXTS[code]
 
 
-def _together(label):
+def _together(label: Iterable[tuple[int, str]]) -> list[str]:
     """Format (node, text) pairs as lines like `1 2 3: text`, grouping nodes with equal text."""
     nodes = {}
     for node_id, text in label:
@@ -232,28 +236,28 @@ def _together(label):
     return ["%s: %s" % (" ".join(ids), text) for text, ids in nodes.items()]
 
 
-def _spelled(configuration):
+def _spelled(configuration: Configuration) -> str:
     voters = " ".join(map(format_identity, configuration.voters))
     learners = " ".join(map(format_identity, configuration.learners))
     return voters + (" [%s]" % learners if learners else "") or "nobody"
 
 
-def _terms(node) -> tuple[list[int | str], int]:
+def _terms(node: SimulatedNode) -> tuple[list[int | str], int]:
     """Return (entry terms, commit index) of the node's log, or of its flash if it is off.
 
     A compacted entry is "s".
     """
     if not node.alive:
-        return ["s"] * node.durable.base + node.durable.terms, 0
+        return [*["s"] * node.durable.base, *node.durable.terms], 0
     raft = node.raft
     terms = [raft.log.term_at(index) for index in range(1, raft.log.last_index + 1)]
     return ["s" if term is None else term for term in terms], raft.commit_index
 
 
-def _each(terms):
+def _each(terms: Sequence[int | str]) -> str:
     return " ".join(map(str, terms))
 
 
-def _runs(terms):
+def _runs(terms: Sequence[int | str]) -> str:
     runs = [(term, len(list(run))) for term, run in groupby(terms)]
     return " ".join("%sx%d" % run if run[1] > 1 else str(run[0]) for run in runs)

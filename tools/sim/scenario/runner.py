@@ -1,27 +1,25 @@
 """The interpreter for scenario commands (docs/how-to/teaching.md).
 
 Each method with a `form` is a command, and its docstring is the help text. Commands that act on
-nodes or the radio are in tools.sim.actions; output commands are in tools.sim.scenario.output.
+nodes or the radio are in tools.sim.world; output commands are in tools.sim.scenario.output.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
 from raftnow.host_ui.client.cluster_config import check_size
-from raftnow.raft.message import (
-    CANDIDATE,
-    COMMAND,
-    FOLLOWER,
-    LEADER,
-    VOTER,
-    identity,
-)
-from raftnow.tools.sim.actions import Actions, Proposal
-from raftnow.tools.sim.faults import settle
+from raftnow.raft.message import CANDIDATE, COMMAND, FOLLOWER, LEADER, VOTER, identity
+from raftnow.tools.sim.air import Frame, Station
+from raftnow.tools.sim.client import start_client
 from raftnow.tools.sim.forms import ALL, LAST, CommandError, find, form, read_settings
+from raftnow.tools.sim.holders import start_holder
+from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer, Proposal
 from raftnow.tools.sim.scenario.output import ScenarioOutput, SentFrame, check_kind
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
@@ -41,7 +39,7 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
             "unknown command '%s'; there are %s" % (name, ", ".join(sorted(COMMANDS)))
         )
     command, found = find(COMMANDS[name], line, runner.given and list(runner.given.nodes))
-    target = runner.world if command in vars(Actions).values() else runner
+    target = runner.world if command in _ACTIONS else runner
     printed = []
     for arguments in found:
         try:
@@ -55,23 +53,23 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
     return runner.events.take() + printed
 
 
-class _Events:
+class _Events(Observer[SimulatedNode]):
     """A log of node events: campaigns, elections won, step-downs and power cuts in a write.
 
     Attributes:
         on_change: Called whenever the state of a node may have changed.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.on_change: Callable[[], None] = lambda: None
         self._lines = []
         self._before = {}  # node -> (role, term), once it has changed
 
-    def take(self):
+    def take(self) -> list[str]:
         lines, self._lines = self._lines, []
         return lines
 
-    def changed(self, node):
+    def stepped(self, node: SimulatedNode) -> None:
         self.on_change()
         now = (node.raft.role, node.raft.term)
         before = self._before.get(node.id, (FOLLOWER, 0))
@@ -88,7 +86,7 @@ class _Events:
         elif before[0] == LEADER:
             self._lines.append("%d steps down" % node.id)
 
-    def died(self, node, how):
+    def died(self, node: SimulatedNode, how: str) -> None:
         self.on_change()
         self._before.pop(node.id, None)
         if how != "power off":
@@ -108,7 +106,7 @@ class _Rule:
     dst: int | None
     count: int | None = None
 
-    def takes(self, frame, node_id):
+    def takes(self, frame: SentFrame, node_id: int) -> bool:
         return (
             self.count != 0
             and frame.fits(self.kind)
@@ -141,11 +139,11 @@ _CONDITIONS = {
 }
 
 
-def _has_role(node, role):
+def _has_role(node: SimulatedNode, role: int) -> bool:
     return node.alive and node.raft.role == role
 
 
-def _all_equal(world):
+def _all_equal(world: World) -> bool:
     rafts = [node.raft for node in world.alive()]
     ends = {(r.log.last_index, r.log.last_term, r.applied_index) for r in rafts}
     equal = len(ends) == 1 and rafts[0].applied_index == rafts[0].log.last_index
@@ -155,7 +153,7 @@ def _all_equal(world):
 class ScenarioRunner(ScenarioOutput):
     """The nodes of one scenario, and its commands."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.given = None  # the World; its nodes may not have started yet
         self.events = _Events()
         self._frames = []
@@ -182,7 +180,7 @@ class ScenarioRunner(ScenarioOutput):
     # The nodes.
 
     @form("nodes N", "nodes N WORDS", "boards N", "boards N WORDS")
-    def nodes(self, count, words=()):
+    def nodes(self, count: int, words: Sequence[str] = ()) -> None:
         """Create N nodes, which boot at the first command other than `flash`. They are members with
         empty logs; with `blank`, they are new nodes that have never booted. Further `name=value`
         words set a node config option, or `seed`, `boot_spread_ms` (0: all boot at once),
@@ -196,12 +194,12 @@ class ScenarioRunner(ScenarioOutput):
         if "mhz" in settings:
             given["timing"] = Timing(settings.pop("mhz"), has_partition=False)
         self.given = World(
-            **given, nodes=count, settings=settings, joined=joined, watcher=self.events
+            **given, nodes=count, settings=settings, joined=joined, observers=[self.events]
         )
         self.given.air.reach = self._reached
 
     @form("flash A WORDS")
-    def flash(self, node_id, words):
+    def flash(self, node_id: int, words: Sequence[str]) -> None:
         """`flash A [term T] [vote V] log 1 1 2x40`: node A starts with this log on its flash. The
         numbers are the terms of the entries; `2x40` is forty entries of term 2. Without `term`, the
         term is that of the last entry."""
@@ -231,12 +229,12 @@ class ScenarioRunner(ScenarioOutput):
     # Time and timers.
 
     @form("run TIME")
-    def run(self, ms):
+    def run(self, ms: float) -> None:
         """Advance virtual time. Prints which nodes campaign, lead and step down."""
         self.world.run(ms)
 
     @form("until WORDS within TIME", "until WORDS")
-    def until(self, words, limit_ms=LIMIT_MS):
+    def until(self, words: Sequence[str], limit_ms: float = LIMIT_MS) -> list[str] | None:
         """Run until the condition holds, by default for at most 5 s. `leader`: there is a leader.
         `A leads`. `A campaigns`. `A holds N of T`: entry N of term T is on A's flash. `A commits
         N`. `answered`: all proposals have a result. `equal`: all running nodes have applied the
@@ -246,28 +244,28 @@ class ScenarioRunner(ScenarioOutput):
             return ["not within %d ms" % limit_ms]
 
     @form("explain")
-    def explain(self):
+    def explain(self) -> list[str]:
         """Pause a lesson, and show the comment above this line. Prints the nodes."""
         return self.picture()
 
     @form("guess")
-    def guess(self):
+    def guess(self) -> list[str]:
         """Pause a lesson, and ask the header's `Question:`. Prints the nodes."""
         return self.picture()
 
     @form("answer WORDS")
-    def answer(self, words):
+    def answer(self, words: Sequence[str]) -> list[str]:
         """Pause a lesson, and show the header's `Moral:`. Prints `yes` if the condition holds now,
         else `no`, and then the nodes. Conditions are as for `until`.
         """
         return ["yes" if self._condition(words)() else "no", *self.picture()]
 
-    def _condition(self, words):
+    def _condition(self, words: Sequence[str]) -> Callable[[], object]:
         condition, (found,) = find(_CONDITIONS, " ".join(words), list(self.world.nodes))
         return lambda: condition(self, *found)
 
     @form("elect A")
-    def elect(self, node_id):
+    def elect(self, node_id: int) -> list[str] | None:
         """Make A the leader by expiring only its election timer. Waits at most 2 s."""
         chosen = self._alive(node_id)
         for node in self.world.alive():
@@ -276,12 +274,12 @@ class ScenarioRunner(ScenarioOutput):
             return ["%d does not lead within %d ms" % (node_id, ELECTION_LIMIT_MS)]
 
     @form("timeout A..")
-    def timeout(self, node_id):
+    def timeout(self, node_id: int) -> None:
         """Expire the node's election timer now."""
         self.timer(node_id, 0)
 
     @form("timer A.. TIME")
-    def timer(self, node_id, ms):
+    def timer(self, node_id: int, ms: float) -> None:
         """Set the node's election timer to expire after this time, unless it is reset."""
 
         self.world.touch(self._alive(node_id).id, lambda raft: raft.set_election_timer(int(ms)))
@@ -289,7 +287,7 @@ class ScenarioRunner(ScenarioOutput):
     # Clients.
 
     @form("propose A WORDS")
-    def propose(self, node_id, words):
+    def propose(self, node_id: int, words: Sequence[str]) -> None:
         """`propose A set 2 34`, `propose A add 0 5`, `propose A cas 0 5 6`: write to the store from
         the app on node A. `set 2 1..9` and `set 1..9 2` each make nine consecutive writes.
         """
@@ -309,47 +307,47 @@ class ScenarioRunner(ScenarioOutput):
     # The radio.
 
     @form("latency TIME")
-    def latency(self, ms):
+    def latency(self, ms: float) -> None:
         """Make every frame take exactly this long, so that a lesson can show it in flight."""
         self._world.air.set_delay(ms, ms)
 
     @form("mend A - B")
-    def mend(self, a, b):
+    def mend(self, a: int, b: int) -> None:
         """Restore the link between A and B in both directions."""
         self.world.mend(a, b)
         self.world.mend(b, a)
 
     @form("settle")
-    def settle(self):
+    def settle(self) -> None:
         """Clear all radio, flash and power faults, and stop all clients. Then require a leader, a
         successful write and converged stores.
         """
         settle(self.world)
 
     @form("drop KIND FROM -> TO", "drop COUNT KIND FROM -> TO")
-    def drop(self, *frames):
+    def drop(self, *frames: Any) -> None:
         """`drop Ack 3 -> 1`, `drop next Ack 3 -> *`, `drop next 2 Ack * -> *`: drop the matching
         frames. `*` matches any kind or any node.
         """
         self._rule(False, *frames)
 
     @form("hold KIND FROM -> TO", "hold COUNT KIND FROM -> TO")
-    def hold(self, *frames):
+    def hold(self, *frames: Any) -> None:
         """Hold the matching frames until `release`. The syntax is that of `drop`."""
         self._rule(True, *frames)
 
-    def _rule(self, keep, *frames):
+    def _rule(self, keep: bool, *frames: Any) -> None:
         *count, kind, src, dst = frames
         check_kind(kind)
         self._rules.append(_Rule(keep, kind, src, dst, *count))
 
     @form("let pass")
-    def let_pass(self):
+    def let_pass(self) -> None:
         """Cancel every `drop` and `hold`. Frames already held stay held."""
         self._rules.clear()
 
     @form("release", "release WHICH")
-    def release(self, which=ALL):
+    def release(self, which: slice = ALL) -> None:
         """Deliver all held frames now, or only the `first` or `last` one."""
         self.world.run(0)
         if not self._held:
@@ -359,7 +357,7 @@ class ScenarioRunner(ScenarioOutput):
             self.world.deliver(one[1], one[0].raw)
 
     @form("play back KIND FROM -> TO", "play back WHICH KIND FROM -> TO")
-    def play_back(self, *frames):
+    def play_back(self, *frames: Any) -> None:
         """`play back Ack 3 -> 1`: replay the last Ack from node 3 to node 1. `play back all * * ->
         *`: replay all frames to all nodes.
         """
@@ -375,18 +373,20 @@ class ScenarioRunner(ScenarioOutput):
 
     # Helpers
 
-    def _alive(self, node_id):
+    def _alive(self, node_id: int) -> SimulatedNode:
         node = self.world.nodes[node_id]
         if not node.alive:
             raise CommandError("node %d has no power: 'restart %d' first" % (node_id, node_id))
         return node
 
-    def _reached(self, sent, stations):
+    def _reached(self, sent: Frame, stations: list[Station]) -> list[Station]:
         """Record a node's frame, apply `drop` and `hold`, and return the remaining receivers."""
-        nodes = self._world.by_mac
+        nodes = {node.mac: node for node in self._world.nodes.values()}
         if sent.sender.mac not in nodes:
             return stations  # a client sent it
-        frame = SentFrame(sent.token, self._world.message_of(sent.token))
+        message = self._world.message_of(sent.token)
+        assert message is not None
+        frame = SentFrame(sent.token, message)
         self._frames.append(frame)
         for rule in self._rules:
             taken = [s for s in stations if s.mac in nodes and rule.takes(frame, nodes[s.mac].id)]
@@ -399,15 +399,15 @@ class ScenarioRunner(ScenarioOutput):
         return stations
 
 
-METHODS = [
-    method
-    for owner in (ScenarioRunner, Actions, ScenarioOutput)
-    for method in vars(owner).values()
-    if hasattr(method, "forms")
-]
+def _commands_of(owner: type) -> list[Callable]:
+    return [method for method in vars(owner).values() if hasattr(method, "forms")]
 
 
-def _commands():
+_ACTIONS = [*_commands_of(World), start_client, start_holder]  # their first argument is the World
+METHODS = [*_commands_of(ScenarioRunner), *_ACTIONS, *_commands_of(ScenarioOutput)]
+
+
+def _commands() -> dict[str, dict[str, Callable]]:
     """Return {command: {form: method}}. Forms with WORDS match any line, so they come last."""
     commands = {}
     found = [(written, method) for method in METHODS for written in method.forms]

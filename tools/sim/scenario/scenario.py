@@ -12,11 +12,13 @@ An invalid line and a violated property both raise ScenarioError, which names th
 
 import pathlib
 import re
+from collections.abc import Callable, Sequence
 
 from raftnow.host_ui.client.files import read_text
 from raftnow.host_ui.model.recording import ANSWER, QUESTION, STEP
+from raftnow.host_ui.model.timeline import Live
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.checks.invariants import Violation
+from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.forms import CommandError
 from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.scenario.runner import METHODS, ScenarioRunner, run_line
@@ -29,13 +31,13 @@ class ScenarioError(ValueError):
     """A scenario failed. The message begins with the file and line."""
 
 
-def found(name):
+def found(name: str) -> pathlib.Path:
     """Return the path of the lesson `name`, or `name` itself as a path if there is none."""
     scenario = LESSONS_FOLDER / (name + ".txt")
     return scenario if scenario.exists() else pathlib.Path(name)
 
 
-def run_scenario(name):
+def run_scenario(name: str) -> Live:
     """Run the scenario `name` and return its frames and events, as `Scenario.frames_and_events`
     does."""
     return Scenario(found(name)).frames_and_events()
@@ -47,7 +49,7 @@ class Scenario:
     `title`, `question` (lessons only), `moral` and `source` are parsed from its header comment.
     """
 
-    def __init__(self, path):
+    def __init__(self, path: pathlib.Path | str) -> None:
         self.path = pathlib.Path(path)
         self.text = read_text(self.path)
         self.title = self.text.partition("\n")[0].removeprefix("# ")
@@ -55,19 +57,19 @@ class Scenario:
             self._header_field, ("Question", "Moral", "Source")
         )
 
-    def _header_field(self, head):
+    def _header_field(self, head: str) -> str:
         """Return the header field `head`, joined with its indented continuation lines."""
         found = re.search(r"^# %s: (.+(?:\n#   .+)*)" % head, self.text, re.M)
         return re.sub(r"\n# +", " ", found[1]) if found else ""
 
     @property
-    def answer(self):
+    def answer(self) -> str:
         """The recorded answer to the lesson's question: `Yes` or `No`."""
         found = re.search(r"^(yes|no)$", self.text, re.M)
         assert found is not None, "the scenario has no answer"
         return found[1].capitalize()
 
-    def played(self, before=None):
+    def played(self, before: Callable[[ScenarioRunner, str], None] | None = None) -> str:
         """Run the scenario and return the file's text with the actual output.
 
         Args:
@@ -99,11 +101,11 @@ class Scenario:
             )
         return "\n".join(made) + "\n"
 
-    def rewrite(self):
+    def rewrite(self) -> None:
         """Update the expected output in the file. On ScenarioError, the file is unchanged."""
         self.path.write_text(self.played(), "utf-8", newline="\n")
 
-    def frames_and_events(self):
+    def frames_and_events(self) -> Live:
         """Run the scenario and record it.
 
         Returns:
@@ -116,7 +118,7 @@ class Scenario:
         recorder = None
         comment = []  # the words of the comment above the line
 
-        def before_line(runner, line):
+        def before_line(runner: ScenarioRunner, line: str) -> None:
             nonlocal recorder
             if recorder is None and runner.given is not None and not line.startswith("flash"):
                 recorder = Recorder(runner.world)
@@ -139,7 +141,9 @@ class Scenario:
             raise ScenarioError("%s has no nodes: begin with 'nodes 5'" % self.path)
         return recorder.live
 
-    def _note_command(self, recorder, runner, command, words):
+    def _note_command(
+        self, recorder: Recorder, runner: ScenarioRunner, command: str, words: Sequence[str]
+    ) -> None:
         """Add a command to the recorded events."""
         if command == "guess":
             recorder.note(QUESTION + self.question)
@@ -149,7 +153,7 @@ class Scenario:
         elif command == "propose":
             recorder.note(" ".join((command, *words)))
 
-    def _run_line(self, runner, number, line):
+    def _run_line(self, runner: ScenarioRunner, number: int, line: str) -> list[str]:
         try:
             return run_line(runner, line)
         except CommandError as error:
@@ -157,7 +161,7 @@ class Scenario:
         except Violation as error:
             raise ScenarioError("%s: broken: %s" % (self._location(number), error)) from error
 
-    def _location(self, number):
+    def _location(self, number: int) -> str:
         path = self.path.resolve()
         shown = path.relative_to(ROOT) if path.is_relative_to(ROOT) else path
         return "%s:%d" % (shown, number)

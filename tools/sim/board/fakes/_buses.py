@@ -18,30 +18,34 @@ _UART_FIFO = 128  # bytes
 _displays = {}  # SDA pin -> the display on that bus
 
 
-def _number(pin):
+def _number(pin: Pin | int) -> int:
     return (pin if isinstance(pin, Pin) else Pin(pin))._id
 
 
-def _block(bits, hz):
+def _block(bits: int, hz: int) -> None:
     time.sleep_us(bits * 1000000 // hz)
 
 
-def _fill(buffer, data):
+def _fill(buffer: bytearray, data: bytes) -> None:
     buffer[:] = data
 
 
 class SoftI2C:
     """An I2C controller on any two pins. Addresses without a device raise ENODEV."""
 
-    def __init__(self, scl, sda, *, freq=400000, timeout=50000):
+    def __init__(
+        self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
+    ) -> None:
         self.init(scl, sda, freq=freq)
 
-    def init(self, scl, sda, *, freq=400000, timeout=50000):
+    def init(
+        self, scl: Pin | int, sda: Pin | int, *, freq: int = 400000, timeout: int = 50000
+    ) -> None:
         _number(scl)
         self._hz, pin = freq, _number(sda)
         self._display = _displays.setdefault(pin, SSD1306(pin))
 
-    def _transfer(self, address, count):
+    def _transfer(self, address: int, count: int) -> object:
         """Return the device at `address` after the time of `count` bytes, each with its ack."""
         _block(9, self._hz)
         device = self._devices().get(address)
@@ -51,28 +55,30 @@ class SoftI2C:
         _block(9 * count, self._hz)
         return device
 
-    def _devices(self):
+    def _devices(self) -> dict[int, object]:
         devices = {_DISPLAY_ADDRESS: self._display}
         devices.update(_chip.i2c)
         return devices
 
-    def scan(self):
+    def scan(self) -> list[int]:
         _block(9 * len(_SCANNED), self._hz)
         devices = self._devices()
         return [address for address in _SCANNED if devices.get(address) is not None]
 
-    def writeto(self, addr, buf, stop=True):
+    def writeto(self, addr: int, buf: bytes | bytearray | str, stop: bool = True) -> int:
         return self.writevto(addr, [buf])
 
-    def writevto(self, addr, vector, stop=True):
+    def writevto(self, addr: int, vector: list[bytes], stop: bool = True) -> int:
         data = b"".join([_bytes_of(buf) for buf in vector])
         self._transfer(addr, len(data)).write(data)
         return len(data)
 
-    def writeto_mem(self, addr, memaddr, buf, *, addrsize=8):
+    def writeto_mem(
+        self, addr: int, memaddr: int, buf: bytes | bytearray | str, *, addrsize: int = 8
+    ) -> None:
         self.writevto(addr, [memaddr.to_bytes(addrsize // 8, "big"), buf])
 
-    def readfrom(self, addr, nbytes, stop=True):
+    def readfrom(self, addr: int, nbytes: int, stop: bool = True) -> bytes:
         data = self._transfer(addr, nbytes).read(nbytes)
         if data is None or isinstance(data, (int, str)):  # `bytes` would turn an int into zeros
             text = "`read` of the simulated I2C device 0x%02X must return bytes, not %r"
@@ -83,21 +89,31 @@ class SoftI2C:
             raise ValueError(text % (addr, len(data), nbytes))
         return data
 
-    def readfrom_into(self, addr, buf, stop=True):
+    def readfrom_into(self, addr: int, buf: bytearray, stop: bool = True) -> None:
         _fill(buf, self.readfrom(addr, len(buf)))
 
-    def readfrom_mem(self, addr, memaddr, nbytes, *, addrsize=8):
+    def readfrom_mem(self, addr: int, memaddr: int, nbytes: int, *, addrsize: int = 8) -> bytes:
         self.writeto_mem(addr, memaddr, b"", addrsize=addrsize)
         return self.readfrom(addr, nbytes)
 
-    def readfrom_mem_into(self, addr, memaddr, buf, *, addrsize=8):
+    def readfrom_mem_into(
+        self, addr: int, memaddr: int, buf: bytearray, *, addrsize: int = 8
+    ) -> None:
         _fill(buf, self.readfrom_mem(addr, memaddr, len(buf), addrsize=addrsize))
 
 
 class I2C(SoftI2C):
     """One of the hardware I2C controllers."""
 
-    def __init__(self, id=0, *, scl=None, sda=None, freq=400000, timeout=50000):
+    def __init__(
+        self,
+        id: int = 0,
+        *,
+        scl: Pin | int | None = None,
+        sda: Pin | int | None = None,
+        freq: int = 400000,
+        timeout: int = 50000,
+    ) -> None:
         if id not in range(len(_MODEL.i2c)):
             raise ValueError("I2C(%d) doesn't exist" % id)
         usual_scl, usual_sda = _MODEL.i2c[id]
@@ -110,26 +126,26 @@ class SoftSPI:
     MSB = 0
     LSB = 1
 
-    def __init__(self, baudrate=500000, **options):
+    def __init__(self, baudrate: int = 500000, **options: object) -> None:
         self.init(baudrate, **options)
 
-    def init(self, baudrate=None, **options):
+    def init(self, baudrate: int | None = None, **options: object) -> None:
         self._hz = baudrate or self._hz
 
-    def deinit(self):
+    def deinit(self) -> None:
         pass
 
-    def write(self, buf):
+    def write(self, buf: bytes | bytearray | str) -> None:
         _block(8 * len(_bytes_of(buf)), self._hz)
 
-    def read(self, nbytes, write=0):
+    def read(self, nbytes: int, write: int = 0) -> bytes:
         _block(8 * nbytes, self._hz)
         return bytes(nbytes)
 
-    def readinto(self, buf, write=0):
+    def readinto(self, buf: bytearray, write: int = 0) -> None:
         _fill(buf, self.read(len(buf)))
 
-    def write_readinto(self, write_buf, read_buf):
+    def write_readinto(self, write_buf: bytes, read_buf: bytearray) -> None:
         if len(write_buf) != len(read_buf):
             raise ValueError("buffers must be the same length")
         self.readinto(read_buf)
@@ -138,7 +154,7 @@ class SoftSPI:
 class SPI(SoftSPI):
     """One of the two hardware SPI controllers."""
 
-    def __init__(self, id, baudrate=500000, **options):
+    def __init__(self, id: int, baudrate: int = 500000, **options: object) -> None:
         if id not in (1, 2):
             raise ValueError("SPI(%d) doesn't exist" % id)
         self.init(baudrate, **options)
@@ -150,47 +166,54 @@ class UART:
     INV_RX, INV_CTS, INV_TX, INV_RTS = 4, 8, 32, 64
     RTS, CTS = 1, 2
 
-    def __init__(self, id, baudrate=115200, *format, **options):
+    def __init__(self, id: int, baudrate: int = 115200, *format: int, **options: object) -> None:
         if id not in (0, 1, 2):
             raise ValueError("UART(%d) does not exist" % id)
         self._timeout_ms, self._txbuf = 0, 256
         self._sent_at_us = 0  # when the last byte will have left
         self.init(baudrate, **options)
 
-    def init(self, baudrate=None, *format, timeout=None, txbuf=None, **options):
+    def init(
+        self,
+        baudrate: int | None = None,
+        *format: int,
+        timeout: int | None = None,
+        txbuf: int | None = None,
+        **options: object,
+    ) -> None:
         if baudrate:
             self._byte_us = 10 * 1000000 // baudrate  # with a start bit and a stop bit
         self._timeout_ms = self._timeout_ms if timeout is None else timeout
         self._txbuf = self._txbuf if txbuf is None else txbuf
 
-    def deinit(self):
+    def deinit(self) -> None:
         pass
 
-    def _backlog_us(self):
+    def _backlog_us(self) -> int:
         return max(0, self._sent_at_us - time.time_ns() // 1000)
 
-    def write(self, buf):
+    def write(self, buf: bytes | bytearray | str) -> int:
         count = len(_bytes_of(buf))
         backlog_us = self._backlog_us() + count * self._byte_us
         self._sent_at_us = time.time_ns() // 1000 + backlog_us
         time.sleep_us(max(0, backlog_us - (self._txbuf + _UART_FIFO) * self._byte_us))
         return count
 
-    def txdone(self):
+    def txdone(self) -> bool:
         return not self._backlog_us()
 
-    def flush(self):
+    def flush(self) -> None:
         time.sleep_us(self._backlog_us())
 
-    def any(self):
+    def any(self) -> int:
         return 0
 
-    def read(self, *limits):
+    def read(self, *limits: int) -> None:
         time.sleep_ms(self._timeout_ms)
 
     readline = readinto = read
 
 
-def _bytes_of(buffer):
+def _bytes_of(buffer: bytes | bytearray | str) -> bytes:
     """Return the bytes of a buffer. In MicroPython, a string is one."""
     return buffer.encode() if isinstance(buffer, str) else bytes(memoryview(buffer))

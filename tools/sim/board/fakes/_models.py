@@ -1,14 +1,18 @@
-"""What differs between the chips, in the official images of MicroPython 1.27 (ports/esp32)."""
+"""The chips and their constants, in the official images of MicroPython 1.27 (ports/esp32)."""
+
+# The results of machine.reset_cause() and machine.wake_reason().
+PWRON_RESET, HARD_RESET, WDT_RESET, DEEPSLEEP_RESET, SOFT_RESET = range(1, 6)
+EXT0_WAKE, EXT1_WAKE, TIMER_WAKE, TOUCHPAD_WAKE, ULP_WAKE = range(2, 7)
 
 
-def _pins(text):
+def _pins(text: str) -> tuple[int, ...]:
     """Return the numbers in a string like "0-3 7"."""
     spans = [span.split("-") for span in text.split()]
     return tuple([pin for span in spans for pin in range(int(span[0]), int(span[-1]) + 1)])
 
 
-class Model:
-    """A chip model.
+class Peripherals:
+    """The pins, timers and buses of a chip model.
 
     Attributes:
         pins: The pins that exist (machine_pin.h).
@@ -21,7 +25,17 @@ class Model:
         i2c: The default (SCL, SDA) of each hardware I2C bus (machine_i2c.h).
     """
 
-    def __init__(self, pins, analog, timers, i2c, input_only="", ext0="", ext1="", gpio=""):
+    def __init__(
+        self,
+        pins: str,
+        analog: str,
+        timers: int,
+        i2c: tuple[tuple[int, int], ...],
+        input_only: str = "",
+        ext0: str = "",
+        ext1: str = "",
+        gpio: str = "",
+    ) -> None:
         self.pins, self.input_only, self.analog = _pins(pins), _pins(input_only), _pins(analog)
         self.ext0, self.ext1, self.gpio = _pins(ext0), _pins(ext1), _pins(gpio)
         self.timers, self.i2c = timers, i2c
@@ -33,10 +47,10 @@ _SHARED_RTC = "0 2 4"
 _BUS, _NEWER_BUS = (18, 19), (9, 8)
 
 MODELS = {
-    "ESP32": Model("0-23 25-27 32-39", "32-39", 4, (_BUS, (25, 26)), "34-39", _RTC, _RTC),
-    "ESP32-S2": Model("0-21 33-46", "1-20", 4, (_BUS, _NEWER_BUS), "46", "0-21", "0-21"),
-    "ESP32-S3": Model("0-21 33-48", "1-20", 4, (_NEWER_BUS, _NEWER_BUS), "", "0-21", "0-21"),
-    "ESP32-C3": Model("0-13 20-21", "0-4", 2, (_NEWER_BUS,), gpio="0-5"),
-    "ESP32-C5": Model("0-12 23-28", "1-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-6"),
-    "ESP32-C6": Model("0-11 14-23", "0-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-7"),
+    "ESP32": Peripherals("0-23 25-27 32-39", "32-39", 4, (_BUS, (25, 26)), "34-39", _RTC, _RTC),
+    "ESP32-S2": Peripherals("0-21 33-46", "1-20", 4, (_BUS, _NEWER_BUS), "46", "0-21", "0-21"),
+    "ESP32-S3": Peripherals("0-21 33-48", "1-20", 4, (_NEWER_BUS, _NEWER_BUS), "", "0-21", "0-21"),
+    "ESP32-C3": Peripherals("0-13 20-21", "0-4", 2, (_NEWER_BUS,), gpio="0-5"),
+    "ESP32-C5": Peripherals("0-12 23-28", "1-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-6"),
+    "ESP32-C6": Peripherals("0-11 14-23", "0-6", 2, (_BUS,), ext1=_SHARED_RTC, gpio="0-7"),
 }

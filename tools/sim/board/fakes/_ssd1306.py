@@ -18,7 +18,7 @@ for _command in b"\x20\x81\x8d\xa8\xad\xd3\xd5\xd9\xda\xdb":
 class SSD1306:
     """A display that reports its picture as the output of `pin`."""
 
-    def __init__(self, pin):
+    def __init__(self, pin: int) -> None:
         self._pin = pin
         self._ram = bytearray(_WIDTH * _PAGES)
         self._command = []  # a command whose arguments are still to come
@@ -31,11 +31,11 @@ class SSD1306:
         self._is_mirrored = self._is_upside_down = True
         self._shown = None
 
-    def read(self, count):
+    def read(self, count: int) -> bytes:
         """Return the status register, `count` times."""
         return bytes([0 if self._is_on else 0x40]) * count
 
-    def write(self, data):
+    def write(self, data: bytes) -> None:
         """Handle one transfer. A control byte covers the next byte, or all the rest (8.1.5)."""
         at = 0
         while at < len(data):
@@ -47,7 +47,7 @@ class SSD1306:
             at = end
         self._show()
 
-    def _store(self, byte):
+    def _store(self, byte: int) -> None:
         self._ram[self._page * _WIDTH + self._column] = byte
         column_wraps, page_wraps = self._column == self._columns[1], self._page == self._pages[1]
         if self._mode != _VERTICAL or page_wraps:
@@ -55,13 +55,13 @@ class SSD1306:
         if self._mode == _VERTICAL or self._mode == _HORIZONTAL and column_wraps:
             self._page = self._pages[0] if page_wraps else (self._page + 1) % _PAGES
 
-    def _collect(self, byte):
+    def _collect(self, byte: int) -> None:
         self._command.append(byte)
         if len(self._command) > _ARGUMENTS.get(self._command[0], 0):
             self._execute(*self._command)
             self._command = []
 
-    def _execute(self, command, first=0, second=0, *others):  # noqa: C901
+    def _execute(self, command: int, first: int = 0, second: int = 0, *others: int) -> None:  # noqa: C901
         if command < 0x10:
             self._column = self._column & 0x70 | command
         elif command < 0x20:
@@ -95,7 +95,7 @@ class SSD1306:
         elif command == 0xD3:
             self._offset = first % _ROWS
 
-    def _show(self):
+    def _show(self) -> None:
         """Report the picture if it has changed: rows in hexadecimal, left pixel first."""
         ram = bytes(self._ram)
         if not (self._is_on and self._has_pump):

@@ -1,18 +1,19 @@
 """Fake `dht`: temperature and humidity sensors."""
 
 import _chip
+from machine import Pin
 
 
 class DHTBase:
-    def __init__(self, pin):
+    def __init__(self, pin: Pin) -> None:
         self.pin = pin
         self._celsius = self._percent = 0
         self._feel()
 
-    def _feel(self):
+    def _feel(self) -> float:
         return _chip.read_input(self.pin._id, "thermometer", 21.0)
 
-    def measure(self):
+    def measure(self) -> None:
         self._celsius = self._feel()
         self._percent = 50
 
@@ -20,18 +21,18 @@ class DHTBase:
 class DHT11(DHTBase):
     """A sensor with a resolution of one degree and one percent."""
 
-    def temperature(self):
+    def temperature(self) -> float:
         return int(self._celsius)
 
-    def humidity(self):
+    def humidity(self) -> float:
         return self._percent
 
 
 class DHT22(DHTBase):
     """A sensor with a resolution of a tenth of a degree."""
 
-    def temperature(self):
+    def temperature(self) -> float:
         return round(self._celsius, 1)
 
-    def humidity(self):
+    def humidity(self) -> float:
         return float(self._percent)

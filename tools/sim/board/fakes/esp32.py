@@ -9,7 +9,9 @@ WAKEUP_ANY_HIGH = True
 _UNCHANGED = object()
 
 
-def _wake_on(source, pins, level, valid):
+def _wake_on(
+    source: str, pins: list[machine.Pin | int] | None, level: bool | None, valid: tuple[int, ...]
+) -> None:
     old_pins, old_level = _chip.wake_sources.get(source, ((), False))
     numbers = old_pins if pins is None else tuple([machine.Pin(pin)._id for pin in pins])
     for number in numbers:
@@ -20,17 +22,19 @@ def _wake_on(source, pins, level, valid):
 
 if machine._MODEL.ext0:
 
-    def wake_on_ext0(pin=_UNCHANGED, level=None):
+    def wake_on_ext0(pin: object = _UNCHANGED, level: bool | None = None) -> None:
         pins = None if pin is _UNCHANGED else [] if pin is None else [pin]
         _wake_on("ext0", pins, level, machine._MODEL.ext0)
 
 
 if machine._MODEL.ext1:
 
-    def wake_on_ext1(pins=None, level=None):
+    def wake_on_ext1(
+        pins: list[machine.Pin | int] | None = None, level: bool | None = None
+    ) -> None:
         _wake_on("ext1", pins, level, machine._MODEL.ext1)
 
 
-def wake_on_gpio(pins=None, level=None):
+def wake_on_gpio(pins: list[machine.Pin | int] | None = None, level: bool | None = None) -> None:
     """As on a chip, it is `machine.deepsleep` that rejects an unsuitable pin."""
     _wake_on("gpio", pins, level, machine._MODEL.pins)

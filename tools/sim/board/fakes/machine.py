@@ -7,18 +7,26 @@ implements the watchdog, which, like the real one, cannot be disabled.
 import time
 
 import _chip
+from _models import (  # noqa: F401
+    DEEPSLEEP_RESET,
+    EXT0_WAKE,
+    EXT1_WAKE,
+    HARD_RESET,
+    PWRON_RESET,
+    SOFT_RESET,
+    TIMER_WAKE,
+    TOUCHPAD_WAKE,
+    ULP_WAKE,
+    WDT_RESET,
+)
 from _models import MODELS as _MODELS
 
-PWRON_RESET = 1
-HARD_RESET = 2
-WDT_RESET = 3
-DEEPSLEEP_RESET = 4
-SOFT_RESET = 5
-PIN_WAKE = EXT0_WAKE = 2
-EXT1_WAKE = 3
-TIMER_WAKE = 4
-TOUCHPAD_WAKE = 5
-ULP_WAKE = 6
+TYPE_CHECKING = False  # MicroPython has no module `typing`
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Self
+
+PIN_WAKE = EXT0_WAKE
 SLEEP = 2
 DEEPSLEEP = 4
 
@@ -33,7 +41,7 @@ _ADC_UV = 1100000  # full scale without attenuation, in microvolts
 _BUSES = ("I2C", "SoftI2C", "SPI", "SoftSPI", "UART")
 
 
-def __getattr__(name):
+def __getattr__(name: str) -> type:
     if name in _BUSES:
         import _buses
 
@@ -41,7 +49,7 @@ def __getattr__(name):
     raise AttributeError(name)
 
 
-def freq(hz=None):
+def freq(hz: int | None = None) -> int | None:
     """Return or set the CPU frequency. It has no effect on the speed of a fake chip."""
     global _cpu_hz
     if hz is None:
@@ -51,28 +59,28 @@ def freq(hz=None):
     _cpu_hz = hz
 
 
-def reset():
+def reset() -> None:
     _chip.end("hard")
 
 
-def soft_reset():
+def soft_reset() -> None:
     raise SystemExit  # in MicroPython, this function is sys.exit
 
 
-def deepsleep(ms):
+def deepsleep(ms: int) -> None:
     """Sleep for `ms` with only the RTC running, then reset. Indefinite sleep is unsupported."""
     _chip.end("deepsleep", asleep_ms=ms)
 
 
-def reset_cause():
+def reset_cause() -> int:
     return _chip.settings.get("reset_cause", PWRON_RESET)
 
 
-def wake_reason():
+def wake_reason() -> int:
     return _chip.settings.get("wake_reason", 0)
 
 
-def unique_id():
+def unique_id() -> bytes:
     """Return the chip's id.
 
     The ESP32-C6 and C5 truncate their 8-byte address to 6 bytes, so all chips of a batch have the
@@ -85,10 +93,10 @@ def unique_id():
 class _Words:
     """The chip's memory: only the words that a fake provides."""
 
-    def __getitem__(self, address):
+    def __getitem__(self, address: int) -> int:
         return _chip.words[address].read()
 
-    def __setitem__(self, address, word):
+    def __setitem__(self, address: int, word: int) -> None:
         _chip.words[address].write(word)
 
 
@@ -101,7 +109,7 @@ class WDT:
     _timeout_ms = 5000
     _reported_ms = 0
 
-    def __init__(self, id=0, timeout=5000):
+    def __init__(self, id: int = 0, timeout: int = 5000) -> None:
         if id != 0:
             raise ValueError("")
         if timeout <= 0:
@@ -110,10 +118,10 @@ class WDT:
         WDT._reported_ms = time.ticks_ms()
         _chip.tell({"wdt": timeout})
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "<WDT>"
 
-    def feed(self):
+    def feed(self) -> None:
         # The firmware feeds it in every loop iteration, so rate-limit the messages to the
         # supervisor.
         now = time.ticks_ms()
@@ -133,7 +141,7 @@ class Timer:
 
     _timers = {}
 
-    def __new__(cls, id, **options):
+    def __new__(cls, id: int, **options: object) -> Self:
         if not 0 <= id < _MODEL.timers:
             raise ValueError("invalid Timer number")
         if id not in cls._timers:
@@ -142,32 +150,34 @@ class Timer:
             timer._mode = timer._period = timer._run = 0
         return cls._timers[id]
 
-    def __init__(self, id, **options):
+    def __init__(self, id: int, **options: object) -> None:
         if options:
             self.init(**options)
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         mode = ("ONE_SHOT", "PERIODIC")[self._mode]
         return "Timer(%d, mode=%s, period=%d)" % (self._id, mode, self._period)
 
-    def init(self, *, mode=PERIODIC, period=-1, callback=None):
+    def init(
+        self, *, mode: int = PERIODIC, period: int = -1, callback: Callable | None = None
+    ) -> None:
         self._mode = mode
         self._period = period
         self._callback = callback
         self._run += 1
         _chip.count(self, self._run)
 
-    def deinit(self):
+    def deinit(self) -> None:
         self._run += 1
 
 
 class RTC:
     """The clock, and memory that survives a reset, but not a power cut."""
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "<RTC>"
 
-    def memory(self, data=None):
+    def memory(self, data: bytes | str | None = None) -> bytes | None:
         store = _chip.rtc
         if data is None:
             store.seek(0)
@@ -179,19 +189,19 @@ class RTC:
         store.seek(0)
         store.write(len(data).to_bytes(2, "little") + data)
 
-    def datetime(self, new=None):
+    def datetime(self, new: tuple[int, ...] | None = None) -> tuple[int, ...] | None:
         if new is not None:
             time._set_rtc(time.mktime(tuple(new[:3]) + tuple(new[4:7]) + (0, 0)) * 1000000 + new[7])
             return None
         now = time.gmtime()
         return now[:3] + (now[6],) + now[3:6] + (time.time_ns() // 1000 % 1000000,)
 
-    def init(self, new):
+    def init(self, new: tuple[int, ...]) -> None:
         """Set the clock. Unlike in `datetime`, the hour directly follows the day."""
         self.datetime(tuple(new[:3]) + (0,) + tuple(new[3:6]) + (new[7],))
 
 
-def _pin_error(text, pin, problem):
+def _pin_error(text: str, pin: object, problem: str) -> ValueError:
     advice = "pin %r %s on an %s. Choose the chip with `board.set_chip`" % (pin, problem, _CHIP)
     return ValueError(_chip.explain(text, advice))
 
@@ -212,7 +222,7 @@ class Pin:
 
     _pins = {}
 
-    def __new__(cls, id, *args, **options):
+    def __new__(cls, id: "Pin | int", *args: int, **options: object) -> Self:
         if isinstance(id, Pin):
             return id
         pin = cls._pins.get(id)
@@ -226,10 +236,23 @@ class Pin:
             cls._pins[id] = pin
         return pin
 
-    def __init__(self, id, mode=None, pull=-1, value=None, **strength):
+    def __init__(
+        self,
+        id: "Pin | int",
+        mode: int | None = None,
+        pull: int | None = -1,
+        value: int | None = None,
+        **strength: object,
+    ) -> None:
         self.init(mode, pull, value)
 
-    def init(self, mode=None, pull=-1, value=None, **strength):
+    def init(
+        self,
+        mode: int | None = None,
+        pull: int | None = -1,
+        value: int | None = None,
+        **strength: object,
+    ) -> None:
         mode = None if mode == -1 else mode
         if mode in _OUTPUTS and self._id in _MODEL.input_only:
             raise ValueError("pin can only be input")
@@ -247,41 +270,47 @@ class Pin:
             _chip.read_input(self._id, "button", 0)
         self._set_pad()
 
-    def _set_pad(self):
+    def _set_pad(self) -> None:
         is_open_drain = self._mode == Pin.OPEN_DRAIN  # it is assumed to have a pull-up
         drives = self._mode == Pin.OUT or is_open_drain and not self._level
         pull = 1 if is_open_drain or self._pull == Pin.PULL_UP else 0
         _chip.set_pad(self._id, self._level if drives else None, pull)
 
-    def _set(self, level):
+    def _set(self, level: int) -> None:
         is_change, self._level = level != self._level, level
         if is_change and self._mode in _OUTPUTS:
             _chip.tell({"pin": self._id, "level": level})
             self._set_pad()
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "Pin(%d)" % self._id
 
-    def __call__(self, level=None):
+    def __call__(self, level: object = None) -> int | None:
         return self.value(level)
 
-    def value(self, level=None):
+    def value(self, level: object = None) -> int | None:
         if level is not None:
             return self._set(1 if level else 0)
         if self._mode is None:
             _chip.read_input(self._id, "button", 0)
         return _chip.read_pin(self._id)
 
-    def on(self):
+    def on(self) -> None:
         self._set(1)
 
-    def off(self):
+    def off(self) -> None:
         self._set(0)
 
-    def toggle(self):
+    def toggle(self) -> None:
         self._set(self._level ^ 1)
 
-    def irq(self, handler=None, trigger=IRQ_RISING | IRQ_FALLING, wake=None, **options):
+    def irq(
+        self,
+        handler: Callable | None = None,
+        trigger: int = IRQ_RISING | IRQ_FALLING,
+        wake: int | None = None,
+        **options: object,
+    ) -> None:
         """Call `handler(pin)` on the edges that `trigger` selects, or set the pin of ext0."""
         ext0_pins = _chip.wake_sources.get("ext0", ((), False))[0]
         if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):
@@ -297,7 +326,7 @@ class Pin:
         self._handler, self._trigger = handler, trigger
         _chip.watch(self._id, self._on_edge)
 
-    def _on_edge(self, level):
+    def _on_edge(self, level: int) -> None:
         edge = Pin.IRQ_RISING if level else Pin.IRQ_FALLING
         if self._handler is not None and self._trigger & edge:
             _chip.interrupt(self._handler, self)
@@ -309,28 +338,28 @@ _OUTPUTS = (Pin.OUT, Pin.OPEN_DRAIN)
 class Signal:
     """A pin that may be active low. It takes a Pin, or the arguments for one."""
 
-    def __init__(self, pin, *args, invert=False, **options):
+    def __init__(self, pin: Pin | int, *args: int, invert: bool = False, **options: object) -> None:
         self._invert = 1 if invert else 0
         if invert and "value" in options:
             options["value"] = not options["value"]
         self._pin = Pin(pin, *args, **options)
 
-    def __call__(self, level=None):
+    def __call__(self, level: object = None) -> int | None:
         return self.value(level)
 
-    def value(self, level=None):
+    def value(self, level: object = None) -> int | None:
         if level is None:
             return self._pin.value() ^ self._invert
         self._pin.value(bool(level) ^ self._invert)
 
-    def on(self):
+    def on(self) -> None:
         self.value(1)
 
-    def off(self):
+    def off(self) -> None:
         self.value(0)
 
 
-def time_pulse_us(pin, pulse_level, timeout_us=1000000):
+def time_pulse_us(pin: Pin | int, pulse_level: int, timeout_us: int = 1000000) -> int:
     """Return the length of the next pulse; -2 if none begins in time, and -1 if it does not end."""
     pin, level = Pin(pin), 1 if pulse_level else 0
     if _wait_for_level(pin, level, timeout_us) is None:
@@ -339,7 +368,7 @@ def time_pulse_us(pin, pulse_level, timeout_us=1000000):
     return -1 if length_us is None else length_us
 
 
-def _wait_for_level(pin, level, timeout_us):
+def _wait_for_level(pin: Pin, level: int, timeout_us: int) -> int | None:
     """Block until `pin` has `level`. Return the time in us, to 0.5 %, or None after the timeout."""
     waited_us = 0
     while pin.value() != level:
@@ -354,7 +383,7 @@ def _wait_for_level(pin, level, timeout_us):
 class PWM:
     """A PWM output, such as a dimmed lamp or a buzzer."""
 
-    def __init__(self, dest, freq=_PWM_HZ, **duty):
+    def __init__(self, dest: Pin | int, freq: int = _PWM_HZ, **duty: int) -> None:
         self._pin = dest._id if isinstance(dest, Pin) else Pin(dest, Pin.OUT)._id
         if self._pin in _MODEL.input_only:
             raise ValueError("invalid pin")
@@ -362,10 +391,16 @@ class PWM:
         self._hz = 0
         self.init(freq, **duty)
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "PWM(Pin(%d), freq=%d, duty_u16=%d)" % (self._pin, self._hz, self._duty)
 
-    def init(self, freq=None, duty=None, duty_u16=None, duty_ns=None):
+    def init(
+        self,
+        freq: int | None = None,
+        duty: int | None = None,
+        duty_u16: int | None = None,
+        duty_ns: int | None = None,
+    ) -> None:
         if freq is not None:
             if not 0 < freq <= _PWM_HZ_MAX:
                 raise ValueError("frequency must be from 1Hz to 40MHz")
@@ -379,26 +414,26 @@ class PWM:
         _chip.tell({"pin": self._pin, "level": self._duty / _FULL, "hz": self._hz})
         _chip.set_pad(self._pin, self._duty / _FULL, 0)
 
-    def deinit(self):
+    def deinit(self) -> None:
         _chip.tell({"pin": self._pin, "level": 0})
         _chip.set_pad(self._pin, 0, 0)
 
-    def freq(self, hz=None):
+    def freq(self, hz: int | None = None) -> int | None:
         return self._hz if hz is None else self.init(freq=hz)
 
-    def duty(self, duty=None):
+    def duty(self, duty: int | None = None) -> int | None:
         return (self._duty * 1023 + _FULL // 2) // _FULL if duty is None else self.init(duty=duty)
 
-    def duty_u16(self, duty=None):
+    def duty_u16(self, duty: int | None = None) -> int | None:
         return self._duty if duty is None else self.init(duty_u16=duty)
 
-    def duty_ns(self, duty=None):
+    def duty_ns(self, duty: int | None = None) -> int | None:
         if duty is not None:
             return self.init(duty_ns=duty)
         return self._duty * 1000000000 // _FULL // self._hz
 
 
-def _within(duty, most):
+def _within(duty: int, most: int) -> int:
     if not 0 <= duty <= most:
         raise ValueError("duty must be from 0 to %d" % most)
     return duty
@@ -416,35 +451,35 @@ class ADC:
     WIDTH_11BIT = 11
     WIDTH_12BIT = 12
 
-    def __init__(self, pin, atten=ATTN_0DB):
+    def __init__(self, pin: Pin | int, atten: int = ATTN_0DB) -> None:
         self._pin = pin._id if isinstance(pin, Pin) else Pin(pin)._id
         if self._pin not in _MODEL.analog:
             raise _pin_error("invalid pin", self._pin, "has no ADC that works with the radio")
         self._bits = ADC.WIDTH_12BIT
         self._share()
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "ADC(Pin(%d))" % self._pin
 
-    def _share(self):
+    def _share(self) -> float:
         share = _chip.read_input(self._pin, "slider", 0.5)
         if not 0 <= share <= 1:
             raise ValueError("set the input of a simulated ADC from 0 to 1, not %g" % share)
         return share
 
-    def init(self, atten=ATTN_0DB):
+    def init(self, atten: int = ATTN_0DB) -> None:
         pass  # the slider covers the whole range, whatever the attenuation
 
     atten = init
 
-    def width(self, bits):
+    def width(self, bits: int) -> None:
         self._bits = bits
 
-    def read(self):
+    def read(self) -> int:
         return round(self._share() * ((1 << self._bits) - 1))
 
-    def read_u16(self):
+    def read_u16(self) -> int:
         return round(self._share() * _FULL)
 
-    def read_uv(self):
+    def read_uv(self) -> int:
         return round(self._share() * _ADC_UV)

@@ -1,35 +1,36 @@
 """Fake `neopixel`: a strip of addressable LEDs."""
 
 import _chip
+from machine import Pin
 
 
 class NeoPixel:
     """A strip of `n` LEDs at `pin`. `bpp` is 3 (RGB) or 4 (RGBW)."""
 
-    def __init__(self, pin, n, bpp=3, timing=1):
+    def __init__(self, pin: Pin, n: int, bpp: int = 3, timing: int = 1) -> None:
         self.pin = pin
         self.n = n
         self.bpp = bpp
         self._colours = [(0,) * bpp] * n
         self.write()
 
-    def __len__(self):
+    def __len__(self) -> int:
         return self.n
 
-    def __setitem__(self, at, colour):
+    def __setitem__(self, at: int, colour: tuple[int, ...]) -> None:
         if len(colour) < self.bpp:
             raise IndexError("tuple index out of range")
         if not 0 <= at < self.n:
             raise IndexError("bytearray index out of range")
         self._colours[at] = tuple([part & 255 for part in colour[: self.bpp]])
 
-    def __getitem__(self, at):
+    def __getitem__(self, at: int) -> tuple[int, ...]:
         return self._colours[at]
 
-    def fill(self, colour):
+    def fill(self, colour: tuple[int, ...]) -> None:
         for at in range(self.n):
             self[at] = colour
 
-    def write(self):
+    def write(self) -> None:
         """Show the colours that were set."""
         _chip.tell({"pin": self.pin._id, "colours": [list(colour) for colour in self._colours]})

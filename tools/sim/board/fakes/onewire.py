@@ -1,5 +1,7 @@
 """Fake `onewire`: a 1-Wire bus with a single thermometer (ds18x20)."""
 
+from machine import Pin
+
 ROM = b"\x28raft01\x00"
 
 
@@ -8,9 +10,9 @@ class OneWireError(Exception):
 
 
 class OneWire:
-    def __init__(self, pin):
+    def __init__(self, pin: Pin) -> None:
         self.pin = pin
 
-    def scan(self):
+    def scan(self) -> list[bytearray]:
         """Return the addresses of all devices on the bus."""
         return [bytearray(ROM)]

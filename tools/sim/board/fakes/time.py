@@ -18,71 +18,71 @@ _start_us = _host.ticks_us()
 _offset_us = _chip.settings.get("uptime_us", 0)
 
 
-def _configure(offset_ms):
+def _configure(offset_ms: int) -> None:
     global _offset_us
     _offset_us = offset_ms * 1000
 
 
-def _uptime_us():
+def _uptime_us() -> int:
     return _host.ticks_us() - _start_us
 
 
-def _host_to_ms(host_us):
+def _host_to_ms(host_us: int) -> int:
     """Convert the host's monotonic time to this board's unwrapped ticks, in ms."""
     return (host_us - _start_us + _offset_us) // 1000
 
 
-def ticks_ms():
+def ticks_ms() -> int:
     return ((_uptime_us() + _offset_us) // 1000) & _MASK
 
 
-def ticks_us():
+def ticks_us() -> int:
     return (_uptime_us() + _offset_us) & _MASK
 
 
-def ticks_add(ticks, delta):
+def ticks_add(ticks: int, delta: int) -> int:
     if not -_HALF < delta < _HALF:
         raise OverflowError("ticks interval overflow")
     return (ticks + delta) & _MASK
 
 
-def ticks_diff(end, start):
+def ticks_diff(end: int, start: int) -> int:
     return ((end - start + _HALF) & _MASK) - _HALF
 
 
-def sleep(seconds):
+def sleep(seconds: float) -> None:
     sleep_ms(int(seconds * 1000))
 
 
-def sleep_ms(ms):
+def sleep_ms(ms: int) -> None:
     sleep_us(ms * 1000)
 
 
-def sleep_us(us):
+def sleep_us(us: int) -> None:
     end = _host.ticks_us() + us
     while us > 0:  # a sleep ends early for a scheduled function, which runs at this jump
         _host.sleep_us(min(us, _HALF))
         us = end - _host.ticks_us()
 
 
-def time():
+def time() -> int:
     return time_ns() // 1000000000
 
 
-def time_ns():
+def time_ns() -> int:
     return (_host.ticks_us() + _chip.rtc_time.get("offset_us", -_start_us)) * 1000
 
 
-def _set_rtc(us):
+def _set_rtc(us: int) -> None:
     _chip.rtc_time["offset_us"] = us - _host.ticks_us()
 
 
-def gmtime(seconds=None):
+def gmtime(seconds: int | None = None) -> tuple[int, ...]:
     return _host.gmtime((time() if seconds is None else seconds) + _EPOCH_2000)[:8]
 
 
 localtime = gmtime
 
 
-def mktime(fields):
+def mktime(fields: tuple[int, ...]) -> int:
     return _host.mktime(fields) - _EPOCH_2000  # the supervisor has set the time zone

@@ -8,10 +8,14 @@ from itertools import combinations, permutations
 from random import Random
 
 from raftnow.firmware.api.lock import default_ttl_ms
-from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, LockClaim
+from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, Leases, LockClaim
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command, while_held
 from raftnow.raft.message import LEADER, id_of
+from raftnow.tools.sim.histories import recorded
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World, action
 
 MUTUAL_EXCLUSION = "mutual exclusion"  # the names of the properties
 LOCK_RETENTION = "lock retention"
@@ -21,7 +25,13 @@ _GRACE_US = 1000 * (CHECK_MS + MARGIN_MS)
 _RECOVERY_US = 1_000_000  # a node may need this long to serve again after a fault
 
 
-def require_lock_retention(world) -> None:
+@action("lock A..")
+def start_holder(world: World, node_id: int) -> None:
+    """Run an app on the node that competes for one lock, and writes while it holds it."""
+    world.holders.append(Holder(world, world.nodes[node_id]))
+
+
+def require_lock_retention(world: World) -> None:
     """From now on, let a Holder that loses its lock without a cause raise a Violation.
 
     There is no cause if the holder and a majority of the voters have had power and lossless links
@@ -29,20 +39,20 @@ def require_lock_retention(world) -> None:
     them, unless it has lost power and the TTL is at least the default, which outlasts an election.
     Stalls, delays, jamming and clock jumps are not recognised as causes: do not inject them.
     """
-    world.retention = _Retention(world)
+    world.observers.append(_Retention(world))
 
 
-class _Retention:
+class _Retention(Observer[SimulatedNode]):
     """What `require_lock_retention` must remember of the nodes' past."""
 
-    def __init__(self, world) -> None:
+    def __init__(self, world: World) -> None:
         self._world = world
         self._boots = {node.id: node.boots for node in world.nodes.values()}
         self._off_us: dict[int, int] = {}  # node id -> when it was last seen off, or to restart
         self._led_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
         self._watch()
 
-    def _watch(self, _=None) -> None:
+    def _watch(self, _: None = None) -> None:
         self._look()
         self._world.at(self._world.now_us + 1000 * CHECK_MS, self._watch, None)
 
@@ -53,11 +63,11 @@ class _Retention:
             elif node.raft.role == LEADER:
                 self._led_us[node.id] = self._world.now_us
 
-    def check_loss(self, node, claim: LockClaim) -> None:
+    def lock_lost(self, node: SimulatedNode, claim: LockClaim) -> None:
         """Raise a Violation unless a fault explains that `node` has just lost the lock."""
         self._look()
         world, configuration = self._world, node.raft.configuration
-        since_us = node.world_us(claim.renewed_ms) - _RECOVERY_US
+        since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
         off = {node_id for node_id, at_us in self._off_us.items() if at_us >= since_us}
         leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
         if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
@@ -83,7 +93,9 @@ class Holder:
     hold_mean_s = 4.0
     write_share = 0.03  # of its polls while it is inside
 
-    def __init__(self, world, node, ttls_ms: tuple[int, ...] = TTLS_MS) -> None:
+    def __init__(
+        self, world: World, node: SimulatedNode, ttls_ms: tuple[int, ...] = TTLS_MS
+    ) -> None:
         self.keeps_running = True
         self._world = world
         self.node = node
@@ -91,7 +103,7 @@ class Holder:
         self._random = Random("%d/holder %d" % (world.seed, node.id))
         self._claim: LockClaim | None = None
         self._boot = 0  # in which `_claim` was made
-        self.valid_us = 0  # when it last found its lease valid, on `_real_us`
+        self.valid_us = 0  # when it last found its lease valid, on `real_us`
         self._leave_us = 0  # likewise
         self._is_lost = False
         world.at(world.now_us, self._poll, True)
@@ -103,11 +115,8 @@ class Holder:
         is_running = node.alive and node.boots == self._boot
         return claim.token if is_running and claim is not None and claim.index else 0
 
-    def _real_us(self) -> int:
-        return self._world.now_us + self._world.skipped_us
-
     def _wake(self) -> None:
-        self._world.at(self.node.time_us, self._poll, False)
+        self._world.at(self.node.clock.time_us, self._poll, False)
 
     def _poll(self, repeats: bool) -> None:
         world, node = self._world, self.node
@@ -115,15 +124,15 @@ class Holder:
             world.at(node.busy_until_us, self._poll, repeats)
             return
         if node.alive:
-            node.wake_up(world.now_us)
+            node.clock.begin_work(world.now_us)
             self._run(node.leases)
             if node.running.idle_ms() <= 0:
                 world.touch(node.id, lambda raft: None)
         if repeats and self.keeps_running:
             world.at(world.now_us + 1000 * CHECK_MS, self._poll, True)
 
-    def _run(self, leases) -> None:
-        claim, now_us = self._claim, self._real_us()
+    def _run(self, leases: Leases) -> None:
+        claim, now_us = self._claim, self._world.real_us
         if not self.keeps_running:
             leases.release_all()
         elif claim is None or claim not in leases.claims:  # after a restart, or the end of an app
@@ -139,19 +148,15 @@ class Holder:
             self._claim = None
         elif self._is_lost or not leases.is_valid(claim):
             if not self._is_lost:
-                self._note_loss(claim)
+                for observer in self._world.observers:
+                    observer.lock_lost(self.node, claim)
             self._is_lost, self._leave_us = True, self.valid_us + _GRACE_US
         else:
             self.valid_us = now_us
             if self._random.random() < self.write_share:
                 self._write(leases, claim)
 
-    def _note_loss(self, claim: LockClaim) -> None:
-        self._world.checks.counts["locks lost"] += 1
-        if self._world.retention is not None:
-            self._world.retention.check_loss(self.node, claim)
-
-    def _write(self, leases, claim: LockClaim) -> None:
+    def _write(self, leases: Leases, claim: LockClaim) -> None:
         """Write to a key that other clients use too: under the lock, or as an ephemeral key."""
         command = set_command("lamp", "holder %d" % self._world.now_us)
         command = self._random.choice(
@@ -161,7 +166,7 @@ class Holder:
                 leases.as_owner(delete_command("lamp")),
             )
         )
-        self._world.recorded(self.node).propose(command, lambda *result: None)
+        recorded(self._world, self.node).propose(command, lambda *result: None)
 
     def _check_entry(self) -> None:
         """Check that every other holder has left, or was paused for longer than the margin."""
@@ -174,8 +179,9 @@ class Holder:
             template = "node %d enters with token %d, after a holder with token %d"
             checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, highest)
         for other in world.holders:
-            is_rival = other is not self and other.key == self.key
-            if is_rival and other.token and self._real_us() < other.valid_us + _GRACE_US:
+            if not isinstance(other, Holder) or other is self or other.key != self.key:
+                continue
+            if other.token and world.real_us < other.valid_us + _GRACE_US:
                 template = "node %d enters while node %d holds the lock"
                 checks.broken(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)
 

@@ -15,9 +15,9 @@ from raftnow.firmware.store.kvstore import (
 from raftnow.firmware.store.results import MISMATCH, NOT_AN_INTEGER
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
-from raftnow.tools.sim.checks.histories import LINEARIZABILITY, check_linearizability, history_of
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, check, execute
-from raftnow.tools.sim.faults import settle
+from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability, history_of
+from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.workload import Workload
 from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign

@@ -2,15 +2,15 @@
 
 import pytest
 
-from raftnow.tools.sim.checks.holders import require_lock_retention
-from raftnow.tools.sim.checks.invariants import Violation
+from raftnow.tools.sim.environment import Violation
+from raftnow.tools.sim.holders import require_lock_retention, start_holder
 from raftnow.tools.sim.world import World
 
 
 def with_a_holder():
     world = World(seed=1, nodes=3)
     for node_id in world.nodes:
-        world.lock(node_id)
+        start_holder(world, node_id)
     holder = world.run_until_true(lambda: next((h for h in world.holders if h.token), None), 2000)
     holder._leave_us = 1 << 40
     return world, holder
@@ -41,7 +41,7 @@ def with_a_retained_holder():
 def test_a_lock_that_is_lost_although_only_a_minority_has_failed_is_caught():
     world, node, bystander = with_a_retained_holder()
     world.crash(bystander)
-    node.tune(6)
+    node.radio.tune(6)
     with pytest.raises(Violation, match="lock retention: node %d loses" % node.id):
         world.run(2000)
 

@@ -1,0 +1,220 @@
+"""The demo's simulated cluster, which follows real time and which a person controls.
+
+    live = LiveCluster(cluster)
+    live.advance(time.monotonic())      # call repeatedly: simulated time follows this clock
+
+It also runs in a browser, so it uses no threads or sockets.
+"""
+
+import time
+from collections import deque
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from random import Random
+
+from raftnow.firmware.services.time_of_day import END_S, FIRST_S
+from raftnow.firmware.store.kvstore import update_command
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.node_settings import digests
+from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
+from raftnow.raft.membership import VOTERS_MAX
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.build import ROOT
+from raftnow.tools.demo.node import DemoNode
+from raftnow.tools.sim.board.apps import STEP_MS
+from raftnow.tools.sim.collector_radio import CollectorRadio
+from raftnow.tools.sim.environment import OUTSIDER
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
+
+SPEED_MAX = 10.0
+STEP_MAX_MS = 50  # most real time simulated per call; on a slower host, simulated time lags
+_RETRY_MS = 500
+_STOPS_MS = 100  # ample time for an app to stop, and for its last write to be committed
+
+
+def example_app(name: str) -> dict[str, bytes]:
+    """Return the app of a key of EXAMPLES, as {module name: source}. It is empty for NO_APP."""
+    return {} if name == NO_APP else {name: (ROOT / "examples" / (name + ".py")).read_bytes()}
+
+
+def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
+    """Return a disjoint `random_range` for each of `count` nodes, or [] without a seed.
+
+    The same `seed` gives the same nodes the shortest election timeouts, so that they become leader
+    in the same order in every run.
+    """
+    if seed is None:
+        return []
+    # Leave gaps between the ranges, because a node that campaigns only slightly later can still
+    # win.
+    parts = [(position / count, (position + 0.5) / count) for position in range(count)]
+    Random(seed).shuffle(parts)
+    return parts
+
+
+class LiveCluster(Observer[DemoNode]):
+    """A `world` of DemoNodes, and its controls. It starts with the host's time of day.
+
+    The world has no checks: the viewer's trace checker checks the invariants instead.
+
+    Args:
+        cluster: The cluster's configuration.
+        seed: With the same seed, the nodes become leader in the same order. None is random.
+        special: Maps a node id to (class, settings) for nodes that differ from the rest.
+        observers: Further observers of the world.
+
+    Attributes:
+        radio: The collector's radio.
+        speed: Simulated seconds per real second. 0 stops time.
+    """
+
+    def __init__(
+        self,
+        cluster: ClusterConfig,
+        seed: int | None = None,
+        special: dict[int, tuple[type[DemoNode], dict]] | None = None,
+        observers: Iterable[Observer] = (),
+    ) -> None:
+        settings = replace(cluster, boards=[]).node_config(cluster.nodes[0])
+        del settings["id"], settings["voters"]
+        own_settings = {
+            node_id: cluster.own_settings(node_id) | digests(cluster.node_config(node_id))
+            for node_id in cluster.nodes + cluster.sleepers
+        }
+        own_kinds = {}
+        for node_id, (kind, differences) in (special or {}).items():
+            own_kinds[node_id] = kind
+            own_settings[node_id] |= differences
+        # With a seed, all nodes start at once, so that only their random ranges decide who leads.
+        spread_ms = BOOT_SPREAD_MS if seed is None else 0
+        self.world = world = World(
+            Random().getrandbits(30) if seed is None else seed,
+            len(own_settings),
+            voters=min(len(cluster.nodes), VOTERS_MAX),
+            kind=DemoNode,
+            settings=settings,
+            own_kinds=own_kinds,
+            own_settings=own_settings,
+            observers=[self, *observers],
+            is_checked=False,
+            boot_spread_ms=spread_ms,
+        )
+        world.sent = deque(maxlen=1)  # only the simulator's replay attacks need old frames
+        for node_id, random_range in enumerate(random_ranges(len(world.nodes), seed), 1):
+            world.nodes[node_id].random_range = random_range
+        self.radio = CollectorRadio(world)
+        self.speed = 1.0
+        self._followed_s: float | None = None  # the caller's clock at the last call of advance()
+        self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last one chosen
+        world.at(0, self._write_first_values, NO_APP)
+        world.at(1000 * spread_ms, self._set_time_of_host, None)
+
+    def hardware_failed(self, node: DemoNode, error: Exception) -> None:
+        node.announce("its simulated inputs are disconnected: one raised %r" % error)
+
+    # Time
+
+    def advance(self, now_s: float) -> None:
+        """Simulate the real time elapsed since the previous call, up to STEP_MAX_MS."""
+        if self._followed_s is not None:
+            passed_ms = min(1000 * (now_s - self._followed_s), STEP_MAX_MS)
+            self.world.run(max(0, passed_ms) * self.speed)
+        self._followed_s = now_s
+
+    def run_at(self, speed: float) -> None:
+        """Set the simulated seconds per real second, at most SPEED_MAX. 0 stops time."""
+        self.speed = min(max(0.0, float(speed)), SPEED_MAX)
+
+    def _set_time_of_host(self, _: None) -> None:
+        if FIRST_S <= time.time() < END_S:
+            self.world.set_time(round(time.time()))
+
+    # Nodes and links
+
+    def parts(self) -> dict[int, list[dict] | None]:
+        """Return {node id: its peripherals, or None if it is powered off}."""
+        return {node_id: node.parts() for node_id, node in self.world.nodes.items()}
+
+    def set_input(self, node_id: int, pin: int, value: float) -> None:
+        self.world.nodes[node_id].operate(pin, value)
+
+    def kill(self, node_id: int, lasts_s: float = 0) -> None:
+        self.world.nodes[node_id].kill(lasts_s)
+
+    def start(self, node_id: int) -> None:
+        self.world.nodes[node_id].start()
+
+    def part(self, groups: list[list[int]]) -> None:
+        """Partition the nodes into `groups`. The collector still reaches all of them."""
+        stations = [[self.world.nodes[node_id].mac for node_id in group] for group in groups]
+        self.world.air.partition([[OUTSIDER, *group] for group in stations])
+
+    def heal(self) -> None:
+        self.world.heal()
+
+    # Examples
+
+    @property
+    def example(self) -> str:
+        """The key of EXAMPLES that the nodes run, or "" if they run another app."""
+        is_deployed = any(node.apps.running_app for node in self.world.alive())
+        name, app = self._example
+        return name if self.world.own_app == app and not is_deployed else ""
+
+    def run_example(self, name: str, app: dict[str, bytes] | None = None) -> None:
+        """Make an example the built-in app, and start it with nothing but its first values.
+
+        Args:
+            name: A key of EXAMPLES.
+            app: The user's version of its app. Editing the running example keeps the store.
+        """
+        if name not in EXAMPLES:
+            raise KeyError(name)
+        original = example_app(name)
+        self.world.own_app = original if app is None else app
+        is_edit = name == self._example[0] and [*self.world.own_app.values()] != [
+            *original.values()
+        ]
+        self._example = name, self.world.own_app
+        if not is_edit:
+            self.world.at(self.world.now_us + 1000 * _STOPS_MS, self._clear_store, name)
+
+    def _clear_store(self, name: str) -> None:
+        """Delete what the previous app has left, if there is a leader, and write first values."""
+        leader = self.world.leader()
+        if leader is not None:
+            for key in self.world.stores()[leader].keys() - EXAMPLES[name].values.keys():
+                self._propose(leader, update_command({key: None}))
+        self._write_first_values(name)
+
+    def _write_first_values(self, name: str, codes: Sequence[int] = ()) -> None:
+        """Write the example's values, unless a user has been quicker to set one of them.
+
+        `codes` has the result of the last attempt, because a user may have deleted its keys since.
+        """
+        values, leader = EXAMPLES[name].values, self.world.leader()
+        is_written = not values or any(
+            values.keys() & store for store in self.world.stores().values()
+        )
+        if is_written or COMMITTED in codes:
+            return
+        if name != self._example[0] or self.world.own_app != self._example[1]:
+            return
+        wait_ms, codes = STEP_MS, []
+        if leader is not None:
+            codes = self._propose(leader, update_command(values, expect=dict.fromkeys(values)))
+            wait_ms = _RETRY_MS
+        self.world.at(
+            self.world.now_us + 1000 * wait_ms, partial(self._write_first_values, codes=codes), name
+        )
+
+    def _propose(self, node_id: int, command: bytes) -> list[int]:
+        """Propose `command`, and return a list that later receives its result code."""
+        codes: list[int] = []
+        self.world.nodes[node_id].running.replica.propose(
+            command, lambda code, *_: codes.append(code)
+        )
+        self.world.nodes[node_id].wake()
+        return codes

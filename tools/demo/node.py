@@ -1,0 +1,64 @@
+"""The demo's kind of node: it survives a crash, and a person operates it."""
+
+from raftnow.host_ui.client.simulated import ASLEEP
+from raftnow.tools.sim.board.app_node import CLICK_MS, AppNode
+from raftnow.tools.sim.node import describe_error
+from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.world import World
+
+
+class DemoNode(AppNode):
+    """A node that restarts after an exception in its firmware, and explains what it does."""
+
+    def __init__(self, world: World, settings: dict, timing: Timing | None, drift_ppm: int) -> None:
+        super().__init__(world, settings, timing, drift_ppm)
+        self._boot_message = ""  # a node that sleeps cannot send its output
+        self._input_tokens: dict[int, object] = {}  # pin -> token of the latest input
+
+    def fail(self, error: BaseException) -> None:
+        self.reset("after " + describe_error(error), is_crash=True)
+
+    def announce(self, text: str) -> None:
+        """Print `text`: now if the node is running, otherwise at its next boot."""
+        if self.alive:
+            self.platform.print_line(text)
+        else:
+            self._boot_message = text
+
+    def boot(self) -> None:
+        super().boot()
+        if self._boot_message:
+            self.platform.print_line(self._boot_message)
+            self._boot_message = ""
+
+    def sleep(self, ms: float | None) -> None:
+        if ms != 0:
+            ends = ["for %g s" % (ms / 1000)] if ms else []
+            ends += ["until pin %d wakes it" % pin for pin in self.circuit.wake_pins()]
+            awake_s = (self.world.now_us - self.circuit.woke_us) / 1e6
+            self._boot_message = "was awake for %.1f s, and then slept " % awake_s + " or ".join(
+                ends
+            )
+        super().sleep(ms)
+
+    def parts(self) -> list[dict] | None:
+        """Return its peripherals, or None if it is powered off."""
+        if self.is_asleep:
+            return [*self.platform.parts(), {"kind": ASLEEP, "name": self.config.name}]
+        return self.platform.parts() if self.alive or self.is_restarting else None
+
+    def operate(self, pin: int, value: float) -> None:
+        """Press a button (1), release it (0), or move a slider."""
+
+        def release(token: object) -> None:
+            if self._input_tokens[pin] is token:
+                self.set_input(pin, 0)
+
+        self._input_tokens[pin] = object()
+        if self.circuit.controls.get(pin, {}).get("latching"):
+            if value:
+                self.set_input(pin, not self.circuit.hands[pin])
+        elif value or not self.circuit.hands.get(pin):
+            self.set_input(pin, value)
+        else:  # delay the release, so that an app that polls its button sees the click
+            self.world.at(self.world.now_us + 1000 * CLICK_MS, release, self._input_tokens[pin])

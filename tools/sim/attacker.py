@@ -1,0 +1,81 @@
+"""What an attacker without the cluster secret can do: replay, delay and corrupt frames."""
+
+from collections.abc import Callable
+from random import Random
+
+from raftnow.firmware.frame_types import HELLO
+from raftnow.raft.message import EVERYONE, FIRST_CLIENT_ID
+from raftnow.raft.wire import FRAME_MAX
+from raftnow.tools.sim.world import World
+
+_HOUR_MS = 3_600_000
+_HELD_MS = 100
+_RECENT_FRAMES = 200  # roughly the frames sent in a few seconds
+_LATE_FRAMES = 40  # the most consecutive frames that are delivered late
+
+
+class Attacker:
+    """An attacker in `world`. `later(delay_us, function, *arguments)` schedules its next steps."""
+
+    def __init__(self, world: World, random: Random, later: Callable[..., None]) -> None:
+        self._world, self._random, self._later = world, random, later
+        self._ids = list(world.nodes)
+
+    def keep_replaying(self, mean_ms: float) -> None:
+        self._world.play_back(self._random.randrange(1 << 30), self._random.choice(self._ids))
+        delay_us = 1 + int(1000 * self._random.expovariate(1 / mean_ms))
+        self._later(delay_us, self.keep_replaying, mean_ms)
+
+    def deliver_late(self, node_id: int) -> None:
+        """Redeliver some of the frames sent to node `node_id` in the last few seconds."""
+        recorded = self._world.sent
+        end = len(recorded)
+        begin = max(0, end - self._random.randrange(1, _RECENT_FRAMES))
+        for number in range(begin, min(end, begin + _LATE_FRAMES)):
+            src, dst = recorded[number][4:6]
+            if src != node_id and dst in (node_id, EVERYONE):
+                self._world.play_back(number, node_id)
+
+    def hold_back(self, node_id: int) -> None:
+        held_ms = self._random.randrange(5, 300)
+        self._world.hold_back(node_id, held_ms)
+        later_us = int(1000 * held_ms * 20 ** self._random.random())
+        self._later(later_us, self._world.give_back, node_id)
+
+    def pass_an_hour(self) -> None:
+        for node_id in self._ids:
+            self._world.hold_back(node_id, _HELD_MS)
+        self._later(1000 * _HELD_MS, self._world.skip, _HOUR_MS)
+        for node_id in self._ids:
+            self._later(
+                1000 * (_HELD_MS + self._random.randrange(1000)), self._world.give_back, node_id
+            )
+
+    def send_bad_frame(self) -> None:
+        random = self._random
+        recorded = self._world.sent
+        if recorded and random.random() < 0.8:
+            frame = bytearray(recorded[random.randrange(len(recorded))])
+            if random.random() < 0.7:
+                for _ in range(random.choice((1, 1, 3))):
+                    frame[random.randrange(len(frame))] ^= 1 << random.randrange(8)
+            else:
+                frame = frame[: random.randrange(1, len(frame))]
+        else:
+            frame = random.randbytes(random.randrange(1, FRAME_MAX + 1))
+        self._world.disturb(random.choice(self._ids), bytes(frame))
+
+
+def flood(world: World, random: Random, ms: float, per_second: float) -> None:
+    """For the next `ms`, replay frames that trigger a handshake: Hellos and client frames."""
+    numbers = [
+        n for n, frame in enumerate(world.sent) if frame[1] == HELLO or frame[4] >= FIRST_CLIENT_ID
+    ]
+
+    def play(number: int) -> None:
+        for node_id in world.nodes:
+            world.play_back(number, node_id)
+
+    if numbers:
+        for number in random.choices(numbers, k=int(per_second * ms / 1000)):
+            world.at(world.now_us + random.randrange(int(1000 * ms)), play, number)

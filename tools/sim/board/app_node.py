@@ -1,0 +1,236 @@
+"""The kind of node that runs an app. It has pins and deep sleep, and a reset takes time."""
+
+from collections.abc import Mapping
+from typing import Self
+
+from raftnow.firmware.storage.settings_files import give_up
+from raftnow.tools.sim.board.apps import STEP_MS, SimulatedPlatform
+from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.fakes._models import (
+    DEEPSLEEP_RESET,
+    HARD_RESET,
+    PWRON_RESET,
+    TIMER_WAKE,
+)
+from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.world import World
+
+BOOT_MS = 500  # from a reset or a wake-up to the first step
+CLICK_MS = 150  # a button stays pressed for at least this time
+_POLL_MS = 10  # of the inputs that the user's hardware drives
+
+
+class Output(Observer[SimulatedNode]):
+    """An observer that keeps what the nodes print in `lines`, as (node id, text)."""
+
+    def __init__(self) -> None:
+        self.lines: list[tuple[int, str]] = []
+
+    def printed(self, node: SimulatedNode, text: str) -> None:
+        self.lines.append((node.id, text))
+
+
+class AppNode(SimulatedNode):
+    """A simulated node that runs the deployed app, or else its world's `own_app`.
+
+    Attributes:
+        circuit: The pins, and the user's hardware.
+        platform: Runs the app.
+        is_asleep: True in deep sleep.
+        is_restarting: True from a reset or a deep sleep until the next boot: it still has power.
+        random_range: Restricts the driver's random numbers: (0.2, 0.4) means 20 to 40 % of the
+            requested range.
+    """
+
+    world: World
+
+    def __init__(self, world: World, settings: dict, timing: Timing | None, drift_ppm: int) -> None:
+        super().__init__(world, settings, timing, drift_ppm)
+        self.circuit = Circuit()
+        self.platform = SimulatedPlatform(world, self, self.circuit, self.sleep)
+        self.is_asleep = self.is_restarting = False
+        self.random_range = 0.0, 1.0
+        self._reset_cause = PWRON_RESET  # for which `halt` stands
+        self._return_us: int | None = None  # when it starts again by itself
+        self._awake_us = 0  # the total before `circuit.woke_us`
+        self._is_awake = False
+        self._is_polled = False
+
+    def close(self) -> None:
+        self.platform.power_off()
+
+    def set_rtc(self, ms: int) -> None:
+        self.circuit.rtc_time["offset_us"] = 1000 * ms - self.clock.time_us
+
+    def random_below(self, n: int) -> int:
+        low, high = self.random_range
+        return int((low + (high - low) * self.random.random()) * n)
+
+    # The app
+
+    @classmethod
+    def begin(cls, world: Environment, nodes: Mapping[int, Self]) -> None:
+        """Give all apps their turn, now and every STEP_MS."""
+        world.at(world.now_us + 1000 * STEP_MS, lambda _: cls.begin(world, nodes), None)
+        for node in list(nodes.values()):
+            if node.alive:
+                node.give_app_a_turn()
+
+    def give_app_a_turn(self) -> None:
+        """Run a step of the app and then one of the node, unless it is busy or idle."""
+        if self.busy_until_us > self.world.now_us or self._is_idle():
+            return
+        self.clock.begin_work(self.world.now_us)
+        try:
+            self.platform.step(self.world.own_app)
+        except (Exception, SystemExit) as error:
+            self.fail(error)
+        if self.alive:  # the app may have restarted the node, or put it to sleep
+            self.wake()
+
+    def _is_idle(self) -> bool:
+        replica = self.running.replica
+        has_work = self.has_input() or replica.jobs or replica.is_dirty
+        return not has_work and self.platform.is_idle(self.world.own_app, self.world.now_us)
+
+    # Pins
+
+    def output_level(self, pin: int) -> float:
+        """Return the level or duty cycle of an output, whether or not the firmware is running."""
+        return self.circuit.outputs.get(pin, {}).get("level", 0)
+
+    def set_input(self, pin: int, value: float) -> None:
+        self.circuit.hands[pin] = float(value)
+        self._check_inputs()
+
+    def poll_inputs(self) -> None:
+        """Check the inputs periodically from now on: the user's hardware may depend on anything."""
+
+        def poll(_: None) -> None:
+            self.world.at(self.world.now_us + 1000 * _POLL_MS, poll, None)
+            self._check_inputs()
+
+        if not self._is_polled:
+            self._is_polled = True
+            self.world.at(self.world.now_us, poll, None)
+
+    def _check_inputs(self) -> None:
+        """Trigger the interrupts, or the wake-up, that the levels of the pins call for."""
+        try:
+            self.circuit.settle()
+            if self.is_asleep and (reason := self.circuit.pin_wake_reason()):
+                self.end_sleep(reason)
+        except Exception as error:
+            self.circuit.drivers.clear()  # or it would fail again at every poll
+            for observer in self.world.observers:
+                observer.hardware_failed(self, error)
+
+    # Power
+
+    def power_on(self) -> None:
+        """Boot, unless the node is running or asleep."""
+        if not self.is_asleep:
+            super().power_on()
+
+    def power_off(self) -> None:
+        """Cut the power, if the node is running or asleep. A reset that has begun goes on."""
+        if self.is_asleep:
+            self.kill()
+        super().power_off()
+
+    def kill(self, lasts_s: float = 0) -> None:
+        """Cut the power in any state, for `lasts_s` seconds, or until `start` if that is 0."""
+        self._return_us, self.is_restarting = None, False
+        self._stop_chip(PWRON_RESET)
+        super().power_off()
+        if lasts_s:
+            self._return_after(1000 * lasts_s)
+
+    def start(self) -> None:
+        """Boot now, unless the node is running. If it is asleep, cut its power first."""
+        if self.is_asleep:
+            self.kill()
+        self._return_us, self.is_restarting = None, False
+        self.power_on()
+
+    def reset(self, why: str = "", is_crash: bool = False) -> None:
+        """Stop the app and reset the chip. A crash is counted, as in firmware.board.supervisor."""
+        was_alive = self.alive
+        self.platform.report("restarts " + why)
+        self.platform.halt(RuntimeError(why) if is_crash else None)
+        if was_alive and not self.alive:
+            return  # by force
+        self.platform.log_line("restarts " + why)
+        if is_crash:
+            self.crashes.crashed()
+        self._stop(HARD_RESET)
+        if self.crashes.limit_reached() and not give_up(self.files, self.crashes):
+            self.platform.report("stays in safe mode after its crashes: switch it on again")
+            self.is_restarting = False
+        else:
+            self._reboot()
+
+    def sleep(self, ms: float | None) -> None:
+        """Enter deep sleep until a pin wakes the node, or for `ms` unless that is None."""
+        self._stop(DEEPSLEEP_RESET)
+        if ms == 0:
+            self.end_sleep(TIMER_WAKE)
+        elif ms is not None:
+            self._return_after(ms)
+        self._check_inputs()
+
+    def end_sleep(self, reason: int) -> None:
+        """Wake the node, whose machine.wake_reason() is then `reason`."""
+        self.circuit.wake_reason = reason
+        self._reboot()
+
+    def awake_us(self) -> int:
+        """Return the total time for which the chip has had power, and has not been asleep."""
+        return self._awake_us + (self.world.now_us - self.circuit.woke_us if self._is_awake else 0)
+
+    def boot(self) -> None:
+        self._wake_chip()
+        self.circuit.rtc_time.setdefault("offset_us", -self.world.now_us)
+        super().boot()
+
+    def halt(self) -> None:
+        self.platform.power_off()
+        self._stop_chip(self._reset_cause)
+        super().halt()
+
+    def _stop(self, cause: int) -> None:
+        self._return_us, self.is_restarting = None, True
+        self._reset_cause = cause
+        super().power_off()
+        self._reset_cause = PWRON_RESET
+
+    def _stop_chip(self, cause: int) -> None:
+        self._awake_us, self._is_awake = self.awake_us(), False
+        self.is_asleep = cause == DEEPSLEEP_RESET
+        self.circuit.stop(cause)
+
+    def _wake_chip(self) -> None:
+        """Begin a boot, unless it has begun."""
+        if not self._is_awake:
+            self._is_awake, self.is_asleep = True, False
+            self.circuit.woke_us = self.world.now_us
+            self.circuit.wake_sources.clear()
+
+    def _reboot(self) -> None:
+        self._wake_chip()
+        self._return_after(BOOT_MS)
+
+    def _return_after(self, ms: float) -> None:
+        self._return_us = self.world.now_us + round(1000 * ms)
+        self.world.at(self._return_us, self._return, self._return_us)
+
+    def _return(self, now_us: int) -> None:
+        if self._return_us != now_us:
+            return
+        if self.is_asleep:
+            self.end_sleep(TIMER_WAKE)
+        else:
+            self.start()

@@ -1,0 +1,121 @@
+"""The properties of frames: presence, relaying and airtime. invariants.py lists them."""
+
+from collections import Counter
+
+from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
+from raftnow.host_ui.client.client import original_of
+from raftnow.host_ui.client.names import TYPE_NAMES
+from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, VOTE, VOTE_REQUEST, Message
+from raftnow.tools.sim.checks.safety import SafetyChecks
+from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+
+_REPEATS_MAX = 40  # identical frames that a node may send per second: twice the heartbeat rate
+_ROUNDING_US = 2000  # a node drops frames this much older than its longest election timeout
+_CLIENT_AGE_US = 2_000_000 + _ROUNDING_US  # the same limit for client frames
+_KNOWN_US = 600_000_000  # how long a node relies on its estimate of a peer's clock
+_RELAYS_BEATS = 70  # a request holds for 60 heartbeats, and its expiry is noticed a little later
+_STUCK_BEATS = 55  # a node waits 60 heartbeats for an election, from the first RequestVote
+_FRAMES_KEPT = 5000  # more than are sent within _CLIENT_AGE_US
+
+# A frame is a repetition if it equals an earlier one in these fields, so acks of different frames
+# are not. Unlisted types are responses: a node may send one per request, even if an attacker
+# replays the requests.
+_REPEAT_FIELDS = {
+    APPEND: ("dst", "prev_index", "prev_term", "entries"),
+    ACK: ("dst", "dst_epoch", "acked_seq", "flags", "index"),
+    VOTE_REQUEST: ("dst", "last_index", "last_term", "flags"),
+}
+
+
+def _has_long_had_no_leader(node: SimulatedNode) -> bool:
+    """Return True if `node` may relay unasked, and may relay votes."""
+    silence_ms = node.clock_ms() - node.raft.leader_contact_ms
+    return silence_ms > _STUCK_BEATS * node.config.settings.heartbeat_ms
+
+
+class FrameChecks(Observer[SimulatedNode]):
+    """The checker of what the nodes of `world` accept and repeat. It reports to `checks`."""
+
+    def __init__(self, world: Environment, checks: SafetyChecks, drift_ppm: int) -> None:
+        self._world, self._checks, self._drift_ppm = world, checks, drift_ppm
+        self._sent_at = {}  # frame -> (send time, {(node, boot) that accepted it})
+        self._accepted = {}  # node id -> the frame that it accepted last, until it has relayed it
+        self._asked_ms = {}  # (node id, boot) -> its clock at the last request that it should relay
+        self._jumped_us = 0  # sum of all clock jumps: a frame may appear newer by this much
+        self._lead_us = 0  # the most that a frame's `seq` was ahead of its sender's clock
+        self._second = 0
+        self._reads = 0  # since the first frame of this second
+        self._repeat_counts = Counter()  # (node, type, contents) of the frames sent in this second
+
+    def clock_jumped(self, ms: float) -> None:
+        self._jumped_us += round(1000 * abs(ms))
+
+    def read_begun(self) -> None:
+        self._reads += 1
+
+    def sending(self, node: SimulatedNode, frame: bytes) -> None:
+        # A frame's age is judged by its `seq`. In a burst, that grows although no time passes.
+        codec = node.running.transport.codec
+        self._lead_us = max(self._lead_us, 1000 * (codec.seq - codec.clock(codec.now_ms)))
+        if original_of(frame) != frame:
+            self._check_copy(node, original_of(frame))
+        elif message := self._world.message_of(frame):
+            self._checks.counts["hellos"] += message.type == HELLO
+            if message.type in _REPEAT_FIELDS:
+                self._check_repeats(node, message)
+
+    def transmitted(self, node_id: int, frame: bytes) -> None:
+        if original_of(frame) == frame:  # a copy is as old as its original
+            while len(self._sent_at) >= _FRAMES_KEPT:
+                del self._sent_at[next(iter(self._sent_at))]
+            self._sent_at[frame] = self._world.real_us, set()
+
+    def accepted(self, node: SimulatedNode, frame: bytes, message: Message) -> None:
+        """Check that a `frame` accepted by `node` is neither too old nor a duplicate."""
+        sent_us, receivers = self._sent_at.get(frame, (-_CLIENT_AGE_US, set()))
+        age_us = self._world.real_us + node.clock.elapsed_us - sent_us
+        drift_us = 2 * self._drift_ppm * min(self._world.now_us, _KNOWN_US) // 1_000_000
+        limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
+        if age_us - drift_us - self._jumped_us - self._lead_us > (
+            _CLIENT_AGE_US if message.src >= FIRST_CLIENT_ID else limit_us
+        ):
+            template = "node %d accepts a %s of node %d that is %d ms old"
+            facts = (node.id, TYPE_NAMES[message.type], message.src, age_us // 1000)
+            self._checks.broken("presence", template, *facts)
+        if (node.id, node.boots) in receivers:
+            template = "node %d accepts a %s of node %d twice"
+            self._checks.broken(
+                "presence", template, node.id, TYPE_NAMES[message.type], message.src
+            )
+        receivers.add((node.id, node.boots))
+        self._accepted[node.id] = frame
+        is_stuck = message.type == VOTE_REQUEST and _has_long_had_no_leader(node)
+        if is_stuck or message.type == RELAY_REQUEST and message.via == node.id:
+            self._asked_ms[node.id, node.boots] = node.clock_ms()
+
+    def _check_copy(self, node: SimulatedNode, frame: bytes) -> None:
+        """Check that `node` may pass a copy of `frame` to its radio."""
+        self._checks.counts["relayed"] += 1
+        if self._accepted.pop(node.id, None) != frame:
+            template = "node %d relays a frame of node %d that it has not just accepted"
+            self._checks.broken("relaying", template, node.id, frame[4])
+        if frame[1] in (VOTE_REQUEST, VOTE) and not _has_long_had_no_leader(node):
+            self._checks.broken("relaying", "node %d relays a %s", node.id, TYPE_NAMES[frame[1]])
+        asked_ms = self._asked_ms.get((node.id, node.boots))
+        limit_ms = _RELAYS_BEATS * node.config.settings.heartbeat_ms
+        if asked_ms is None or node.clock_ms() - asked_ms > limit_ms:
+            self._checks.broken("relaying", "node %d relays without a recent request", node.id)
+
+    def _check_repeats(self, node: SimulatedNode, message: Message) -> None:
+        second, kind = self._world.now_us // 1_000_000, message.type
+        if second != self._second:
+            self._second, self._reads = second, 0
+            self._repeat_counts.clear()
+        signature = node.id, kind, *[str(getattr(message, name)) for name in _REPEAT_FIELDS[kind]]
+        self._repeat_counts[signature] += 1
+        # Each read may cost the leader an extra heartbeat, identical to the others.
+        if self._repeat_counts[signature] > _REPEATS_MAX + (self._reads if kind == APPEND else 0):
+            template = "node %d sends the same %s more than %d times a second"
+            self._checks.broken("airtime", template, node.id, TYPE_NAMES[kind], _REPEATS_MAX)

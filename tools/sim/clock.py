@@ -1,0 +1,61 @@
+"""The clock of a simulated node. It drifts, can jump, and advances with the node's own work."""
+
+from raftnow.tools.sim.environment import Environment
+
+_MILLION = 1_000_000
+
+
+class NodeClock:
+    """A clock that is `drift_ppm` faster than the time of `world`.
+
+    The world's time stands still during an event, so a node adds up the time of its work here.
+    Times in microseconds are the world's; those in milliseconds are the node's own.
+
+    Attributes:
+        began_us: When the present work began.
+        elapsed_us: How long it has taken so far.
+        stale_us: In the step after a stall, the outdated time that the driver still sees.
+    """
+
+    def __init__(self, world: Environment, drift_ppm: int) -> None:
+        self.began_us = 0
+        self.elapsed_us = 0
+        self.stale_us: int | None = None
+        self._world = world
+        self._rate = _MILLION + drift_ppm
+        self._zero_us = 0
+        self._stopped_ms = 0  # lower bound of the clock, which keeps it monotonic
+
+    def restart(self, zero_us: int) -> None:
+        """Count from `zero_us`."""
+        self._zero_us = zero_us + self._world.skipped_us
+        self._stopped_ms = 0
+
+    def begin_work(self, now_us: int) -> None:
+        self.began_us, self.elapsed_us, self.stale_us = now_us, 0, None
+
+    @property
+    def time_us(self) -> int:
+        """The time that the present work has reached."""
+        return self.began_us + self.elapsed_us
+
+    def now_ms(self) -> int:
+        """Return the node's time. After a stall, it is outdated until the next frame is read."""
+        if self.stale_us is not None:
+            return self.local_ms(self.stale_us)
+        return self.local_ms(self.began_us + self.elapsed_us)
+
+    def local_ms(self, at_us: int) -> int:
+        """Convert the world's time to the node's."""
+        ms = (at_us + self._world.skipped_us - self._zero_us) * self._rate // (_MILLION * 1000)
+        return ms if ms > self._stopped_ms else self._stopped_ms
+
+    def world_us(self, local_ms: int) -> int:
+        """Return the world's time at which the clock reaches `local_ms`."""
+        return self._zero_us - self._world.skipped_us - (-local_ms * 1000 * _MILLION // self._rate)
+
+    def shift(self, ms: float) -> None:
+        """Move the clock forward by `ms`, or stop it for `-ms` if `ms` is negative."""
+        if ms < 0:
+            self._stopped_ms = self.local_ms(max(self._world.now_us, self.time_us))
+        self._zero_us -= round(ms * 1000) * _MILLION // self._rate

@@ -1,0 +1,57 @@
+"""The radio with which a collector.bridge.Collector joins a simulated world."""
+
+from collections import deque
+
+from raftnow.raft.interfaces import Buffer
+from raftnow.raft.wire import FRAME_MAX
+from raftnow.tools.sim.environment import OUTSIDER
+from raftnow.tools.sim.node import SimulatedNode, mac_of
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World
+
+_RSSI = -50  # dBm: the nodes are close to the collector
+_TICKS_MAX = 0x3FFFFFFF
+_WAITING_MAX = 1000  # frames buffered between two steps of the collector
+
+
+class CollectorRadio(Observer[SimulatedNode]):
+    """A radio in `world` with the interface of EspNowRadio. It follows the cluster's channel.
+
+    Attributes:
+        unheard: The ids of the nodes that it does not receive. No fault of the links affects that.
+    """
+
+    def __init__(self, world: World) -> None:
+        self.frame = bytearray(FRAME_MAX)
+        self.rssi = _RSSI
+        self.mac = b""
+        self.ticks_ms = 0  # when the frame arrived, on the world's clock
+        self.unheard: set[int] = set()
+        self._world = world
+        self._channel = world.nodes[1].config.channel
+        self._waiting: deque[tuple[int, bytes, bytes]] = deque(maxlen=_WAITING_MAX)
+        world.air.station(OUTSIDER, self._channel)
+        world.observers.append(self)
+
+    @property
+    def channel(self) -> int:
+        """The cluster's channel. A node may be visiting another."""
+        if newest := max(self._world.alive(), key=lambda one: one.raft.commit_index, default=None):
+            self._channel = newest.channels.home
+        return self._channel
+
+    def transmitted(self, node_id: int, frame: bytes) -> None:
+        if node_id and node_id not in self.unheard:
+            self._waiting.append((int(self._world.now_ms) & _TICKS_MAX, mac_of(node_id), frame))
+
+    def receive(self) -> int:
+        if not self._waiting:
+            return 0
+        self.ticks_ms, self.mac, frame = self._waiting.popleft()
+        self.frame[: len(frame)] = frame
+        return len(frame)
+
+    def send(self, view: Buffer) -> bool:
+        self._world.air.station(OUTSIDER, self.channel)
+        self._world.send_from_outside(bytes(view))
+        return True

@@ -1,0 +1,211 @@
+"""What the nodes of a simulated world share: virtual time, the radio medium and the observers.
+
+The clock counts microseconds; most methods take milliseconds. An event is a frame arrival, a node's
+deadline, or an action of the caller or of `faults`. Simultaneous events run in the order in which
+they were scheduled. Two worlds with the same seed and the same calls have the same `hash()` in any
+process, so the simulator must never iterate over a set.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from functools import lru_cache
+from hashlib import blake2b
+from heapq import heappop, heappush
+from random import Random
+from struct import pack
+from typing import Any, TypeVar
+
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.config import Config
+from raftnow.firmware.frame_types import Codec
+from raftnow.host_ui.client.client import original_of
+from raftnow.raft.message import Message
+from raftnow.tools.sim.air import Air
+from raftnow.tools.sim.observer import Observer
+
+OUTSIDER = b"\x02client"[:6]
+_REMEMBERED = 100_000  # frames kept for replay attacks: about an hour's worth
+_NEW_YEAR_S = 1_767_225_600  # 2026-01-01
+T = TypeVar("T")
+
+
+class Violation(Exception):
+    """A violated property.
+
+    Attributes:
+        property: The property's name.
+        facts: What was observed.
+        seed: The seed of the run.
+        at_ms: The virtual time of the violation.
+        replay: The command that reproduces it.
+    """
+
+    def __init__(self, name: str, facts: str, seed: int, at_ms: float, replay: str) -> None:
+        super().__init__(
+            "%s: %s (seed %d, at %.3f ms; to run it again: %s)" % (name, facts, seed, at_ms, replay)
+        )
+        self.property = name
+        self.facts = facts
+        self.seed = seed
+        self.at_ms = round(at_ms, 3)
+        self.replay = replay
+
+
+def codec_of(config: Config, *station: int) -> Codec:
+    """Return a Codec for this cluster. `station` is the id, incarnation and epoch."""
+    secrets = SecretRing(config.secret, config.secret_number)
+    return Codec(cluster_hash(config.cluster), secrets, *station)
+
+
+def _reader(config: Config) -> Callable[[bytes], Message | None]:
+    """Return a function that decodes a frame to a Message, or to None if it is not valid here.
+
+    Each frame is decoded once for all receivers, which saves a third of the run time. The Message
+    is therefore shared and must not be modified.
+    """
+    codec = codec_of(config, 0, 0)
+
+    @lru_cache(64)  # more frames than are ever in flight at once
+    def read(frame: bytes) -> Message | None:
+        message = Message()
+        is_good = codec.decode(bytearray(original_of(frame)), len(frame), message) is None
+        return message if is_good else None
+
+    return read
+
+
+class Environment:
+    """The part of a World that its nodes and checkers use. It knows nothing of either.
+
+    Attributes:
+        observers: All who are told of its events, in this order.
+        skipped_us: The total time by which all clocks were advanced without any events.
+        unix_offset_us: The time of an NTP server, minus `now_us`.
+        events: The number of events so far.
+        message_of: Decodes a frame of this cluster.
+        sent: The frames of all stations, the newest last.
+        receivers: {MAC of a running node: its function `hear(frame, rssi)`}.
+        held: {MAC: (the end of an attacker's interception, the intercepted frames)}.
+    """
+
+    def __init__(self, seed: int, config: Config, replay: str) -> None:
+        self.seed = seed
+        self.observers: list[Observer] = []
+        self.now_us = 0
+        self.skipped_us = 0
+        self.unix_offset_us = 1_000_000 * _NEW_YEAR_S
+        self.events = 0
+        self.air = Air(Random("%d/air" % seed))
+        self.message_of = _reader(config)
+        self.sent: deque[bytes] = deque(maxlen=_REMEMBERED)
+        self.receivers: dict[bytes, Callable[[bytes, int], None]] = {}
+        self.held: dict[bytes, tuple[int, list[bytes]]] = {}
+        self._replay = replay
+        self._listeners: list[Callable[[bytes], object]] = []
+        self._air_us: int | None = None  # when to call air.advance() next
+        self._sequence = 0
+        self._queue: list[tuple[int, int, Callable[[Any], object], object]] = []
+        self._hash = blake2b(digest_size=16)
+
+    # Time
+
+    @property
+    def now_ms(self) -> float:
+        return self.now_us / 1000
+
+    @property
+    def real_us(self) -> int:
+        """The time including `skipped_us`, as a perfect clock would show it."""
+        return self.now_us + self.skipped_us
+
+    def at(self, time_us: int, function: Callable[[T], object], argument: T) -> None:
+        """Call `function(argument)` at `time_us`."""
+        self._sequence += 1
+        heappush(self._queue, (time_us, self._sequence, function, argument))
+
+    def run_until(self, ms: float) -> None:
+        """Run until `ms` milliseconds after the start."""
+        end_us = round(ms * 1000)
+        self._run(end_us, lambda: False)
+        self.now_us = end_us
+
+    def run(self, ms: float) -> None:
+        """Run for `ms` milliseconds."""
+        self.run_until(self.now_ms + ms)
+
+    def run_until_true(self, predicate: Callable[[], T], limit_ms: float) -> T:
+        """Run until `predicate()` is true or `limit_ms` have passed, and return its last value."""
+        self._run(self.now_us + round(limit_ms * 1000), predicate)
+        return predicate()
+
+    def _run(self, end_us: int, is_over: Callable[[], object]) -> None:
+        queue = self._queue
+        while not is_over() and queue and queue[0][0] <= end_us:
+            self.now_us, _, function, argument = heappop(queue)
+            self.events += 1
+            function(argument)
+
+    # Reproducing a run
+
+    def hash(self) -> str:
+        """Return a digest of all events so far, as 32 hex digits."""
+        return self._hash.hexdigest()
+
+    def add_to_hash(self, kind: bytes, node_id: int = 0, data: bytes = b"") -> None:
+        self._hash.update(pack("<QBB", self.now_us, node_id, len(data) & 0xFF) + kind + data)
+
+    def links(self, text: str) -> None:
+        """Add `text`, which describes a link change, to the hash."""
+        self.add_to_hash(b"links", 0, text.encode())
+
+    def violation(self, name: str, facts: str) -> Violation:
+        """Return the exception for a violated property, with the command that reproduces it."""
+        return Violation(name, facts, self.seed, self.now_ms, self._replay)
+
+    # Frames
+
+    def add_listener(self, listener: Callable[[bytes], object]) -> None:
+        """Add the station OUTSIDER, and call `listener(frame)` for each frame that a node sends."""
+        self._listeners.append(listener)
+        self.air.station(OUTSIDER)
+
+    def send_from_outside(self, frame: bytes) -> None:
+        """Send a frame from the station OUTSIDER. It can reach every node."""
+        self.transmit(0, OUTSIDER, frame)
+
+    def transmit(self, node_id: int, mac: bytes, frame: bytes) -> None:
+        """Put `frame` on the air. `node_id` is 0 if the station `mac` is not a node."""
+        if node_id:
+            for listener in self._listeners:
+                listener(frame)
+        self.add_to_hash(b"sent", node_id, frame)
+        self.sent.append(frame)
+        for observer in self.observers:
+            observer.transmitted(node_id, frame)
+        self._await_air(self.air.submit(self.now_us, mac, len(frame), frame))
+
+    def _await_air(self, due_us: int | None) -> None:
+        if due_us is not None and (self._air_us is None or due_us < self._air_us):
+            self._air_us = due_us
+            self.at(due_us, self._on_air_due, due_us)
+
+    def _on_air_due(self, due_us: int) -> None:
+        if due_us != self._air_us:
+            return  # superseded by an earlier event
+        self._air_us = None
+        for _, sent, deliveries, _ in self.air.advance(due_us):
+            if deliveries:
+                self._receive(sent.token, deliveries)
+        self._await_air(self.air.next_us())
+
+    def _receive(self, frame: bytes, deliveries: list[tuple[bytes, int]]) -> None:
+        ids = bytearray()
+        for mac, rssi in deliveries:
+            if hear := self.receivers.get(mac):
+                held = self.held.get(mac)
+                if held is not None and self.now_us < held[0]:
+                    held[1].append(frame)
+                else:
+                    ids.append(mac[-1])
+                    hear(frame, rssi)
+        self._hash.update(pack("<Q", self.now_us) + b"heard" + ids)

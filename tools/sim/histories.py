@@ -1,0 +1,98 @@
+"""The history of a World's clients, for tools.sim.checks.linearizability."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, cast
+
+from raftnow.firmware.node.replica import Replica
+from raftnow.raft.interfaces import Answer
+from raftnow.raft.message import COMMITTED, LINEARIZABLE, REJECTED
+from raftnow.raft.proposals import PendingCommand
+from raftnow.tools.sim.checks.linearizability import (
+    NotLinearizable,
+    OperationHistory,
+    Read,
+    Write,
+    check,
+)
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Proposal, SimulatedRead
+from raftnow.tools.sim.world import World
+
+LINEARIZABILITY = "linearizability"  # the name of the property
+
+
+class _Proxy:
+    """A read-only stand-in for `target`, with some attributes replaced."""
+
+    def __init__(self, target: object, **replaced: object) -> None:
+        vars(self).update(replaced, _target=target)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._target, name)
+
+
+def _both(first: Callable, second: Callable) -> Callable:
+    return lambda *arguments: (first(*arguments), second(*arguments))
+
+
+def recorded(world: World, node: SimulatedNode) -> Replica:
+    """Return the node's replica for its app or gateway, whose requests join the history."""
+    replica = node.running.replica
+    if not world.is_checked:
+        return replica
+
+    def propose(command: bytes, answer: Answer, *fence: bytes) -> PendingCommand | None:
+        proposal = world.begin_proposal(node.id, command)
+        record = partial(world.end_proposal, proposal)
+        return replica.propose(command, _both(record, answer), *fence)
+
+    def read(done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
+        replica.read(_both(world.begin_read(node, level), done), level)
+
+    return cast(Replica, _Proxy(replica, propose=propose, read=read))
+
+
+def history_of(world: World) -> OperationHistory:
+    """Return the OperationHistory of all writes and reads in `world` so far."""
+    return OperationHistory(
+        list(world.checks.applied),
+        [_write(proposal) for proposal in world.proposals],
+        [_read(reading) for reading in world.readings if reading.code == COMMITTED],
+        world.nodes[1].config.new_state_machine().bytes_max,
+    )
+
+
+def check_linearizability(world: World) -> None:
+    """Raise Violation unless the history of `world` is linearizable."""
+    try:
+        check(history_of(world))
+    except NotLinearizable as error:
+        raise world.violation(LINEARIZABILITY, str(error)) from None
+
+
+def _write(proposal: Proposal) -> Write:
+    client, code = "node %d" % proposal.node, proposal.code
+    if code is None or code != COMMITTED and code < REJECTED:
+        return Write(client=client, command=proposal.command, called_us=proposal.at_us)
+    return Write(
+        client=client,
+        command=proposal.command,
+        called_us=proposal.at_us,
+        returned_us=proposal.answered_us,
+        code=code,
+        index=proposal.index,
+        value=proposal.output,
+    )
+
+
+def _read(reading: SimulatedRead) -> Read:
+    assert reading.answered_us is not None
+    return Read(
+        client="node %d" % reading.node,
+        called_us=reading.at_us,
+        returned_us=reading.answered_us,
+        values=reading.values,
+        level=reading.level,
+        boot=(reading.node, reading.boot),
+    )

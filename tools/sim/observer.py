@@ -1,0 +1,122 @@
+"""What can be observed of a simulated world: by its checkers, by recorders, and by tests."""
+
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from raftnow.firmware.services.leases import LockClaim
+from raftnow.raft.message import Message
+
+Node = TypeVar("Node")
+
+
+@dataclass(eq=False)
+class Proposal:
+    """A proposal and its result: `code` is None until the node has answered."""
+
+    node: int
+    command: bytes
+    at_us: int
+    answered_us: int | None = None
+    code: int | None = None
+    index: int = 0
+    term: int = 0
+    output: int | None = None  # the state machine's, if the command was committed
+    took_ms: float | None = None  # from the app's call until its return
+
+
+@dataclass(eq=False)
+class SimulatedRead:
+    """A read of the entire store and its result: `code` is None until the node has answered."""
+
+    node: int
+    boot: int
+    level: int
+    at_us: int
+    known_index: int  # the newest entry that any client knew to be committed at that time
+    answered_us: int | None = None
+    code: int | None = None
+    index: int = 0  # the node's applied index at the time of the read
+    values: Any = None
+
+
+class Observer(Generic[Node]):
+    """The events of a world. Override those that you need, and join its `observers`."""
+
+    # Nodes
+
+    def added(self, node: Node) -> None:
+        """A node was created, and has not booted yet. This is the time to equip it."""
+
+    def booted(self, node: Node) -> None:
+        """A node has recovered its journal, and is about to take its first step."""
+
+    def stepped(self, node: Node) -> None:
+        """A node has completed a step."""
+
+    def interrupted(self, node: Node) -> None:
+        """A power cut or an exception has ended a step. The node's state is still there."""
+
+    def writing(self, node: Node) -> None:
+        """A node begins to write its journal."""
+
+    def applying(self, node: Node, command: bytes) -> None:
+        """A node's state machine is about to apply `command`."""
+
+    def died(self, node: Node, how: str) -> None:
+        """A node has stopped running."""
+
+    def wiping(self, node: Node) -> None:
+        """A node's flash is about to be erased."""
+
+    def clock_jumped(self, ms: float) -> None:
+        """A node's clock has gained `ms`, or lost time if `ms` is negative."""
+
+    # Frames
+
+    def sending(self, node: Node, frame: bytes) -> None:
+        """A node has passed `frame` to its radio."""
+
+    def transmitted(self, node_id: int, frame: bytes) -> None:
+        """A frame goes on the air. `node_id` is 0 if its sender is not a node."""
+
+    def accepted(self, node: Node, frame: bytes, message: Message) -> None:
+        """A node has accepted `frame`, or a relayed copy of it."""
+
+    # Clients
+
+    def proposed(self, proposal: Proposal) -> None:
+        """A client or an app has proposed a command."""
+
+    def answered(self, proposal: Proposal) -> None:
+        """The proposer has received the result."""
+
+    def read_begun(self) -> None:
+        """An app has asked for a read."""
+
+    def read_confirmed(self, read: SimulatedRead) -> None:
+        """A read other than a stale one has succeeded."""
+
+    def lock_lost(self, node: Node, claim: LockClaim) -> None:
+        """A tools.sim.holders.Holder has lost its lock."""
+
+    # Actions
+
+    def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
+        """An action begins. tools.sim.forms.spelled turns it into a scenario line."""
+
+    def repaired(self) -> None:
+        """All faults were cleared."""
+
+    # Apps, on nodes that run them
+
+    def printed(self, node: Node, text: str) -> None:
+        """An app has printed `text`, or its node has reported an error or a restart."""
+
+    def output_changed(self, node: Node) -> None:
+        """An app has changed an output. This runs inside the app, which could catch an error."""
+
+    def app_failed(self, node: Node, error: BaseException) -> None:
+        """An app has raised `error`, has blocked, or is ended by force."""
+
+    def hardware_failed(self, node: Node, error: Exception) -> None:
+        """A function of `Board.drive` has raised `error` outside the app."""
