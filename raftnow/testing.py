@@ -20,7 +20,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Self
 
-from raftnow.firmware.api.runner import BLOCKED
+from raftnow.firmware.api.run import BLOCKED
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import check_unix_time
 from raftnow.firmware.store.kvstore import delete_command, set_command

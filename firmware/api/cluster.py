@@ -456,34 +456,9 @@ def held_lock(cluster: Cluster) -> "Lock | None":
     return None
 
 
-def abandoned_lock(cluster: Cluster) -> "Lock | None":
-    """Return a lock whose task has ended without leaving it, or None."""
-    for lock in cluster._locks:
-        if lock._task is not None and lock._task.done():
-            return lock
-    return None
-
-
-def overdue_lock(cluster: Cluster, now_ms: int) -> "Lock | None":
-    """Return a lock whose body must be ended by force, or None. A timer callback may call this."""
-    for lock in cluster._locks:
-        if lock._is_overdue(now_ms):
-            return lock
-    return None
-
-
 def lost_locks(cluster: Cluster, now_ms: int) -> "list[Lock]":
     """Return the locks that are lost, and whose bodies have yet to leave."""
     return [lock for lock in cluster._locks if lock._is_lost(now_ms)]
-
-
-def awaits(task: "Any", other: "Any") -> bool:
-    """Return True if `task` is `other` or waits for it, so that cancelling it cancels `other`."""
-    while isinstance(task, asyncio.Task):
-        if task is other:
-            return True
-        task = getattr(task, "_fut_waiter" if hasattr(task, "uncancel") else "data")
-    return False
 
 
 def begin_stopping(cluster: Cluster) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from raftnow.firmware.api.asyncio_internals import cancel
 from raftnow.firmware.api.errors import LockLost, raise_unless_committed
 from raftnow.firmware.services import check_seconds
 from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, owner_of
@@ -186,26 +187,12 @@ class Lock:
         is_cancelled = self._is_cancelled or self._cluster._is_stopping
         if self._is_lost(self._leases.replica.now_ms()) and not is_cancelled:
             self._is_cancelled = True
-            _cancel(self._task)
+            cancel(self._task, _Lost)
 
     def _cancel_in_sleep(self) -> BaseException:
         """Return the exception with which the caller must cancel the body, which is running."""
         self._is_cancelled = True
         return _Lost()
-
-
-def _cancel(task: "Any") -> None:
-    """Cancel `task`, so that a cancellation from outside at the same time is not hidden.
-
-    CPython counts cancellations. MicroPython keeps only the last, in `data` of the innermost task.
-    """
-    if hasattr(task, "uncancel"):
-        task.cancel()
-        return
-    while isinstance(task.data, asyncio.Task):
-        task = task.data
-    if task.data is not asyncio.CancelledError and task.cancel():
-        task.data = _Lost
 
 
 def guarded(command: bytes, lock: Lock) -> bytes:

@@ -13,17 +13,12 @@ import time
 
 import machine
 import micropython
-import vfs
 
+from raftnow.firmware import unload
+from raftnow.firmware.api import asyncio_internals
 from raftnow.firmware.api.cluster import wake_tasks
-from raftnow.firmware.api.runner import (
-    IDLE_APP_MS,
-    OUT_OF_MEMORY,
-    POWER_FUNCTIONS,
-    Run,
-    Runner,
-    must_serve,
-)
+from raftnow.firmware.api.run import OUT_OF_MEMORY, POWER_FUNCTIONS, must_serve
+from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
 from raftnow.firmware.board import app_time, stopper, supervisor
 from raftnow.firmware.board.housekeeping import RESERVE_BYTES
 from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS
@@ -34,8 +29,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
+    from raftnow.firmware.api.run import Run
     from raftnow.firmware.board.loop import MainLoop
-    from raftnow.firmware.interfaces import Files
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 
@@ -44,16 +39,10 @@ _MEASURE_LOW_MS = const(250)  # the same while little of it is free
 # A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
 # 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
 STACK_BYTES = const(6000)
-_FOLDER = "/raftnow-modules"  # where the modules of a deployed app are mounted
 _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 
 # The originals of the functions that are replaced while an app runs.
-_create_task = asyncio.create_task
-_run_until_complete = asyncio.core.run_until_complete  # type: ignore[not in the stubs]
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
-# All sleeps share this object. If an interrupt leaves its `state` set, every later sleep fails.
-_sleeper: "Any" = asyncio.sleep_ms(0)
-_sleeper.state = None
 
 
 class BoardPlatform:
@@ -95,6 +84,9 @@ class BoardPlatform:
                 self._return_memory_to_wifi()
             else:
                 self._node.step()
+        from raftnow.firmware.board.app_mount import unmount
+
+        unload("board.app_mount")
         unmount(self._path)
 
     def _run_tasks(self) -> None:
@@ -113,26 +105,27 @@ class BoardPlatform:
         finally:
             self._runner.confirm_stopped()
             watch.close()
-            _replace(_create_task, _run_until_complete, _power_functions, time)
+            asyncio_internals.replace_functions()
+            _replace(_power_functions, time)
             if self._is_halting:
                 micropython.kbd_intr(3)
 
-    def _run_loop(self, run: Run, watch: stopper.Stopper) -> None:
+    def _run_loop(self, run: "Run", watch: stopper.Stopper) -> None:
         """Run the event loop until the app terminates."""
         while True:
             main_task = self._alternate(run, watch)
             try:
-                _run_until_complete(_create_task(main_task))
+                asyncio_internals.run_until_complete(asyncio_internals.create_task(main_task))
                 return
             except BaseException as error:
                 main_task.close()
-                _requeue_current_task()
+                asyncio_internals.requeue_current_task()
                 if not (watch.is_running or watch.is_interrupting):
                     raise  # an error in the node, a restart, or the user's Ctrl-C
                 run.fail(error, self.classify(error))  # an interrupt between tasks
                 watch.end_slice()
 
-    async def _alternate(self, run: Run, watch: stopper.Stopper) -> None:
+    async def _alternate(self, run: "Run", watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task does not belong to the app."""
         seen_index = self._raft.applied_index
         while True:
@@ -152,7 +145,7 @@ class BoardPlatform:
             wake_tasks(run.cluster)
             await asyncio.sleep_ms(0)
 
-    def _end_slice(self, run: Run) -> None:
+    def _end_slice(self, run: "Run") -> None:
         """Make way for the node, and fail the app if the stopper has found a violation."""
         violation = self._stopper.end_slice()
         os.chdir("/")  # the app may have left it, and the firmware uses relative paths
@@ -217,7 +210,7 @@ class BoardPlatform:
             self._stopper.begin_slice()
             os.chdir(folder)
 
-    def _step_in_sleep(self, run: Run, wait_ms: int) -> None:
+    def _step_in_sleep(self, run: "Run", wait_ms: int) -> None:
         """Step the node. What it raises is not for the app, and ends the firmware afterwards."""
         try:
             if self._ending is not None or self._is_halting or run.is_out_of_memory:
@@ -229,7 +222,7 @@ class BoardPlatform:
             self._ending = error
             self._runner.halt(error if isinstance(error, Exception) else None)
 
-    def _check_memory(self, run: Run) -> None:
+    def _check_memory(self, run: "Run") -> None:
         """Find an app that grows slowly, before the node's own objects spill out of the heap."""
         if time.ticks_diff(time.ticks_ms(), self._measure_ms) >= 0:
             run.check_memory()
@@ -261,19 +254,21 @@ class BoardPlatform:
     def load(self, number: int) -> list[str]:
         if not number and "app.py" in os.listdir("/"):
             return ["app"]
+        from raftnow.firmware.board.app_mount import mount
+
+        unload("board.app_mount")
         return mount(self._files, number, max(0, self.free_memory()))
 
-    def open(self, run: Run) -> None:
+    def open(self, run: "Run") -> None:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
         app_time.sleep_ms = self._sleep_ms
-        _replace(run.create_task, _reject_nested_loop, run.power_functions(), app_time)
+        asyncio_internals.replace_functions(run.create_task, _reject_nested_loop)
+        _replace(run.power_functions(), app_time)
 
     def close(self) -> None:
-        # asyncio keeps these references to the run, and to its last task.
-        core: Any = asyncio.core  # type: ignore[not in the stubs]
-        core.new_event_loop().set_exception_handler(None)
-        core._exc_context["exception"] = core._exc_context["future"] = None
+        asyncio.new_event_loop().set_exception_handler(None)  # the handler keeps the run alive
+        asyncio_internals.forget_last_error()
         for name in _app_modules() - self._modules:
             del sys.modules[name]
         os.dupterm(supervisor.console)  # the app may have replaced it, or printed on a full stack
@@ -289,7 +284,7 @@ class BoardPlatform:
         return self._stopper is not None and self._stopper.is_heap_full()
 
     def create_task(self, coroutine: "Any") -> "asyncio.Task":
-        return _create_task(coroutine)
+        return asyncio_internals.create_task(coroutine)
 
     def import_module(self, name: str):
         self._stopper.begin_slice()
@@ -302,7 +297,7 @@ class BoardPlatform:
     def classify(self, error: BaseException) -> str | None:
         if not isinstance(error, KeyboardInterrupt):
             return None
-        _sleeper.state = None
+        asyncio_internals.reset_sleep()
         violation = self._stopper.acknowledge()
         if violation is None and stopper.is_ctrl_c(error):
             self._ending = error
@@ -324,11 +319,9 @@ class BoardPlatform:
 
     def suspended_at(self, task: "asyncio.Task") -> list[tuple[str, int]]:
         # A MicroPython coroutine does not show its line, but an exception records it.
-        while isinstance(task.data, asyncio.Task):  # type: ignore[not in the stubs]
-            task = task.data  # type: ignore[not in the stubs]
         probe = asyncio.CancelledError()
         try:
-            task.coro.throw(probe)  # type: ignore[not in the stubs]
+            asyncio_internals.throw(task, probe)
         except BaseException:
             pass
         return self.traceback(probe)
@@ -362,72 +355,19 @@ class BoardPlatform:
         self._keep_reserve()  # the app may have deleted files meanwhile
 
 
-def mount(files: "Files", number: int, free_bytes: int) -> list[str]:
-    """Make the modules of app `number` importable, and return their names.
-
-    Frozen code is in folders that are named by its digest. Only those that the app names get onto
-    the path, so it can never import a module of another app.
-
-    Raises:
-        MemoryError: The modules that are not frozen need more heap than `free_bytes`.
-        OSError, ValueError: The app's file is missing or damaged.
-    """
-    from raftnow.firmware.storage import app_files
-
-    try:
-        index = __import__(app_files.FROZEN)
-        del sys.modules[app_files.FROZEN]
-    except ImportError:
-        index = None
-    folder = app_files.AppFileSystem(app_files.load(files, number), index.DIGESTS if index else ())
-    if 0 < folder.heap_bytes <= free_bytes:
-        vfs.mount(folder, _FOLDER)
-        sys.path.insert(0, _FOLDER)
-    else:
-        folder.umount()  # closes the file
-        if folder.heap_bytes:
-            text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
-            raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))
-    for digest in folder.frozen:
-        sys.path.insert(0, index.__path__ + "/" + digest)
-    return folder.names
-
-
-def unmount(path: list[str]) -> None:
-    """Undo `mount`, if it has succeeded. `path` is what `sys.path` was before."""
-    sys.path[:] = path
-    try:
-        vfs.umount(_FOLDER)
-    except OSError:
-        pass
-
-
-def _longest_pause_ms(run: Run) -> int:
+def _longest_pause_ms(run: "Run") -> int:
     """Return how long the app may go without a time slice while none of its tasks is due."""
-    if asyncio.core._io_queue.map:  # type: ignore[not in the stubs]
-        return TICK_MS  # a task waits for a stream or a ThreadSafeFlag
+    if asyncio_internals.is_waiting_for_io():
+        return TICK_MS
     return WAIT_MAX_MS if run.needs_polling() else IDLE_APP_MS
 
 
 def _until_next_task_ms(end: int) -> int:
     """Return the time until a task is due, but at most until `end` (ticks)."""
-    task = asyncio.core._task_queue.peek()  # type: ignore[not in the stubs]
-    if task is not None and time.ticks_diff(task.ph_key, end) < 0:
-        end = task.ph_key
+    due = asyncio_internals.next_due_ticks()
+    if due is not None and time.ticks_diff(due, end) < 0:
+        end = due
     return time.ticks_diff(end, time.ticks_ms())
-
-
-def _requeue_current_task() -> None:
-    """Put back the task that an interrupted event loop may have taken from its queue."""
-    core: Any = asyncio.core  # type: ignore[not in the stubs]
-    task = core.cur_task
-    if task is None or task.done():
-        return
-    data = task.data
-    if not (hasattr(data, "remove") or isinstance(data, asyncio.Task)):  # it is in no other queue
-        core._task_queue.remove(task)
-        core._task_queue.push(task, task.ph_key)
-        task.data = data
 
 
 def _reject_nested_loop(*arguments: object) -> None:
@@ -435,15 +375,11 @@ def _reject_nested_loop(*arguments: object) -> None:
     raise RuntimeError("the event loop is already running: use await instead of asyncio.run")
 
 
-def _replace(
-    create_task: "Callable", run_until_complete: "Callable", power_functions: dict, clock: "Any"
-) -> None:
-    """Install these functions, and the module `clock`, where apps and asyncio look them up.
+def _replace(power_functions: "dict[str, Callable]", clock: "Any") -> None:
+    """Install these functions, and the module `clock`, where apps look them up.
 
     On the ESP32, `machine` is a Python wrapper around the built-in module, so it can be patched.
     """
-    asyncio.create_task = asyncio.core.create_task = create_task  # type: ignore[not in the stubs]
-    asyncio.core.run_until_complete = run_until_complete  # type: ignore[not in the stubs]
     for name, function in power_functions.items():
         setattr(machine, name, function)
     sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper

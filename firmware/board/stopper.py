@@ -13,15 +13,9 @@ import esp32
 import machine
 import micropython
 
-from raftnow.firmware.api.runner import (
-    BLOCKED,
-    INTERRUPTS_MAX,
-    LOCK_OVERDUE,
-    OUT_OF_MEMORY,
-    SLOW_MS,
-    WATCH_MS,
-    Runner,
-)
+from raftnow.firmware.api.lock_guard import LOCK_OVERDUE, WATCH_MS
+from raftnow.firmware.api.run import BLOCKED, OUT_OF_MEMORY, SLOW_MS
+from raftnow.firmware.api.runner import INTERRUPTS_MAX
 from raftnow.firmware.board import supervisor
 from raftnow.firmware.board.housekeeping import RESERVE_BYTES
 from raftnow.firmware.board.loop import unused_heap
@@ -30,6 +24,8 @@ from raftnow.raft.message import const
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from raftnow.firmware.api.runner import Runner
 
 _ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
 _WAITS_MAX = const(7)  # consecutive checks during which the node does not let the app run
@@ -75,7 +71,7 @@ class Stopper:
         is_running: True during the app's time slice, between `begin_slice` and `end_slice`.
     """
 
-    def __init__(self, runner: Runner, feed: "Callable[[], object]"):
+    def __init__(self, runner: "Runner", feed: "Callable[[], object]"):
         self._why = None  # a violation, until the end of that time slice
         self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
         self._interrupts = 0  # in this time slice

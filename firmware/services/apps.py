@@ -170,6 +170,7 @@ class AppManager:
             from raftnow.firmware.services.deploy import Deployment
 
             unload("services.deploy")
+            unload("storage.app_download")
             self._deployment = Deployment(
                 self._replica, self.files, self.write_files, lambda: self.running_app, self._on_push
             )

@@ -22,6 +22,7 @@ from errno import EINVAL
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.metadata import APP, ON_TRIAL, PREVIOUS_APP, PREVIOUS_SETTINGS, SETTINGS
 from raftnow.firmware.storage import app_files
+from raftnow.firmware.storage.app_download import Download
 from raftnow.firmware.storage.base import FULL
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
@@ -78,7 +79,7 @@ class Deployment:
         # Numbers of the complete apps, with the most recently wanted one last.
         self._complete = []
         self._wanted = 0  # number of the app whose chunks we accept
-        self._download = None  # the app_files.Download of that app
+        self._download = None  # the Download of that app
         self._waiting: dict[int, bytes] = {}  # {offset: chunk} that the job `_save` will write
         self._is_saving = False  # that job is pending; meanwhile, only it may change `_wanted`
         self._served_ms = -_PAUSE_MS  # when a request was last answered
@@ -183,11 +184,11 @@ class Deployment:
         if is_short:
             raise OSError(FULL, "not enough free flash")
         yield
-        self._download = app_files.Download(self._files, self._wanted, total)
+        self._download = Download(self._files, self._wanted, total)
         yield
         return self._download
 
-    def _verify(self, download: app_files.Download):
+    def _verify(self, download: Download):
         for count, is_valid in enumerate(download.check(), 1):
             if is_valid:
                 self._complete.append(self._wanted)
@@ -292,6 +293,6 @@ class Deployment:
         return self._wanted, missing, self._free_kb
 
 
-def _discard(download: app_files.Download):
+def _discard(download: Download):
     download.close()
     yield from ()

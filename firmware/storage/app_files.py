@@ -22,7 +22,7 @@ import io
 from hashlib import sha256
 
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
-from raftnow.firmware.storage.base import APP_FOLDER, FULL
+from raftnow.firmware.storage.base import APP_FOLDER
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -33,9 +33,7 @@ APP_CHUNKS_MAX = const(254)
 READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
 FLASHED = "raftnow-app.bundle"  # the file of app 0
 FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
-_FILES = APP_FOLDER + "/"  # path prefix, followed by the number
-_NEW = _FILES + "new"  # an app that is incomplete or not yet verified
-_MISSING = const(0xFF)
+PREFIX = APP_FOLDER + "/"  # of an app's path, which ends with its number
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
 _IS_FILE = const(0x8000)
 _IS_FOLDER = const(0x4000)
@@ -65,26 +63,26 @@ def file_data(bundle: bytes) -> bytes:
 
 def numbers(files: "Files"):
     """Return the numbers of all apps in flash."""
-    names = [name[len(_FILES) :] for name in files.names() if name.startswith(_FILES)]
+    names = [name[len(PREFIX) :] for name in files.names() if name.startswith(PREFIX)]
     return [int(name) for name in names if name.isdigit()]
 
 
 def remove(files: "Files", number: int):
     """Delete app `number`."""
-    files.remove(_FILES + str(number))
+    files.remove(PREFIX + str(number))
 
 
 def is_intact(files: "Files", number: int):
     """Return True if app `number` exists and is intact; delete it if damaged. Takes ~100 ms."""
     if number not in numbers(files):
         return False
-    if True in _check(files, _FILES + str(number), number):
+    if True in verify(files, PREFIX + str(number), number):
         return True
     remove(files, number)
     return False
 
 
-def _check(files: "Files", name: str, number: int):
+def verify(files: "Files", name: str, number: int):
     """Verify that file `name` holds app `number`, reading one chunk per iteration.
 
     Yields None until the result is known, then True or False.
@@ -99,105 +97,6 @@ def _check(files: "Files", name: str, number: int):
         yield number_of(digest.digest()) == number
     except READ_ERRORS:
         yield False
-
-
-class Download:
-    """A download in progress of app `number`, which has `total` bytes.
-
-    Raises:
-        OSError: The flash is full, or the app is too large.
-    """
-
-    def __init__(self, files: "Files", number: int, total: int):
-        if count_chunks(total) > APP_CHUNKS_MAX:
-            raise OSError(errno.EINVAL)
-        self._files = files
-        self._number = number
-        self._slots = bytearray(bytes([_MISSING]) * count_chunks(total))
-        self._total = total
-        self._count = 0
-        self._uses_reserve = False
-        self._file = files.open(_NEW, "wb")
-
-    def wanted(self, start: int = 0):
-        """Return the offset of the first missing chunk from `start` on; it is negative if none."""
-        return bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX) * APP_CHUNK_MAX
-
-    def missing(self):
-        """Return a bitmap in which the bits of missing chunks are set."""
-        bits = bytearray((len(self._slots) + 7) // 8)
-        for number, slot in enumerate(self._slots):
-            if slot == _MISSING:
-                bits[number // 8] |= 1 << number % 8
-        return bytes(bits)
-
-    def needs_chunk(self, offset: int):
-        """Return True if the chunk at `offset` is missing."""
-        number = offset // APP_CHUNK_MAX
-        return number < len(self._slots) and self._slots[number] == _MISSING
-
-    def take(self, offset: int, data: bytes):
-        """Store the chunk at `offset`, unless it is a duplicate or malformed.
-
-        Returns:
-            True if this completes the app. The caller must then `check` it.
-
-        Raises:
-            OSError: The flash is full.
-        """
-        size = min(APP_CHUNK_MAX, self._total - offset)
-        if size <= 0 or len(data) != size or offset % APP_CHUNK_MAX or not self.needs_chunk(offset):
-            return False
-        self._write(data)
-        self._slots[offset // APP_CHUNK_MAX] = self._count
-        self._count += 1
-        if self._count < len(self._slots):
-            self._write(bytes(APP_CHUNK_MAX - size))
-            return False
-        self._write(self._slots)
-        self._write(self._total.to_bytes(2, "little"))
-        return True
-
-    def check(self):
-        """Verify the complete app, reading one chunk per iteration.
-
-        Yields:
-            None until the result is known. Then True if the app is ready for use, or False if it
-            was damaged and has been deleted.
-
-        Raises:
-            OSError: The flash is full.
-        """
-        self._file.close()  # not with the last write: each of the two may erase a sector
-        for is_valid in _check(self._files, _NEW, self._number):
-            if is_valid:
-                self._files.rename(_NEW, _FILES + str(self._number))
-            elif is_valid is not None:
-                self.close()
-            yield is_valid
-
-    def _write(self, data: bytes | bytearray):
-        """Write all of `data`. If the flash is full, use the reserve."""
-        end = self._file.tell() + len(data)
-        while self._file.tell() < end:
-            try:
-                self._file.write(data[self._file.tell() - end :])
-            except OSError as error:
-                if error.errno != FULL:
-                    raise
-                self._files.release_reserve()
-                self._uses_reserve = True
-
-    def close(self):
-        """Abort the download and delete the partial file."""
-        try:
-            self._file.close()
-        except OSError:
-            pass  # the flash may be full
-        self._files.remove(_NEW)
-        if self._uses_reserve:
-            for _ in self._files.keep_reserve():
-                pass  # reserve all blocks at once, before the running app can use the space
 
 
 class AppFile:
@@ -226,7 +125,7 @@ class AppFile:
 
 def load(files: "Files", number: int):
     """Open app `number` as an AppFile. Raises OSError or ValueError if that fails."""
-    return AppFile(files, _FILES + str(number) if number else FLASHED)
+    return AppFile(files, PREFIX + str(number) if number else FLASHED)
 
 
 class AppFileSystem:

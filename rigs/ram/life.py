@@ -13,7 +13,7 @@ from statistics import median_low
 from typing import Any, NamedTuple
 
 from raftnow.firmware import frame_types
-from raftnow.firmware.api.runner import OUT_OF_MEMORY
+from raftnow.firmware.api.run import OUT_OF_MEMORY
 from raftnow.firmware.board.console import QUERY
 from raftnow.firmware.node.admin import LOGS
 from raftnow.firmware.node.relay import COPY

@@ -8,6 +8,7 @@ from raftnow.firmware.node import metadata
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.firmware.services import deploy
 from raftnow.firmware.storage import app_files
+from raftnow.firmware.storage.app_download import Download
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus
 from raftnow.host_ui.client.client import Client
@@ -114,7 +115,7 @@ def bundle_of(letter, size=SIZE):
 
 @pytest.fixture
 def make_testbed(monkeypatch):
-    take = app_files.Download.take
+    take = Download.take
     made = []
 
     def slow(incoming, offset, data):
@@ -128,7 +129,7 @@ def make_testbed(monkeypatch):
         made.append(DeployTestbed(**options))
         return made[-1]
 
-    monkeypatch.setattr(app_files.Download, "take", slow)
+    monkeypatch.setattr(Download, "take", slow)
     return make
 
 

@@ -124,7 +124,7 @@ def run_source(source: str) -> list[str]:
 POWERS_DOWN = """
 import machine
 from raftnow.firmware.board.board_runner import BoardPlatform
-from raftnow.firmware.api.runner import Run
+from raftnow.firmware.api.run import Run
 
 class Driver:
     raft = None
@@ -146,7 +146,13 @@ for module in ("machine", "umachine"):
 def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
     """The runner replaces them, which only works while `machine` is a Python module."""
     rejected = [name + " RuntimeError" for name in ("lightsleep", "sleep", "bootloader")]
-    assert run_source(POWERS_DOWN) == 2 * ["deepsleep _SleepRequest", *rejected]
+    assert run_source(POWERS_DOWN) == 2 * ["deepsleep SleepRequest", *rejected]
+
+
+def test_asyncio_without_a_private_name_is_rejected_with_a_clear_error():
+    source = "import asyncio; del asyncio.core._io_queue; import raftnow.firmware.api.runner"
+    with pytest.raises(ProgramError, match="ImportError: asyncio lacks '_io_queue'"):
+        run_source(source)
 
 
 INTERRUPTS = """

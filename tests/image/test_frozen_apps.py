@@ -24,7 +24,7 @@ BUNDLE_AT = 0x20000000
 # What a board does before and after it runs the app at BUNDLE_AT. `%s` is what happens meanwhile.
 SCRIPT = """
 import array, asyncio, framebuf, gc, io, json, machine, re, sys, uctypes
-from raftnow.firmware.board import board_runner
+from raftnow.firmware.board import app_mount, board_runner
 
 class Files:
     def open(self, name, mode):
@@ -32,11 +32,11 @@ class Files:
         return io.BytesIO(uctypes.bytes_at(%d, size))
 
 path, loaded = sys.path[:], set(sys.modules)
-names = board_runner.mount(Files(), 0, 100_000)
+names = app_mount.mount(Files(), 0, 100_000)
 %%s
 for name in set(sys.modules) - loaded:
     del sys.modules[name]
-board_runner.unmount(path)
+app_mount.unmount(path)
 """ % (BUNDLE_AT, BUNDLE_AT + 4)
 IMPORTS_ALL = """
 found = {}

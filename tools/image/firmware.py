@@ -67,7 +67,7 @@ def with_fast_flash(image: Image) -> Image:
 def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
     """Return the modules to freeze for an app, given as {module path: .mpy data}.
 
-    firmware.board.board_runner.mount finds them. Those that cannot be frozen are left out.
+    firmware.board.app_mount.mount finds them. Those that cannot be frozen are left out.
     """
     digests = packing.freezable(app)
     if not digests:

@@ -8,6 +8,7 @@ from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.services.deploy import SPARE_KB
 from raftnow.firmware.storage import app_files
+from raftnow.firmware.storage.app_download import Download
 from rigs.rng import Rng
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
@@ -54,7 +55,7 @@ def number_of(bundle):
 def arrive(bundle, rng):
     """Deliver all chunks in random order, with duplicates, and return the app's number."""
     number = number_of(bundle)
-    download = app_files.Download(FILES, number, len(bundle))
+    download = Download(FILES, number, len(bundle))
     offsets = list(range(0, len(bundle), APP_CHUNK_MAX))
     while offsets:
         assert download.wanted() == min(offsets)
@@ -113,7 +114,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
     bundle = bundle_of(b"a", 500)
     number = number_of(bundle)
     with AppFolder("apps"):
-        download = app_files.Download(FILES, number, len(bundle))
+        download = Download(FILES, number, len(bundle))
         download.take(0, bundle[:APP_CHUNK_MAX])
         download.close()
         assert not app_files.is_intact(FILES, number)
@@ -133,7 +134,7 @@ def test_an_incomplete_or_damaged_app_is_deleted():
 def test_invalid_chunk_is_ignored():
     bundle = bundle_of(b"a", 2 * APP_CHUNK_MAX)
     with AppFolder("apps"):
-        download = app_files.Download(FILES, 1, len(bundle))
+        download = Download(FILES, 1, len(bundle))
         whole = bytes(APP_CHUNK_MAX)
         for offset, data in (
             (1, whole),
@@ -144,7 +145,7 @@ def test_invalid_chunk_is_ignored():
             assert not download.take(offset, data)
         assert download.wanted() == 0
         download.close()
-        raises(OSError, app_files.Download, FILES, 1, 0xFFFF)
+        raises(OSError, Download, FILES, 1, 0xFFFF)
 
 
 def test_app_that_does_not_fit_leaves_no_file():
@@ -155,7 +156,7 @@ def test_app_that_does_not_fit_leaves_no_file():
             os.mkdir("raftnow-pushed")  # as a board does before it starts any app
             if folder.disk:
                 fill(free)
-            download = app_files.Download(FILES, number_of(bundle), len(bundle))
+            download = Download(FILES, number_of(bundle), len(bundle))
             try:
                 for offset in range(0, free + _BLOCK, APP_CHUNK_MAX):
                     download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
@@ -174,7 +175,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
         kept_kb = FILES.reserve_kb()
         assert kept_kb > app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024 + SPARE_KB
         for stops_after in (30, 50):
-            download = app_files.Download(FILES, number_of(bundle), len(bundle))
+            download = Download(FILES, number_of(bundle), len(bundle))
             for offset in range(0, stops_after * APP_CHUNK_MAX, APP_CHUNK_MAX):
                 use_all_space(folder)
                 download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])

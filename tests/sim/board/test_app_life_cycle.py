@@ -11,7 +11,7 @@ import pytest
 
 from raftnow.firmware.api import runner
 from raftnow.firmware.api.cluster import count_calls
-from raftnow.firmware.api.runner import Run
+from raftnow.firmware.api.run import Run
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
 from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
 from raftnow.firmware.services.apps import AppManager

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.api.runner import Runner
+from raftnow.firmware.api.restart_policy import RestartPolicy
 from raftnow.raft.message import LEARNER, REMOVED
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.observer import Observer
@@ -124,10 +124,10 @@ def test_body_that_stays_is_reported_with_its_line(body, statement):
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("body", ["bare except", "busy when cancelled"])
 def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, ending):
-    def fail(runner, frames):
+    def fail(policy, frames):
         raise MemoryError
 
-    monkeypatch.setattr(Runner, "_line_of", fail)
+    monkeypatch.setattr(RestartPolicy, "line_of", fail)
     pumps = Pumps(lock_apps.source(body, ttl=1))
     pumps.cut_off()
     ENDINGS[ending](pumps.world.nodes[pumps.first])

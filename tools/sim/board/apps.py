@@ -17,7 +17,8 @@ from types import CoroutineType, ModuleType
 from typing import Any
 
 from raftnow.firmware.api.cluster import wake_tasks
-from raftnow.firmware.api.runner import BLOCKED, IDLE_APP_MS, SLOW_MS, Run, Runner, must_serve
+from raftnow.firmware.api.run import BLOCKED, SLOW_MS, Run, must_serve
+from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
 from raftnow.tools.sim.board import stdlib
 from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit

@@ -19,7 +19,9 @@ from traceback import walk_stack
 from types import CodeType, FrameType, ModuleType, SimpleNamespace
 from typing import Any, NoReturn
 
-from raftnow.firmware.api.runner import BLOCKED, INTERRUPTS_MAX, LOCK_OVERDUE, WATCH_MS, Runner
+from raftnow.firmware.api.lock_guard import LOCK_OVERDUE, WATCH_MS
+from raftnow.firmware.api.run import BLOCKED
+from raftnow.firmware.api.runner import INTERRUPTS_MAX, Runner
 from raftnow.tools.app import subset
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board import framebuf, stdlib

@@ -1,0 +1,109 @@
+"""Every use of asyncio's private names in the firmware.
+
+MicroPython's asyncio has no public way to see what is due or awaited, or to survive an interrupt.
+Importing this module checks that the private names still exist. A simulated node runs on CPython,
+where only `awaits` and `cancel` work.
+"""
+
+import asyncio
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+
+def _require(owner: object, names: str) -> None:
+    for name in names.split():
+        if not hasattr(owner, name):
+            raise ImportError("asyncio lacks %r: flash the MicroPython that raftnow uses" % name)
+
+
+if sys.implementation.name == "micropython":
+    _require(asyncio, "core Task")
+    _core: "Any" = asyncio.core  # type: ignore[not in the stubs]
+    _require(_core, "cur_task create_task run_until_complete _exc_context _io_queue _task_queue")
+    _require(_core._io_queue, "map")
+    _require(_core._task_queue, "peek push remove")
+    _require(_core.Task(None), "coro data ph_key")
+    _sleeper: "Any" = asyncio.sleep_ms(0)  # all sleeps share this object
+    _require(_sleeper, "state")
+    _sleeper.state = None
+    # The originals of what `replace_functions` replaces.
+    create_task = _core.create_task
+    run_until_complete = _core.run_until_complete
+
+
+def awaits(task: "Any", other: "asyncio.Task | None") -> bool:
+    """Return True if `task` is `other` or waits for it, so that cancelling it cancels `other`."""
+    while isinstance(task, asyncio.Task):
+        if task is other:
+            return True
+        task = getattr(task, "_fut_waiter" if hasattr(task, "uncancel") else "data")
+    return False
+
+
+def cancel(task: "Any", kind: type[asyncio.CancelledError]) -> None:
+    """Cancel `task`, so that a cancellation from outside at the same time is not hidden.
+
+    CPython counts cancellations. MicroPython keeps only the last, so there the task gets a `kind`,
+    and only if it has not been cancelled already.
+    """
+    if hasattr(task, "uncancel"):
+        task.cancel()
+        return
+    task = _innermost(task)
+    if task.data is not asyncio.CancelledError and task.cancel():
+        task.data = kind
+
+
+def throw(task: "asyncio.Task", error: BaseException) -> None:
+    """Raise `error` at once where `task` waits. This raises whatever ends its coroutine."""
+    _innermost(task).coro.throw(error)
+
+
+def _innermost(task: "Any") -> "Any":
+    """Return the last in the chain of tasks that `task` awaits, or else `task` itself."""
+    while isinstance(task.data, asyncio.Task):
+        task = task.data
+    return task
+
+
+def is_waiting_for_io() -> bool:
+    """Return True if a task waits for a stream or a ThreadSafeFlag."""
+    return bool(_core._io_queue.map)
+
+
+def next_due_ticks() -> int | None:
+    """Return the time.ticks_ms() at which the next task is due, or None if none is scheduled."""
+    task = _core._task_queue.peek()
+    return None if task is None else task.ph_key
+
+
+def replace_functions(create: "Callable | None" = None, run: "Callable | None" = None) -> None:
+    """Replace `create_task` and `run_until_complete`, also within asyncio. None: restore them."""
+    asyncio.create_task = _core.create_task = create or create_task
+    _core.run_until_complete = run or run_until_complete
+
+
+def requeue_current_task() -> None:
+    """Put back the task that an interrupted event loop may have taken from its queue."""
+    task = _core.cur_task
+    if task is None or task.done():
+        return
+    data = task.data
+    if not (hasattr(data, "remove") or isinstance(data, asyncio.Task)):  # it is in no other queue
+        _core._task_queue.remove(task)
+        _core._task_queue.push(task, task.ph_key)
+        task.data = data
+
+
+def reset_sleep() -> None:
+    """Undo a call of asyncio.sleep that an interrupt has cut short, or every later one fails."""
+    _sleeper.state = None
+
+
+def forget_last_error() -> None:
+    """Drop asyncio's references to the last task that has failed, and to its exception."""
+    _core._exc_context["exception"] = _core._exc_context["future"] = None

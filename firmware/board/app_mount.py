@@ -1,0 +1,54 @@
+"""Putting the modules of a deployed app on `sys.path`, from its file or from the firmware image.
+
+Boards load this module only when their app changes, and then unload it.
+"""
+
+import sys
+
+import vfs
+
+from raftnow.firmware.storage import app_files
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import Files
+
+_FOLDER = "/raftnow-modules"  # where the modules that are not frozen are mounted
+
+
+def mount(files: "Files", number: int, free_bytes: int) -> list[str]:
+    """Make the modules of app `number` importable, and return their names.
+
+    Frozen code is in folders that are named by its digest. Only those that the app names get onto
+    the path, so it can never import a module of another app.
+
+    Raises:
+        MemoryError: The modules that are not frozen need more heap than `free_bytes`.
+        OSError, ValueError: The app's file is missing or damaged.
+    """
+    try:
+        index = __import__(app_files.FROZEN)
+        del sys.modules[app_files.FROZEN]
+    except ImportError:
+        index = None
+    folder = app_files.AppFileSystem(app_files.load(files, number), index.DIGESTS if index else ())
+    if 0 < folder.heap_bytes <= free_bytes:
+        vfs.mount(folder, _FOLDER)
+        sys.path.insert(0, _FOLDER)
+    else:
+        folder.umount()  # closes the file
+        if folder.heap_bytes:
+            text = "%s.py needs USB ('raftnow flash --app'): %d KB are not frozen, %d KB are free"
+            raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))
+    for digest in folder.frozen:
+        sys.path.insert(0, index.__path__ + "/" + digest)
+    return folder.names
+
+
+def unmount(path: list[str]) -> None:
+    """Undo `mount`, if it has succeeded. `path` is what `sys.path` was before."""
+    sys.path[:] = path
+    try:
+        vfs.umount(_FOLDER)
+    except OSError:
+        pass
