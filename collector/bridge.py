@@ -40,7 +40,7 @@ _NONCE_MS = const(4000)  # nonce rotation interval; the previous nonce stays val
 class _Subscriber:
     """A client, identified by its `name` and UDP `address`."""
 
-    def __init__(self, name: bytes, address: "tuple | bytes"):
+    def __init__(self, name: bytes, address: "tuple | bytes") -> None:
         self.name = name
         self.address = address
         self.number = 0  # sequence number of its last datagram
@@ -75,7 +75,7 @@ class Collector:
         random_bytes: "Callable[[int], bytes]",
         finder: "ChannelFinder | None" = None,
         is_serial: bool = False,
-    ):
+    ) -> None:
         self._radio = radio
         self._udp = udp
         self._finder = finder
@@ -92,7 +92,7 @@ class Collector:
         self._passed_ms = {}  # {sender's id: when an overheard frame of it was last forwarded}
         self.dropped = 0
 
-    def step(self, now_ms: int):
+    def step(self, now_ms: int) -> int:
         """Forward pending traffic in both directions. Return the longest time to wait (ms)."""
         self._poll_radio(now_ms)
         self._poll_udp(now_ms)
@@ -107,7 +107,7 @@ class Collector:
             return idle_ms
         return min(idle_ms, wait_ms)
 
-    def _poll_radio(self, now_ms: int):
+    def _poll_radio(self, now_ms: int) -> None:
         radio = self._radio
         for _ in range(_FRAMES_PER_STEP):
             length = radio.receive()
@@ -141,18 +141,18 @@ class Collector:
             return True
         return False
 
-    def _flush(self):
+    def _flush(self) -> None:
         datagram = self._batch.take()
         for subscriber in self._subscribers:
             self._send_to(datagram, subscriber.address)
 
-    def _send_to(self, datagram: "Buffer", address: "tuple | bytes"):
+    def _send_to(self, datagram: "Buffer", address: "tuple | bytes") -> None:
         try:
             self._udp.sendto(datagram, address)
         except OSError:
             pass  # no buffer or no route: the host sees a gap in the sequence
 
-    def _poll_udp(self, now_ms: int):
+    def _poll_udp(self, now_ms: int) -> None:
         self._forget(now_ms)
         for _ in range(_DATAGRAMS_PER_STEP):
             try:
@@ -167,11 +167,11 @@ class Collector:
             elif kind in self.signed and len(datagram) >= protocol.CONTENT_AT + TAG_SIZE:
                 self._admit(kind, memoryview(datagram), address, now_ms)
 
-    def _prove(self, subscriber: "_Subscriber", now_ms: int):
+    def _prove(self, subscriber: "_Subscriber", now_ms: int) -> None:
         nonce = self._nonce_for(subscriber, now_ms)
         self._send_to(protocol.prove(subscriber.name, nonce), subscriber.address)
 
-    def _nonce_for(self, subscriber: "_Subscriber", at_ms: int):
+    def _nonce_for(self, subscriber: "_Subscriber", at_ms: int) -> bytes:
         """Return the client's nonce at `at_ms`.
 
         It is derived rather than stored, so that unauthenticated senders cannot exhaust memory.
@@ -182,7 +182,9 @@ class Collector:
         digest = sha256(seed + subscriber.name + context.encode()).digest()
         return digest[: protocol.NONCE_SIZE]
 
-    def _admit(self, kind: int, datagram: memoryview, address: "tuple | bytes", now_ms: int):
+    def _admit(
+        self, kind: int, datagram: memoryview, address: "tuple | bytes", now_ms: int
+    ) -> None:
         """Authenticate a signed datagram, and handle or reject it."""
         at = protocol.HEAD_SIZE
         name = bytes(datagram[at : at + protocol.NAME_SIZE])
@@ -205,20 +207,22 @@ class Collector:
                 subscriber.address = address
                 self._handle(kind, datagram[protocol.CONTENT_AT : end], subscriber, now_ms)
 
-    def _handle(self, kind: int, content: memoryview, subscriber: "_Subscriber", now_ms: int):
+    def _handle(
+        self, kind: int, content: memoryview, subscriber: "_Subscriber", now_ms: int
+    ) -> None:
         """Handle the `content` of an authenticated datagram."""
         if kind == protocol.SEND:
             self._send(content, subscriber, now_ms)
         elif len(content) == 1:
             self._subscribe(subscriber, content[0], now_ms)
 
-    def _find(self, name: bytes):
+    def _find(self, name: bytes) -> "_Subscriber | None":
         for subscriber in self._subscribers:
             if subscriber.name == name:
                 return subscriber
         return None
 
-    def _subscribe(self, subscriber: "_Subscriber", stays: int, now_ms: int):
+    def _subscribe(self, subscriber: "_Subscriber", stays: int, now_ms: int) -> None:
         is_new = subscriber not in self._subscribers
         if not stays:
             if not is_new:
@@ -236,18 +240,18 @@ class Collector:
         welcome = protocol.welcome(self._authenticator, *fields, self.dropped & 0x3FFFFFFF, nonce)
         self._send_to(welcome, subscriber.address)
 
-    def _unsubscribe(self, subscriber: "_Subscriber"):
+    def _unsubscribe(self, subscriber: "_Subscriber") -> None:
         """End a subscription, and change the seed so that its datagrams cannot be replayed."""
         self._subscribers.remove(subscriber)
         self._nonce_seed = self._random_bytes(_NONCE_SEED_SIZE)
 
-    def _forget(self, now_ms: int):
+    def _forget(self, now_ms: int) -> None:
         for subscriber in self._subscribers:
             if now_ms >= subscriber.until_ms:
                 self._unsubscribe(subscriber)
                 return
 
-    def _send(self, frame: "Buffer", subscriber: "_Subscriber", now_ms: int):
+    def _send(self, frame: "Buffer", subscriber: "_Subscriber", now_ms: int) -> None:
         earned = (now_ms - self._budget_at_ms) // _FRAME_EVERY_MS
         self._budget = min(_BURST, self._budget + earned)
         self._budget_at_ms += earned * _FRAME_EVERY_MS
@@ -266,7 +270,7 @@ class Collector:
             return
         self._send_to(protocol.rejected(reason), subscriber.address)
 
-    def _forward(self, frame: "Buffer", sender: "_Subscriber"):
+    def _forward(self, frame: "Buffer", sender: "_Subscriber") -> None:
         """Forward a client's frame to the other clients: the radio does not receive its own."""
         if self._is_serial and frame[TYPE_AT] == APP_CHUNK:
             self.dropped += 1  # the chunks of a push alone would fill the line

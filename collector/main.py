@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _RXBUF_BYTES = const(8192)  # larger than on nodes, because Wi-Fi delays the collector
 
 
-def run(config: "Config"):
+def run(config: "Config") -> None:
     """Run the collector forever. Raises OSError if the UDP port is in use."""
     watchdog = supervisor.start_watchdog(config.watchdog_s)
     settings = config.collector

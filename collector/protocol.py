@@ -79,31 +79,31 @@ REJECTION_TEXTS = {
 }
 
 
-def head(kind: int):
+def head(kind: int) -> bytes:
     """Return the 4-byte header of a datagram of `kind`."""
     return MAGIC + bytes([VERSION, kind])
 
 
-def kind_of(datagram: bytes):
+def kind_of(datagram: bytes) -> int | None:
     """Return the kind of `datagram`, or None if it has another protocol or version."""
     if len(datagram) < HEAD_SIZE or bytes(datagram[0:2]) != MAGIC or datagram[2] != VERSION:
         return None
     return datagram[3]
 
 
-def find(cluster: int, name: bytes):
+def find(cluster: int, name: bytes) -> bytes:
     """Encode a FIND from client `name`. `cluster` is the hash of the network name."""
     return head(FIND) + pack("<H", cluster) + name + bytes(6)
 
 
-def prove(name: bytes, nonce: bytes):
+def prove(name: bytes, nonce: bytes) -> bytes:
     """Encode a PROVE, which gives client `name` its `nonce`."""
     return head(PROVE) + name + nonce
 
 
 def signed(
     signer: "Authenticator", kind: int, name: bytes, nonce: bytes, number: int, content: bytes
-):
+) -> bytes:
     """Encode a signed datagram.
 
     Args:
@@ -118,23 +118,23 @@ def signed(
     return _with_tag(signer, begin)
 
 
-def _with_tag(signer: "Authenticator", begin: bytes):
+def _with_tag(signer: "Authenticator", begin: bytes) -> bytes:
     datagram = bytearray(begin + bytes(TAG_SIZE))
     signer.sign(memoryview(datagram), len(begin))
     return bytes(datagram)
 
 
-def authenticator(discovery_key: bytes):
+def authenticator(discovery_key: bytes) -> Authenticator:
     """Return the Authenticator for datagrams, whose key is derived from the discovery key."""
     return Authenticator(derive(discovery_key, b"door"))
 
 
-def rejected(reason: int):
+def rejected(reason: int) -> bytes:
     """Encode a REJECTED with `reason`."""
     return head(REJECTED) + bytes([reason])
 
 
-def frame_length_ok(length: int):
+def frame_length_ok(length: int) -> bool:
     """Return True if `length` is a valid frame length in bytes."""
     return HEADER_SIZE + TAG_SIZE <= length <= FRAME_MAX
 
@@ -147,13 +147,15 @@ def welcome(
     channel: int,
     dropped: int,
     nonce: bytes,
-):
+) -> bytes:
     """Encode a WELCOME in response to datagram `number` of client `name`."""
     begin = head(WELCOME) + name + pack(_WELCOME, number, ticks_ms, channel, dropped) + nonce
     return _with_tag(signer, begin)
 
 
-def read_welcome(signer: "Authenticator", name: bytes, datagram: bytes):
+def read_welcome(
+    signer: "Authenticator", name: bytes, datagram: bytes
+) -> tuple[int, int, int, int, bytes] | None:
     """Verify and decode a WELCOME.
 
     Returns:
@@ -168,7 +170,7 @@ def read_welcome(signer: "Authenticator", name: bytes, datagram: bytes):
     return unpack_from(_WELCOME, datagram, HEAD_SIZE + NAME_SIZE) + (nonce,)  # noqa: RUF005
 
 
-def read_rejected(datagram: bytes):
+def read_rejected(datagram: bytes) -> int | None:
     """Return the reason in a REJECTED datagram, or None if the datagram is too short."""
     return datagram[HEAD_SIZE] if len(datagram) > HEAD_SIZE else None
 
@@ -179,17 +181,17 @@ class Batch:
     If `add` returns False, the frame did not fit: `take` the datagram, then add the frame again.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self._buf = bytearray(DATAGRAM_MAX)
         self._view = memoryview(self._buf)
         self._sequence = 0
         self._end = FRAMES_HEAD_SIZE
         self._buf[:HEAD_SIZE] = head(FRAMES)
 
-    def __len__(self):
+    def __len__(self) -> int:
         return self._end - FRAMES_HEAD_SIZE
 
-    def add(self, ticks_ms: int, rssi: int, mac: bytes, frame: "Buffer", length: int):
+    def add(self, ticks_ms: int, rssi: int, mac: bytes, frame: "Buffer", length: int) -> bool:
         at = self._end
         if at + RECORD_HEAD_SIZE + length > DATAGRAM_MAX:
             return False
@@ -201,7 +203,7 @@ class Batch:
         self._end = at + length
         return True
 
-    def take(self):
+    def take(self) -> memoryview:
         """Finish the datagram, and return it as a memoryview that is valid until the next `add`."""
         self._sequence = self._sequence + 1 & 0x3FFFFFFF
         pack_into("<I", self._buf, HEAD_SIZE, self._sequence)
@@ -209,7 +211,7 @@ class Batch:
         return self._view[:end]
 
 
-def read_frames(datagram: bytes):
+def read_frames(datagram: bytes) -> tuple[int, list[tuple[int, int, bytes, bytes]]] | None:
     """Decode a FRAMES datagram.
 
     Returns:

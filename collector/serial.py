@@ -25,7 +25,7 @@ _WRITE_BYTES = const(64)  # between two reads: the console buffers only 259 byte
 _RECEIVED_MAX = const(8)  # datagrams; as many as the collector handles in one step
 
 
-def wrap(address: bytes, datagram: bytes):
+def wrap(address: bytes, datagram: bytes) -> bytes:
     """Frame and escape a `datagram` to or from the client at `address`."""
     data = address + bytes(datagram)
     data += crc32(data).to_bytes(_CRC_SIZE, "little")
@@ -35,7 +35,7 @@ def wrap(address: bytes, datagram: bytes):
     return END + data + END
 
 
-def unwrap(chunk: bytes):
+def unwrap(chunk: bytes) -> tuple[bytes, bytes] | None:
     """Decode the bytes between two ENDs into (datagram, address), or None if they are text."""
     for byte in _ESCAPED:
         chunk = chunk.replace(bytes([0x7D, byte ^ 0x20]), bytes([byte]))
@@ -54,7 +54,7 @@ class SerialSocket:
         received: The (datagram, address) pairs that have been read from `stream`, oldest first.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.stream = sys.stdin
         self._poll = select.poll()
         self._poll.register(sys.stdin, select.POLLIN)
@@ -62,7 +62,7 @@ class SerialSocket:
         self._last = None
         self.received = []
 
-    def sendto(self, datagram: bytes, address: bytes):
+    def sendto(self, datagram: bytes, address: bytes) -> None:
         """Send a datagram, blocking on a slow line while frames queue in the radio's buffer."""
         is_last = datagram is self._last
         self._last = datagram
@@ -71,7 +71,7 @@ class SerialSocket:
             sys.stdout.buffer.write(data[at : at + _WRITE_BYTES])
             self._read()
 
-    def recvfrom(self, size: int):
+    def recvfrom(self, size: int) -> tuple[bytes, bytes]:
         """Return the next (datagram, address). Raises OSError (EAGAIN) if none has arrived."""
         self._read()
         if not self.received:

@@ -21,19 +21,19 @@ class AccessPoint:
         settings: A firmware.config.collector.CollectorSettings.
     """
 
-    def __init__(self, radio: "EspNowRadio", settings: "CollectorSettings"):
+    def __init__(self, radio: "EspNowRadio", settings: "CollectorSettings") -> None:
         self._radio = radio
         self._settings = settings
         self._wlan = network.WLAN(network.AP_IF)
         self.settle(radio.channel)
 
-    def visit(self, channel: int):
+    def visit(self, channel: int) -> None:
         """Tune to `channel` briefly, with the access point off: a connected host would pin it."""
         if self._wlan.active():
             self._wlan.active(False)
         self._radio.tune(channel)
 
-    def settle(self, channel: int):
+    def settle(self, channel: int) -> None:
         """Move the network to `channel`. Hosts reconnect automatically."""
         wlan, settings = self._wlan, self._settings
         wlan.active(False)
@@ -45,7 +45,7 @@ class AccessPoint:
             wlan.config(ssid=settings.ssid, security=network.AUTH_OPEN)
         self._radio.tune(channel)
 
-    def poll(self, now_ms: int):
+    def poll(self, now_ms: int) -> None:
         """Do nothing: an access point needs no polling."""
 
 
@@ -54,7 +54,7 @@ class WifiStation:
 
     visit = settle = None
 
-    def __init__(self, radio: "EspNowRadio", settings: "CollectorSettings"):
+    def __init__(self, radio: "EspNowRadio", settings: "CollectorSettings") -> None:
         self._radio = radio
         self._ssid = settings.ssid
         self._wlan = network.WLAN(network.STA_IF)
@@ -63,7 +63,7 @@ class WifiStation:
         self._due_ms = 0
         self._log_ms = 0
 
-    def poll(self, now_ms: int):
+    def poll(self, now_ms: int) -> None:
         """Detect a new connection or channel. The Wi-Fi driver reconnects automatically."""
         if now_ms < self._due_ms:
             return

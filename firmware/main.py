@@ -3,15 +3,16 @@
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.config import Config
+    from raftnow.firmware.start import Started
 
 
-def collect(config: "Config"):
+def collect(config: "Config") -> None:
     from raftnow.collector.main import run
 
     run(config)
 
 
-def start():
+def start() -> "Started":
     from raftnow.firmware.start import start
 
     return start(collect)

@@ -11,6 +11,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.board.loop import MainLoop
     from raftnow.firmware.config import Config
 
+    Started = tuple[Callable[[], object], None] | tuple[None, str]
+
 # Only the start needs these modules of raftnow.firmware. They are imported inside functions, so
 # that they can be unloaded afterwards, which frees about 2 KB of heap.
 _BOOT_MODULES = (
@@ -24,7 +26,7 @@ _BOOT_MODULES = (
 )
 
 
-def start(collect: "Callable[[Config], object]"):
+def start(collect: "Callable[[Config], object]") -> "Started":
     """Initialise the board in its configured role.
 
     Args:
@@ -68,7 +70,7 @@ def start(collect: "Callable[[Config], object]"):
     return lambda: _run(node), None
 
 
-def _run(node: "MainLoop"):
+def _run(node: "MainLoop") -> None:
     """Run the node forever, together with its current app if it has one."""
     replica, apps = node.driver.replica, node.apps
     is_start = True
@@ -95,7 +97,7 @@ def _has_local_app(node: "MainLoop") -> bool:
         return False
 
 
-def start_node(config: "Config"):
+def start_node(config: "Config") -> "MainLoop":
     """Create and start the node.
 
     Returns:

@@ -71,7 +71,9 @@ class Lock:
             higher one than all earlier holders.
     """
 
-    def __init__(self, cluster: "_Cluster", name: str, ttl: float | None, timeout: float | None):
+    def __init__(
+        self, cluster: "_Cluster", name: str, ttl: float | None, timeout: float | None
+    ) -> None:
         leases = cluster._load_leases()
         self._key = lock_key(name)
         if ttl is None:

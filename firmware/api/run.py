@@ -75,7 +75,7 @@ class Run:
         is_out_of_memory: True once the node lacks memory until this run has ended.
     """
 
-    def __init__(self, replica: "Replica", platform: "Platform"):
+    def __init__(self, replica: "Replica", platform: "Platform") -> None:
         self.platform = platform
         self.cluster = Cluster(replica, self._before_growing)
         self.error: BaseException | None = None

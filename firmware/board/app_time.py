@@ -15,7 +15,7 @@ def sleep(seconds: float) -> None:  # type: ignore[replaces the imported functio
     sleep_ms(int(1000 * seconds))
 
 
-def gmtime(*seconds: int):  # type: ignore[replaces the imported function]
+def gmtime(*seconds: int) -> tuple[int, ...]:  # type: ignore[replaces the imported function]
     """Convert as MicroPython does, but reject a Unix time, whose date would be 30 years off."""
     check_board_time(*seconds)
     return _gmtime(*seconds)

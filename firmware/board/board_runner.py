@@ -26,7 +26,7 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from typing import Any
 
     from raftnow.firmware.api.run import Run
@@ -55,7 +55,9 @@ class BoardPlatform:
         is_boot: True if this is the first app since boot.
     """
 
-    def __init__(self, node: "MainLoop", replica: "Replica", apps: "AppManager", is_boot: bool):
+    def __init__(
+        self, node: "MainLoop", replica: "Replica", apps: "AppManager", is_boot: bool
+    ) -> None:
         self._node = node
         self._raft = replica.raft
         self._files = apps.files
@@ -286,7 +288,7 @@ class BoardPlatform:
     def create_task(self, coroutine: "Any") -> "asyncio.Task":
         return asyncio_internals.create_task(coroutine)
 
-    def import_module(self, name: str):
+    def import_module(self, name: str) -> "Any":
         self._stopper.begin_slice()
         module = __import__(name)
         if self._stopper.is_heap_full():
@@ -329,7 +331,7 @@ class BoardPlatform:
     def print_line(self, text: str) -> None:
         print("raftnow:", text)
 
-    def rtc_memory(self, *data: bytes):
+    def rtc_memory(self, *data: bytes) -> "Any":
         return machine.RTC().memory(*data)
 
     def force_restart(self, why: str) -> None:
@@ -345,7 +347,7 @@ class BoardPlatform:
     def deepsleep(self, *time_ms: int) -> None:
         machine.deepsleep(*time_ms)
 
-    def log(self, error: BaseException, prefix: str):
+    def log(self, error: BaseException, prefix: str) -> "Iterator[None]":
         return supervisor.log_app_error(error, prefix)
 
     def log_line(self, text: str) -> None:
@@ -386,6 +388,6 @@ def _replace(power_functions: "dict[str, Callable]", clock: "Any") -> None:
     sys.modules["time"] = sys.modules["utime"] = clock
 
 
-def _app_modules():
+def _app_modules() -> set[str]:
     """Return the names of the loaded modules that are not part of the firmware."""
     return {name for name in sys.modules if name.split(".")[0] not in _FIRMWARE_MODULES}

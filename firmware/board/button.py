@@ -11,7 +11,7 @@ _BUTTON = "button"  # the setting with the button's GPIO, or -1 for none
 _BUTTONS = (("C2", 9), ("C3", 9), ("C6", 9), ("C5", 28))
 
 
-def button():
+def button() -> int:
     """Return the BOOT button's GPIO from the config or the chip's default; -1 means none."""
     try:
         with open(_CONFIG) as file:
@@ -23,7 +23,7 @@ def button():
     return default_button(os.uname().machine)
 
 
-def default_button(name: str):
+def default_button(name: str) -> int:
     """Return the BOOT button's GPIO on a board whose os.uname().machine is `name`."""
     chip = name.upper().replace("-", "").split("ESP32")[-1]
     for part, pin in _BUTTONS:

@@ -14,11 +14,11 @@ import machine
 class MonotonicClock:
     """Milliseconds since boot. Call `now_ms` at least every 6 days, half the ticks period."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self._last = time.ticks_ms()
         self._total_ms = 0
 
-    def now_ms(self):
+    def now_ms(self) -> int:
         # A timer callback may call this too. MicroPython runs those only at a jump, so add none.
         ticks = time.ticks_ms()
         self._total_ms += time.ticks_diff(ticks, self._last)

@@ -48,13 +48,13 @@ class Console(io.IOBase):
         self._kept = bytearray(_KEPT_BYTES + 1)
         self._kept[:] = b""  # it keeps its memory, and never needs more
 
-    def readinto(self, buffer: bytearray):
+    def readinto(self, buffer: bytearray) -> int | None:
         # After the Ctrl-C, report no input: if the app has disabled it, the caller reads on.
         buffer[0] = 3
         count, self.typed = self.typed, None
         return count
 
-    def write(self, data: bytes):
+    def write(self, data: bytes) -> int:
         # A `print` calls this for each argument, space and newline. Adding the time here, and not
         # in `note_time`, would triple its cost.
         kept, size = self._kept, len(data)

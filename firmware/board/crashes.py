@@ -8,7 +8,7 @@ import io
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from typing import Any
 
     from raftnow.firmware.interfaces import Files, Integers
@@ -32,25 +32,25 @@ class Crashes:
     If `numbers` is None, nothing is counted.
     """
 
-    def __init__(self, numbers: "Integers | None"):
+    def __init__(self, numbers: "Integers | None") -> None:
         self._numbers = numbers
         self._was_reset = False  # this boot follows a reset, not a power cut or deep sleep
         self._can_count = True
 
-    def starts(self):
+    def starts(self) -> int:
         """Return how often the firmware has started on this board."""
         return self.get("starts")
 
-    def record_start(self):
+    def record_start(self) -> None:
         """Record that the firmware is starting."""
         self._can_count = self.set("starts", (self.starts() + 1) & 0x3FFFFFFF)
         self.set("running", 1)
 
-    def record_clean_stop(self):
+    def record_clean_stop(self) -> None:
         """Record that the firmware has stopped without a crash."""
         self.set("running", 0)
 
-    def crashed(self):
+    def crashed(self) -> bool:
         """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
         return self.set("crashes", self.get("crashes") + 1)
@@ -67,11 +67,11 @@ class Crashes:
             self.set("backoff", 0)
         return backoff_s
 
-    def forget(self):
+    def forget(self) -> None:
         """Reset the count of consecutive crashes."""
         self.set("crashes", 0)
 
-    def count_unlogged(self, cause: int):
+    def count_unlogged(self, cause: int) -> str | None:
         """Count a crash that the firmware could not log itself. Call this first at boot.
 
         Args:
@@ -92,7 +92,7 @@ class Crashes:
         self.record_clean_stop()
         return None
 
-    def consecutive(self):
+    def consecutive(self) -> int:
         """Return the number of crashes since the firmware last ran stably."""
         return self.get("crashes")
 
@@ -103,23 +103,25 @@ class Crashes:
         """
         return self.consecutive() >= CRASHES_MAX - 1 or (self._was_reset and not self._can_count)
 
-    def limit_reached(self):
+    def limit_reached(self) -> bool:
         """Return True after CRASHES_MAX consecutive crashes, but only once: next boot retries."""
         if self.consecutive() < CRASHES_MAX:
             return False
         self.forget()
         return True
 
-    def get(self, name: str):
+    def get(self, name: str) -> int:
         """Return the stored integer `name`, or 0 if there is none."""
         return 0 if self._numbers is None else self._numbers.get(name)
 
-    def set(self, name: str, value: int):
+    def set(self, name: str, value: int) -> bool:
         """Store the integer `name`. Return False on failure."""
         return self._numbers is not None and self._numbers.set(name, value)
 
 
-def write(files: "Files", head: str, write_details: "Callable[[Any], object] | None" = None):
+def write(
+    files: "Files", head: str, write_details: "Callable[[Any], object] | None" = None
+) -> "Iterator[None]":
     """Append an entry of bounded size to the log. If the flash is full, delete older entries.
 
     This is a generator, which yields between any two operations that may erase a sector.
@@ -145,7 +147,9 @@ def write(files: "Files", head: str, write_details: "Callable[[Any], object] | N
     yield from _append(files, head, write_details)
 
 
-def _append(files: "Files", head: str, write_details: "Callable[[Any], object] | None"):
+def _append(
+    files: "Files", head: str, write_details: "Callable[[Any], object] | None"
+) -> "Iterator[None]":
     file = files.open(LOG, "ab")
     try:
         yield
@@ -160,7 +164,7 @@ def _append(files: "Files", head: str, write_details: "Callable[[Any], object] |
         file.close()
 
 
-def _try(operation: "Callable", *paths: str):
+def _try(operation: "Callable", *paths: str) -> None:
     try:
         operation(*paths)
     except OSError:
@@ -170,11 +174,11 @@ def _try(operation: "Callable", *paths: str):
 class _Bounded(io.IOBase):
     """A stream that writes at most `free_bytes` bytes to `file`, and discards the rest."""
 
-    def __init__(self, file: "Any", free_bytes: int):
+    def __init__(self, file: "Any", free_bytes: int) -> None:
         self._file = file
         self._free_bytes = free_bytes
 
-    def write(self, data: bytes):
+    def write(self, data: bytes) -> int:
         chunk = data[: self._free_bytes]
         self._free_bytes -= len(chunk)
         self._file.write(chunk)

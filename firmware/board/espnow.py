@@ -71,7 +71,7 @@ class EspNowRadio:
 
     def __init__(
         self, channel: int, rxbuf_bytes: int = RXBUF_BYTES, txpower: int = 20, rate: str = FAST
-    ):
+    ) -> None:
         self.frame = bytearray(espnow.MAX_DATA_LEN)
         self.received = 0
         self.resets = 0
@@ -106,7 +106,7 @@ class EspNowRadio:
         self.channel = channel
         self._start()
 
-    def tune(self, channel: int):
+    def tune(self, channel: int) -> bool:
         """Switch to `channel`, which also affects frames that are queued for sending.
 
         Returns:
@@ -123,7 +123,7 @@ class EspNowRadio:
             return False
         return self.channel == channel
 
-    def follow(self):
+    def follow(self) -> bool:
         """Follow a router to its channel, and return True if the channel has changed.
 
         ESP-NOW is then restarted, as it would receive nothing on the new channel (esp-idf #18661).
@@ -135,7 +135,7 @@ class EspNowRadio:
         self._start()
         return True
 
-    def return_to(self, channel: int):
+    def return_to(self, channel: int) -> None:
         """Return to the cluster's `channel` after scanning for a router or leaving its network."""
         try:
             self._wlan.config(channel=channel)
@@ -144,7 +144,7 @@ class EspNowRadio:
             pass  # firmware.services.channels retries when it loses the leader
         self._start()
 
-    def _start(self):
+    def _start(self) -> None:
         # So that no collection gives a part of the old receive buffer away: the new one needs it.
         gc.collect()
         self.espnow.active(False)
@@ -161,7 +161,7 @@ class EspNowRadio:
         self.espnow.add_peer(BROADCAST)
         self._ahead = _QUEUE_MAX  # so that the first `send` starts the timer for a stuck queue
 
-    def off(self):
+    def off(self) -> None:
         """Switch ESP-NOW off, which frees its receive buffer."""
         self.espnow.active(False)
 
@@ -172,19 +172,19 @@ class EspNowRadio:
         self._start()
 
     @property
-    def mac(self):
+    def mac(self) -> bytes:
         return self._slot[0]
 
     @property
-    def rssi(self):
+    def rssi(self) -> int:
         return self._slot[2]
 
     @property
-    def ticks_ms(self):
+    def ticks_ms(self) -> int:
         # `espnow` returns a 32-bit counter, but ticks_diff expects 30 bits.
         return self._slot[3] & 0x3FFFFFFF
 
-    def receive(self):
+    def receive(self) -> int:
         """Read the next frame and return its length, or 0 if none. Never blocks or raises."""
         try:
             if not self._complete and not self._count_complete():
@@ -201,7 +201,7 @@ class EspNowRadio:
             self.restart_espnow()
         return length
 
-    def _count_complete(self):
+    def _count_complete(self) -> int:
         """Return the number of complete frames in the receive buffer."""
         if not self.espnow.any():  # does not allocate, unlike stats()
             return 0
@@ -214,7 +214,7 @@ class EspNowRadio:
             self._is_odd = True
         return self._complete
 
-    def _forget_senders(self):
+    def _forget_senders(self) -> None:
         """Unlock and clear the sender table.
 
         The second word of a MicroPython dict holds a lock bit and, from bit 3 up, the length.
@@ -224,7 +224,7 @@ class EspNowRadio:
             machine.mem32[word] -= _LOCKED
             self._senders.clear()
 
-    def send(self, frame: "Any"):
+    def send(self, frame: "Any") -> bool:
         """Broadcast `frame`, a memoryview of at most 250 bytes. Return True if it was queued.
 
         This does not wait for space in the queue: Raft retransmits what is lost.
@@ -251,7 +251,7 @@ class EspNowRadio:
         """Wait for `us` microseconds, so that a frame is sent in its time slot."""
         time.sleep_us(us)
 
-    def _has_space(self):
+    def _has_space(self) -> bool:
         self._ahead += 1
         if self._ahead <= _QUEUE_MAX:
             return True
@@ -269,12 +269,12 @@ class EspNowRadio:
             self._recover()  # stuck frames would otherwise block the queue forever
         return self._ahead <= _QUEUE_MAX
 
-    def _recover(self):
+    def _recover(self) -> None:
         self._recoveries += 1
         self.is_silent = self._recoveries > _RECOVERIES_MAX
         self.restart_espnow()
 
-    def counts(self):
+    def counts(self) -> tuple[int, ...]:
         """Return the counters since boot, in the order of firmware.node.counts.RADIO."""
         full = self.espnow.stats()[_RX_DROPPED]
         return (
@@ -288,6 +288,6 @@ class EspNowRadio:
         )
 
 
-def random_below(n: int):
+def random_below(n: int) -> int:
     """Return a random integer from 0 to n - 1. The radio, the entropy source, must be on."""
     return random.getrandbits(16) * n >> 16

@@ -18,6 +18,7 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from typing import Any
 
 _APPS = ("app.py", "raftnow-app.bundle")  # app_files.FLASHED would cost heap to import
@@ -51,12 +52,12 @@ class Files:
         except OSError:
             return 0
 
-    def free_kb(self):
+    def free_kb(self) -> int:
         """Return the KB available to a new app, including the reserve."""
         block, _, _, free = os.statvfs("/")[:4]
         return min(block * free // 1024 + self.reserve_kb(), 0xFFFF)
 
-    def keep_reserve(self):
+    def keep_reserve(self) -> "Iterator[int]":
         """Refill the reserve while there is space. Each step yields the blocks it has added."""
         try:
             for folder in (APP_FOLDER, crashes.FOLDER, _RESERVE):  # a folder needs space too
@@ -84,14 +85,14 @@ class Files:
             os.remove(name)
             raise
 
-    def release_reserve(self):
+    def release_reserve(self) -> None:
         """Release one block of the reserve. Raises OSError if the reserve is empty."""
         paths = _paths(_RESERVE)
         if not paths:
             raise OSError(FULL)
         os.remove(paths[0])
 
-    def reserve_kb(self):
+    def reserve_kb(self) -> int:
         """Return the size of the reserve in KB."""
         return _BLOCK_KB * len(_paths(_RESERVE))
 

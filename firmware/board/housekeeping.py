@@ -44,13 +44,13 @@ class Watchdog:
 
     def __init__(
         self, feed: "Callable[[], object]", forget_crashes: "Callable[[], object]", now_ms: int
-    ):
+    ) -> None:
         self.feed = feed
         self._forget_crashes = forget_crashes
         self._healthy_at_ms = now_ms + HEALTHY_MS
         self._due_ms = None
 
-    def check(self, due_ms: int, now_ms: int):
+    def check(self, due_ms: int, now_ms: int) -> None:
         """Feed the watchdog after a step whose next deadline is `due_ms`.
 
         If that deadline has passed and is unchanged since the previous step, the loop made no
@@ -72,12 +72,12 @@ class RadioCheck:
     ESP-NOW: the board keeps its app, and what it knows of the time.
     """
 
-    def __init__(self, radio: "CheckedRadio"):
+    def __init__(self, radio: "CheckedRadio") -> None:
         self._radio = radio
         self._received = 0
         self._received_ms = 0
 
-    def failure(self, now_ms: int, has_leader: bool = False):
+    def failure(self, now_ms: int, has_leader: bool = False) -> str | None:
         """Return why the board must restart, or None.
 
         A node that `has_leader` although it receives nothing is the only voter, and is left alone.
@@ -113,7 +113,7 @@ class IdleGc:
 
     anchor = b""
 
-    def __init__(self, collect: "Callable[[], object]", measure: "Callable[[], int]"):
+    def __init__(self, collect: "Callable[[], object]", measure: "Callable[[], int]") -> None:
         self._collect = collect
         self._measure = measure
         self._free: tuple[int, int] | None = None

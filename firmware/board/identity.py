@@ -22,17 +22,17 @@ class ChipIdentity:
         numbers: A firmware.board.nvs.NvsIntegers.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         # Not machine.unique_id(): a batch of ESP32-C6 or C5 shares one (esp-idf #18062).
         mac = network.WLAN(network.STA_IF).config("mac")
         self.chip = crc32(mac) & 0x3FFFFFFF
         self.numbers = NvsIntegers()
 
-    def has_joined(self):
+    def has_joined(self) -> bool:
         """Return True if a journal was ever created on this chip."""
         return self.numbers.get(_JOINED) == 1
 
-    def mark_joined(self):
+    def mark_joined(self) -> None:
         """Record that a journal was created. Raises OSError if NVS is full.
 
         This is repeated at each boot, because flashing MicroPython erases NVS but not the journal.
@@ -40,10 +40,10 @@ class ChipIdentity:
         if not self.numbers.set(_JOINED, 1):
             raise OSError("NVS is full: erase what an app has saved there")
 
-    def channel(self):
+    def channel(self) -> int:
         """Return the saved channel, or 0 if there is none."""
         return self.numbers.get(_CHANNEL) if self.has_joined() else 0
 
-    def keep_channel(self, channel: int):
+    def keep_channel(self, channel: int) -> None:
         """Save `channel` for the next boot."""
         self.numbers.set(_CHANNEL, channel)

@@ -25,7 +25,7 @@ PATTERNS = (
 )
 
 
-def pattern_of(raft: "RaftView", is_participating: bool):
+def pattern_of(raft: "RaftView", is_participating: bool) -> int:
     """Return the pattern for `raft`. `is_participating` is False until the node has joined."""
     if not is_participating or raft.configuration.role_of(raft.id) not in (
         codes.VOTER,
@@ -39,7 +39,7 @@ def pattern_of(raft: "RaftView", is_participating: bool):
     return _ALONE if raft.leader == codes.NOBODY else _FOLLOWS
 
 
-def is_on(pattern: int, now_ms: int):
+def is_on(pattern: int, now_ms: int) -> bool:
     """Return True if `pattern` lights the LED at `now_ms`."""
     return pattern >> now_ms // STEP_MS % STEPS & 1 == 1
 
@@ -47,13 +47,13 @@ def is_on(pattern: int, now_ms: int):
 class Led:
     """The status LED, which `switch(level)` drives. `is_low` means active low."""
 
-    def __init__(self, switch: "Callable[[bool], object]", is_low: bool = False):
+    def __init__(self, switch: "Callable[[bool], object]", is_low: bool = False) -> None:
         self._is_low = is_low
         self._switch = switch
         self._step = -1
         self._on = None
 
-    def show(self, raft: "RaftView", is_participating: bool, now_ms: int):
+    def show(self, raft: "RaftView", is_participating: bool, now_ms: int) -> None:
         """Update the LED (see `pattern_of`). Call at least every STEP_MS."""
         step = now_ms // STEP_MS
         if step == self._step:
@@ -64,6 +64,6 @@ class Led:
             self._on = on
             self._switch(on != self._is_low)
 
-    def off(self):
+    def off(self) -> None:
         """Switch the LED off at shutdown."""
         self._switch(self._is_low)

@@ -42,7 +42,7 @@ class MainLoop:
         watchdog: "Watchdog",
         garbage: "IdleGc",
         led: "Led | None",
-    ):
+    ) -> None:
         apps = driver.replica.find(AppManager)
         assert apps is not None
         self.driver = driver
@@ -58,12 +58,12 @@ class MainLoop:
         self._is_quiet = driver.is_quiet
         self._radio_check = RadioCheck(radio)
 
-    def run(self, app: int):
+    def run(self, app: int) -> None:
         """Step the node for as long as `app` is the number of its current app."""
         while self.apps.running_app == app:
             self.step()
 
-    def stop(self):
+    def stop(self) -> None:
         """Switch off the LED and the radio, whose memory may be needed to write the crash log."""
         if self._led is not None:
             self._led.off()

@@ -71,7 +71,7 @@ class Stopper:
         is_running: True during the app's time slice, between `begin_slice` and `end_slice`.
     """
 
-    def __init__(self, runner: "Runner", feed: "Callable[[], object]"):
+    def __init__(self, runner: "Runner", feed: "Callable[[], object]") -> None:
         self._why = None  # a violation, until the end of that time slice
         self._earlier_why = None  # the violation in an earlier slice: the app is being stopped
         self._interrupts = 0  # in this time slice
@@ -87,11 +87,11 @@ class Stopper:
         self._timer = _last_timer()
         self._timer.init(mode=machine.Timer.PERIODIC, period=WATCH_MS, callback=self._check)
 
-    def close(self):
+    def close(self) -> None:
         """Stop watching, because the app has terminated."""
         self._timer.deinit()
 
-    def begin_slice(self):
+    def begin_slice(self) -> None:
         """Begin a time slice of the app."""
         self._began_ms = self._asked = time.ticks_ms()
         self.is_running = True
@@ -153,7 +153,7 @@ class Stopper:
         self._look = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
         return spare_bytes < 0 or is_wifi_short()
 
-    def _check(self, timer: object):
+    def _check(self, timer: object) -> None:
         """Check the app. This timer callback may run between any two bytecode instructions."""
         now_ms = supervisor.clock.now_ms()
         is_overdue = self._runner.watch_locks(now_ms)
@@ -183,7 +183,7 @@ class Stopper:
         self.is_interrupting = True
         send_ctrl_c()
 
-    def _check_memory(self):
+    def _check_memory(self) -> None:
         # Memory is freed only after the app terminates, so an app being stopped may still hold it.
         if self._earlier_why is None and is_wifi_short():
             gc.collect()  # the new area may have been needed for a moment only
@@ -207,7 +207,7 @@ def is_in_handler() -> bool:
     return True
 
 
-def is_wifi_short():
+def is_wifi_short() -> bool:
     """Return True if MicroPython's heap has grown into memory that Wi-Fi needs.
 
     ESP-NOW may then stop receiving without an error (micropython #18224).
@@ -221,7 +221,7 @@ def is_wifi_short():
         return True
 
 
-def _last_timer():
+def _last_timer() -> machine.Timer:
     """Return the last of the chip's two or four timers, because apps use the first ones."""
     try:
         return machine.Timer(3)

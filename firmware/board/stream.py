@@ -16,7 +16,7 @@ _READ = const(512)
 class Stream:
     """A non-blocking connection to the IP address `host`. Methods raise OSError if it fails."""
 
-    def __init__(self, host: str, port: int, is_udp: bool = False):
+    def __init__(self, host: str, port: int, is_udp: bool = False) -> None:
         kind = socket.SOCK_DGRAM if is_udp else socket.SOCK_STREAM
         self._socket = socket.socket(socket.AF_INET, kind)
         self._socket.setblocking(False)
@@ -29,14 +29,14 @@ class Stream:
         self._poller = select.poll()
         self._poller.register(self._socket, select.POLLIN | select.POLLOUT)
 
-    def _can(self, mask: int):
+    def _can(self, mask: int) -> bool:
         return any([events & mask for _, events in self._poller.poll(0)])
 
-    def is_open(self):
+    def is_open(self) -> bool:
         """Return True once the peer has answered the connection attempt."""
         return self._can(select.POLLOUT)
 
-    def read(self):
+    def read(self) -> bytes:
         """Return up to _READ bytes that have arrived, or b"" if there are none."""
         if not self._can(select.POLLIN):
             return b""
@@ -45,7 +45,7 @@ class Stream:
             raise OSError("closed by the peer")
         return data
 
-    def write(self, data: "Buffer"):
+    def write(self, data: "Buffer") -> int:
         """Send as much of `data` as possible, and return the number of bytes sent."""
         try:
             return self._socket.send(data)
@@ -54,5 +54,5 @@ class Stream:
                 raise
             return 0
 
-    def close(self):
+    def close(self) -> None:
         self._socket.close()

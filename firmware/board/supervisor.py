@@ -23,8 +23,8 @@ from raftnow.firmware.board.nvs import NvsIntegers
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
+    from collections.abc import Callable, Iterator
+    from typing import Any, NoReturn
 
 _RESTART_AFTER_MS = 1000  # slows down a crash loop, whose log entries would wear out the flash
 _UNCOUNTED_AFTER_MS = 60000  # longer if crashes cannot be counted, as the loop then never ends
@@ -41,7 +41,7 @@ class Restart(BaseException):
     """Raised by `restart`, with its arguments, so that the app is stopped on the way to `run`."""
 
 
-def needs_safe_mode():
+def needs_safe_mode() -> bool:
     """Return True if the board must stay at the REPL, and print and log the reason."""
     from raftnow.firmware import unload
     from raftnow.firmware.board.button import is_held
@@ -68,7 +68,7 @@ def needs_safe_mode():
     return why is not None
 
 
-def run(start: "Callable"):
+def run(start: "Callable") -> None:
     """Run the firmware. If it raises, log and count the crash, and restart the board.
 
     Args:
@@ -99,13 +99,13 @@ def run(start: "Callable"):
     micropython.kbd_intr(3)
 
 
-def log_error(error: BaseException):
+def log_error(error: BaseException) -> None:
     """Print and log an exception of the firmware."""
     sys.print_exception(error)
     log(repr(error)[:_REPR_MAX], lambda stream: sys.print_exception(error, stream))
 
 
-def log_app_error(error: BaseException, prefix: str):
+def log_app_error(error: BaseException, prefix: str) -> "Iterator[None]":
     """Print an exception of the app that `prefix` names, and return the steps that log it.
 
     They run later, so they must neither call the app's code nor keep its memory alive.
@@ -117,7 +117,7 @@ def log_app_error(error: BaseException, prefix: str):
     return _log_in_steps(prefix + repr(error)[:_REPR_MAX], lambda file: file.write(text.encode()))
 
 
-def restart(why: str, is_crash: bool = False):
+def restart(why: str, is_crash: bool = False) -> "NoReturn":
     """End the firmware, log the reason and restart the board. This never returns.
 
     It counts as a crash only if `is_crash` is set.
@@ -136,7 +136,7 @@ def _reset(why: str, is_crash: bool) -> None:
         machine.reset()
 
 
-def start_watchdog(timeout_s: int):
+def start_watchdog(timeout_s: int) -> Watchdog:
     """Start the hardware watchdog, and return the housekeeping.Watchdog that feeds it."""
     global _is_armed
     _is_armed = True
@@ -157,7 +157,7 @@ def get_crashes() -> crashes.Crashes:
     return _crashes
 
 
-def _crash(error: BaseException):
+def _crash(error: BaseException) -> None:
     """Log `error`, and restart after a pause. Returns only if Ctrl-C ends the pause."""
     gc.collect()  # the log needs memory, which may have run out
     counted = False
@@ -175,19 +175,19 @@ def _crash(error: BaseException):
     machine.reset()
 
 
-def _leave_watchdog(timeout_ms: int):
+def _leave_watchdog(timeout_ms: int) -> None:
     """Give the watchdog a long timeout: it is no longer fed, and cannot be disabled."""
     if _is_armed:
         machine.WDT(timeout=timeout_ms)
 
 
-def log(text: str, write_details: "Callable[[Any], object] | None" = None):
+def log(text: str, write_details: "Callable[[Any], object] | None" = None) -> None:
     """Write an entry to the crash log at once, as crashes.write does."""
     for _ in _log_in_steps(text, write_details):
         pass
 
 
-def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None"):
+def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None") -> "Iterator[None]":
     cause = machine.reset_cause()
     cause = crashes.CAUSES[cause if 0 <= cause < len(crashes.CAUSES) else 0]
     facts = (get_crashes().starts(), clock.now_ms(), cause, text)
@@ -197,6 +197,6 @@ def _log_in_steps(text: str, write_details: "Callable[[Any], object] | None"):
         print("raftnow: could not write %s: %s" % (crashes.LOG, error))
 
 
-def _say(why: str):
+def _say(why: str) -> None:
     print("raftnow: %s. The firmware is not running." % why)
     print("raftnow: 'raftnow logs --port' says more; machine.reset() restarts the board")

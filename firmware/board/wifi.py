@@ -13,22 +13,23 @@ if TYPE_CHECKING:
     from typing import Any
 
     from raftnow.firmware.board.espnow import EspNowRadio
+    from raftnow.firmware.board.stream import Stream
 
 
 class Router:
     """The Wi-Fi network `ssid`, reached through `radio` (firmware.board.espnow.EspNowRadio)."""
 
-    def __init__(self, radio: "EspNowRadio", ssid: str, password: str):
+    def __init__(self, radio: "EspNowRadio", ssid: str, password: str) -> None:
         self._radio = radio
         self._wanted = ssid, password
         self._wlan = network.WLAN(network.STA_IF)
 
-    def join(self):
+    def join(self) -> None:
         """Start to join the network, without blocking."""
         self._wlan.config(reconnects=0)  # or the Wi-Fi driver would scan for a lost router forever
         self._wlan.connect(*self._wanted)
 
-    def is_connected(self):
+    def is_connected(self) -> bool:
         """Return True while this node is connected to the network."""
         return self._wlan.isconnected()
 
@@ -36,13 +37,13 @@ class Router:
         """Return the WLAN status, which gives the reason a few seconds after a failure."""
         return self._wlan.status()
 
-    def settle(self):
+    def settle(self) -> int:
         """Resume ESP-NOW reception after joining, and return the router's channel."""
         self._wlan.config(pm=network.WLAN.PM_NONE)
         self._radio.follow()
         return self._radio.channel
 
-    def leave(self, channel: int):
+    def leave(self, channel: int) -> None:
         """Leave the network, and return to the cluster's `channel`."""
         self._wlan.disconnect()
         self._radio.return_to(channel)
@@ -55,7 +56,7 @@ class Router:
         """Return the IP address of the network's DNS server."""
         return self._wlan.ifconfig()[3]
 
-    def connect(self, host: str, port: int, is_udp: bool = False):
+    def connect(self, host: str, port: int, is_udp: bool = False) -> "Stream":
         """Open a Stream to a server."""
         from raftnow.firmware.board.stream import Stream  # only the active gateway loads it
 

@@ -72,7 +72,7 @@ class Config:
 
     pushed = 0
 
-    def __init__(self, values: dict):
+    def __init__(self, values: dict) -> None:
         if not isinstance(values, dict):
             raise ConfigError("the config is not a JSON object")
         values = dict(values)  # settings are popped as they are read, so any left are unknown
@@ -139,12 +139,12 @@ class Config:
         except (TypeError, ValueError) as error:
             raise ConfigError(str(error))
 
-    def new_state_machine(self):
+    def new_state_machine(self) -> KeyValueStore:
         """Create the state machine, which must be the same on all nodes of the cluster."""
         return KeyValueStore(self.bytes_max)
 
 
-def load(path: str = "raftnow-config.json"):
+def load(path: str = "raftnow-config.json") -> Config:
     """Read and validate a config file.
 
     Raises:
@@ -160,7 +160,7 @@ def load(path: str = "raftnow-config.json"):
     return Config(values)
 
 
-def _initial_configuration(voters: list, node_id: int):
+def _initial_configuration(voters: list, node_id: int) -> Configuration:
     """Build the initial configuration from the setting `voters`.
 
     Each voter is an id, [id, incarnation] or [id, incarnation, chip]. The incarnation defaults to

@@ -28,7 +28,7 @@ class CollectorSettings:
         ConfigError: A setting is missing or invalid.
     """
 
-    def __init__(self, values: dict):
+    def __init__(self, values: dict) -> None:
         self.link = pop_choice(values, "link", LINKS)
         if self.link == "station" and "ssid" not in values:
             raise ConfigError("ssid is missing: the name of the router's network")

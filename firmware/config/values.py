@@ -5,6 +5,12 @@ import json
 from raftnow.firmware.store.encoding import is_decimal
 from raftnow.raft.message import const
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import TypeVar
+
+    T = TypeVar("T")
+
 CHANNELS = const(13)  # of the radio, numbered from 1
 FAST = "fast"
 FAR = "far"
@@ -17,7 +23,7 @@ class ConfigError(ValueError):
     """The config is invalid. The message names the setting and its allowed values."""
 
 
-def pop_int(values: dict, name: str, least: int, most: int, default: int | None = None):
+def pop_int(values: dict, name: str, least: int, most: int, default: int | None = None) -> int:
     """Pop an integer setting and check that least <= value <= most. Raises ConfigError."""
     value = values.pop(name, default)
     if value is None:
@@ -29,7 +35,7 @@ def pop_int(values: dict, name: str, least: int, most: int, default: int | None 
     return value
 
 
-def pop_choice(values: dict, name: str, choices: tuple):
+def pop_choice(values: dict, name: str, choices: "tuple[T, ...]") -> "T":
     """Pop a setting that must be one of `choices` (default: the first). Raises ConfigError."""
     value = values.pop(name, choices[0])
     if value not in choices:
@@ -38,7 +44,7 @@ def pop_choice(values: dict, name: str, choices: tuple):
     return value
 
 
-def pop_string(values: dict, name: str, least: int, most: int, default: str | None = None):
+def pop_string(values: dict, name: str, least: int, most: int, default: str | None = None) -> str:
     """Pop a string setting of `least` to `most` bytes. Raises ConfigError."""
     value = values.pop(name, default)
     if value is None:

@@ -11,7 +11,7 @@ _FRAMING_BYTES = const(43)  # overhead per frame
 _DEPTH_MS = const(1000)  # bucket depth: a burst may use this period's share at once
 
 
-def airtime_us(length: int, rate: str):
+def airtime_us(length: int, rate: str) -> int:
     """Return the airtime in microseconds of a frame of `length` bytes at `rate` (see RATES)."""
     begin_us, kbits = _TIMES[rate]
     return begin_us + 8000 * (length + _FRAMING_BYTES) // kbits
@@ -28,22 +28,22 @@ class Airtime:
         copies: The number of relay nodes, each of which sends every frame once more.
     """
 
-    def __init__(self, percent: int, rate: str):
+    def __init__(self, percent: int, rate: str) -> None:
         self._rate = rate
         self._us_per_ms = 10 * percent
         self._credit_us = self._most_us = self._us_per_ms * _DEPTH_MS
         self._at_ms = 0
         self.copies = 0
 
-    def used(self, length: int):
+    def used(self, length: int) -> None:
         """Account for a sent or received frame of `length` bytes, and for its copies."""
         self._credit_us -= airtime_us(length, self._rate) * (1 + self.copies)
 
-    def has_headroom(self):
+    def has_headroom(self) -> bool:
         """Return True if the bucket is over half full, so frames need not be counted exactly."""
         return self._credit_us > self._most_us // 2
 
-    def wait_ms(self, now_ms: int):
+    def wait_ms(self, now_ms: int) -> int:
         """Return how long to delay non-urgent frames, in ms. `now_ms` must not decrease."""
         passed_ms = min(now_ms - self._at_ms, 2 * _DEPTH_MS)
         self._at_ms = now_ms

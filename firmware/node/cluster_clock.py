@@ -16,7 +16,7 @@ _JUMP_MS = const(1000)  # a larger difference means another time base, or a faul
 _BEATS = const(4)  # number of heartbeats from which the least delayed one is chosen
 
 
-def difference(a: int, b: int):
+def difference(a: int, b: int) -> int:
     """Return the signed difference `a - b` of two cluster times in ms, allowing for wraparound."""
     return ((a - b + _HALF) & _MASK) - _HALF
 
@@ -29,13 +29,13 @@ class ClusterClock:
             decreases.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.base_term = 0
         self._offset_ms = 0  # cluster time minus local time
         self._beats = 0  # heartbeats since the offset was last set
         self._least_late_ms = 0  # smallest delay among those heartbeats, by our estimate
 
-    def at(self, now_ms: int):
+    def at(self, now_ms: int) -> int:
         """Return the cluster time at local time `now_ms`, in ms modulo 2**30."""
         return (now_ms + self._offset_ms) & _MASK
 

@@ -51,7 +51,7 @@ WEAR = (
 )
 
 
-def encode(codec_drops: dict, transport_drops: dict, radio: "Sequence[int]"):
+def encode(codec_drops: dict, transport_drops: dict, radio: "Sequence[int]") -> bytes:
     """Encode the frame counters: two {reason: count} dicts, and the counters named in RADIO."""
     numbers = [codec_drops[name] for name in DROP_REASONS]
     numbers += [transport_drops[name] for name in TRANSPORT_DROP_REASONS]
@@ -59,7 +59,7 @@ def encode(codec_drops: dict, transport_drops: dict, radio: "Sequence[int]"):
     return _pack(numbers)
 
 
-def encode_wear(storage: "JournalStorage", uptime_s: int):
+def encode_wear(storage: "JournalStorage", uptime_s: int) -> bytes:
     """Encode the WEAR counters of a `firmware.interfaces.JournalStorage`."""
     return _pack(
         (
@@ -80,7 +80,7 @@ def encode_wear(storage: "JournalStorage", uptime_s: int):
     )
 
 
-def _pack(numbers: "Sequence[int]"):
+def _pack(numbers: "Sequence[int]") -> bytes:
     data = bytearray(4 * len(numbers))
     for i, number in enumerate(numbers):
         pack_into("<I", data, 4 * i, number & 0x3FFFFFFF)

@@ -100,7 +100,7 @@ class Joining:
         replica.route(frame_types.HELLO, FROM_NODES | FROM_CLIENTS, self.on_hello)
         replica.route(frame_types.WELCOME, FROM_NODES, self._on_welcome)
 
-    def start(self, now_ms: int):
+    def start(self, now_ms: int) -> None:
         """Schedule the first HELLO, and bootstrap at once if this node is the only voter."""
         self._hello_at_ms = now_ms
         if self.state == frame_types.LOST:
@@ -116,7 +116,7 @@ class Joining:
 
     # Incoming frames.
 
-    def must_verify(self, message: "Message"):
+    def must_verify(self, message: "Message") -> bool:
         """Return True if this node needs to verify the sender of `message`.
 
         If all nodes of a large cluster verified each other, their HELLOs would overload it. So only
@@ -146,12 +146,12 @@ class Joining:
         if message.type == frame_types.HELLO and message.state == frame_types.LOST:
             self._rivals = min(self._rivals + 1, _RIVALS_MAX)
 
-    def on_leader(self):
+    def on_leader(self) -> None:
         """Send a HELLO soon, because a leader that can admit this node is in range."""
         self._hello_at_ms = min(self._hello_at_ms, self._retry_ms)
         self._replica.schedule(self, self._hello_at_ms)
 
-    def on_hello(self, message: "Message"):
+    def on_hello(self, message: "Message") -> None:
         """Handle a HELLO, in which another node announces its state."""
         if message.src >= codes.FIRST_CLIENT_ID:
             return  # it has only completed a client's handshake
@@ -171,7 +171,7 @@ class Joining:
         elif self.state != frame_types.LOST:
             self._on_bootstrap_hello(message, now_ms)
 
-    def _on_welcome(self, message: "Message"):
+    def _on_welcome(self, message: "Message") -> None:
         """Handle a WELCOME, in which the leader assigns this node a new identity."""
         if message.chip != self.chip:
             return
@@ -191,7 +191,7 @@ class Joining:
         self._peers.schedule_hello(now_ms)
         self._replica.schedule(self)
 
-    def on_duplicate_id(self, message: "Message"):
+    def on_duplicate_id(self, message: "Message") -> None:
         """Handle a HELLO with our own id, which is a replay or comes from a duplicate id.
 
         Only a leader can decide which node keeps the id. Until there is one, neither may vote.
@@ -199,7 +199,7 @@ class Joining:
         if message.chip != self.chip and self.state == frame_types.NEW:
             self.state = frame_types.LOST
 
-    def tick(self, now_ms: int):
+    def tick(self, now_ms: int) -> int:
         """Run the timers, send a HELLO if one is due, and return the next deadline (ms)."""
         raft = self.raft
         if raft.role == codes.LEADER:
@@ -241,7 +241,7 @@ class Joining:
 
     # Bootstrapping.
 
-    def _on_bootstrap_hello(self, message: "Message", now_ms: int):
+    def _on_bootstrap_hello(self, message: "Message", now_ms: int) -> None:
         """Count the other new nodes while this node is bootstrapping."""
         if message.state == frame_types.JOINED:
             # The cluster already exists, and may rely on votes that we have forgotten.
@@ -255,7 +255,7 @@ class Joining:
             self._initial_states[message.src] = message.state
         self._check_bootstrap(now_ms)
 
-    def _check_bootstrap(self, now_ms: int):
+    def _check_bootstrap(self, now_ms: int) -> None:
         raft = self.raft
         initial = raft.configuration
         if self.state == frame_types.NEW and len(self._initial_states) + 1 >= initial.majority:
@@ -279,7 +279,7 @@ class Joining:
 
     # The leader's side.
 
-    def _admit(self, message: "Message"):
+    def _admit(self, message: "Message") -> None:
         """As leader, assign the sender a new identity or re-add it as a member, if necessary."""
         raft = self.raft
         member = message.src
@@ -303,7 +303,7 @@ class Joining:
         except (ChangePending, ValueError):
             pass  # it will repeat its HELLO, from which `raftnow status` finds the reason
 
-    def _give_identity(self, message: "Message", incarnation: int, chip: int):
+    def _give_identity(self, message: "Message", incarnation: int, chip: int) -> None:
         """Admit a node under the next incarnation, valid only for that node's current boot."""
         raft = self.raft
         member = message.src
@@ -324,7 +324,7 @@ class Joining:
         change(raft, member, incarnation, codes.LEARNER, message.chip)
         self._admitted[member] = (incarnation, message.epoch, raft.term)
 
-    def _welcome(self, message: "Message", incarnation: int):
+    def _welcome(self, message: "Message", incarnation: int) -> None:
         raft = self.raft
         if raft.commit_index < raft.configuration_index:
             return
@@ -332,7 +332,7 @@ class Joining:
         answer.dst_incarnation = incarnation
         answer.chip = message.chip
 
-    def _send_hello(self, now_ms: int):
+    def _send_hello(self, now_ms: int) -> None:
         raft = self.raft
         message = raft.outbox.add(frame_types.HELLO, codes.EVERYONE, raft.term)
         message.state = self.state

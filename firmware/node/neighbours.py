@@ -23,7 +23,7 @@ _SMOOTH = const(8)  # the RSSI is averaged over about this many frames
 class Neighbours:
     """Per-sender link statistics. Missed frames are detected as gaps in a sender's `count`."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self._senders = {}  # id: [epoch, count, RSSI * _SMOOTH, received, missed]
         self.is_listening = False  # while False, the transport skips frames addressed to others
 
@@ -31,7 +31,7 @@ class Neighbours:
         """Make the transport call `note` for every frame from now on."""
         self.is_listening = True
 
-    def note(self, message: "Message", rssi: int, is_copy: bool = False):
+    def note(self, message: "Message", rssi: int, is_copy: bool = False) -> None:
         """Record an authentic frame that was received at `rssi` dBm, or as a relay node's copy."""
         if message.type == DISCOVER or message.type == ANNOUNCE:
             return  # these have a separate `count` (raft.wire.Codec)
@@ -53,7 +53,7 @@ class Neighbours:
             stats[3] >>= 1
             stats[4] >>= 1
 
-    def count(self, src: int):
+    def count(self, src: int) -> int:
         """Return a counter that changes with each frame received from node `src`."""
         stats = self._senders.get(src)
         return 0 if stats is None else stats[3] + stats[4]

@@ -39,7 +39,7 @@ from raftnow.raft.wire import SRC_AT, number_of, sender_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from raftnow.firmware.frame_types import Codec
     from raftnow.raft.interfaces import Buffer
@@ -70,16 +70,16 @@ _SEQ = const(0)
 _ASKS = const(1)
 
 
-def echo(message: "Message", asks: bool = False):
+def echo(message: "Message", asks: bool = False) -> bytes:
     """Encode an echo of the received `message`. With `asks`, its sender must respond."""
     return _pack(message.src, message.epoch, asks, message.seq)
 
 
-def _pack(src: int, epoch: int, asks: int, seq: int):
+def _pack(src: int, epoch: int, asks: int, seq: int) -> bytes:
     return pack(_ECHO, src, epoch & 0xFFFF, epoch >> 16, asks, seq)
 
 
-def _unpack(data: bytes):
+def _unpack(data: bytes) -> "Iterator[tuple[int, int, int, int]]":
     """Yield (id, epoch, asks, seq) for each echo in the payload of a HELLO."""
     for at in range(0, len(data) - _ECHO_SIZE + 1, _ECHO_SIZE):
         src, low, high, asks, seq = unpack_from(_ECHO, data, at)
@@ -100,7 +100,7 @@ def name_in(hello: "Message") -> str:
     return ""
 
 
-def find_echo(hello: "Message", codec: "Codec"):
+def find_echo(hello: "Message", codec: "Codec") -> tuple[int, int] | None:
     """Find the echo in `hello` that is addressed to the id and current epoch of `codec`.
 
     Returns:
@@ -137,7 +137,7 @@ class Peers:
         due_ms: When the next HELLO must be sent, or None if none is pending.
     """
 
-    def __init__(self, codec: "Codec", late_ms: int, random_below: "Callable[[int], int]"):
+    def __init__(self, codec: "Codec", late_ms: int, random_below: "Callable[[int], int]") -> None:
         self.codec = codec
         self._late_ms = late_ms
         self._random_below = random_below
@@ -155,7 +155,7 @@ class Peers:
         self._refilled_ms = 0  # when the rate limit allows a full burst again
         self._witnesses_until_ms = 0  # until then, indirect echoes are accepted
 
-    def drop_reason(self, message: "Message", now_ms: int, asks: bool = True):
+    def drop_reason(self, message: "Message", now_ms: int, asks: bool = True) -> str | None:
         """Check that the authentic frame `message` is fresh, and process its echoes.
 
         Args:
@@ -216,7 +216,7 @@ class Peers:
                 return self._verified[sender]
         return None
 
-    def _late(self, message: "Message"):
+    def _late(self, message: "Message") -> int:
         is_far = message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID
         return _CLIENT_LATE_MS if is_far else self._late_ms
 
@@ -304,16 +304,16 @@ class Peers:
 
     # Our next HELLO.
 
-    def answer(self, message: "Message", now_ms: int):
+    def answer(self, message: "Message", now_ms: int) -> None:
         """Echo the fresh frame `message` in our next HELLO, so that its sender can verify us."""
         self._echo(message, now_ms, False, True)
 
-    def ask(self, member: int, now_ms: int):
+    def ask(self, member: int, now_ms: int) -> None:
         """Ask the node with id `member` for a HELLO."""
         self._add_echo(member, 0, 0, True, False)
         self._schedule(max(now_ms, self._ask_ms), False)
 
-    def schedule_hello(self, now_ms: int):
+    def schedule_hello(self, now_ms: int) -> None:
         """Send a HELLO soon, even if there is nothing to echo."""
         self._is_hello_forced = True
         self._schedule(now_ms, True)
@@ -355,7 +355,7 @@ class Peers:
         if self.due_ms is None or at_ms + spread_ms < self.due_ms:
             self.due_ms = at_ms + (self._random_below(spread_ms) if spread_ms else 0)
 
-    def fill(self, hello: "Message", now_ms: int):
+    def fill(self, hello: "Message", now_ms: int) -> list[tuple[int, int]]:
         """Move the queued echoes into `hello`, which is about to be sent.
 
         Returns:

@@ -27,7 +27,7 @@ class Probe:
     arguments are the node's parts of the same names.
     """
 
-    def __init__(self, codec: "Codec", radio: "NodeRadio", chip: int):
+    def __init__(self, codec: "Codec", radio: "NodeRadio", chip: int) -> None:
         self._codec = Codec(0, codec.secrets, codec.src, 0, codec.epoch)
         self._radio = radio
         self._out = memoryview(bytearray(FRAME_MAX))
@@ -36,7 +36,7 @@ class Probe:
         self._has_held_back = False
         self._message = codes.Message()
 
-    def on_frame(self, cluster: int, length: int, raft: "Raft", now_ms: int):
+    def on_frame(self, cluster: int, length: int, raft: "Raft", now_ms: int) -> int:
         """Examine the radio's frame, whose header carries the later generation's hash `cluster`.
 
         Returns:
@@ -63,7 +63,7 @@ class Probe:
                 raft.withhold_votes(now_ms + _HOLD_MS)
         return ASKED
 
-    def _ask(self, now_ms: int):
+    def _ask(self, now_ms: int) -> None:
         """Send a HELLO to that generation, as a node without an identity."""
         codec, hello = self._codec, self._message
         if codec.clock(now_ms) >= EPOCH_MS:

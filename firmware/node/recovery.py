@@ -45,7 +45,7 @@ class LaterGenerations:
         radio: "NodeRadio",
         journal: "Journal",
         on_asked: "Callable[[int], object]",
-    ):
+    ) -> None:
         self._raft = raft
         self._codec = codec
         self._radio = radio
@@ -56,7 +56,7 @@ class LaterGenerations:
         self._hashes = [cluster_hash(network_name(name, first + i)) for i in range(1, _KNOWN)]
         self._probe = None  # created on first contact with a later generation, to save memory
 
-    def on_frame(self, length: int, now_ms: int):
+    def on_frame(self, length: int, now_ms: int) -> None:
         """Examine a frame that carries another cluster's hash.
 
         Raises:

@@ -123,7 +123,7 @@ def _draw_epoch(hardware: "Hardware") -> int:
     return int.from_bytes(hardware.random_bytes(3), "little") >> 1
 
 
-def become_only_member(raft: "Raft", journal: "Journal", chip: int):
+def become_only_member(raft: "Raft", journal: "Journal", chip: int) -> None:
     """Make `raft`, restored from `journal`, the only member of a new generation, durably.
 
     The entire log is kept, committed or not, because the lost majority may have acknowledged any of

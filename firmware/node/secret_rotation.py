@@ -27,7 +27,7 @@ class RotatingSecretRing(SecretRing):
         numbers: The firmware.interfaces.Integers in which the switch is persisted.
     """
 
-    def __init__(self, config: "Config", numbers: "Integers"):
+    def __init__(self, config: "Config", numbers: "Integers") -> None:
         super().__init__(config.secret, config.secret_number)
         self._next = (config.secret_number + 1) % _SECRET_NUMBERS
         self._numbers = numbers
@@ -37,14 +37,14 @@ class RotatingSecretRing(SecretRing):
         if numbers.get(_MARK) == self._mark:
             self._change()
 
-    def open(self, frame: "Buffer", end: int, secret_number: int):
+    def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
         clear = super().open(frame, end, secret_number)
         if clear is not None and secret_number != self.secret_number:
             self._numbers.set(_MARK, self._mark)
             self._change()
         return clear
 
-    def _change(self):
+    def _change(self) -> None:
         """Delete the old secret, and send with the next one."""
         secret = self._secrets[self._next]
         self._secrets.clear()

@@ -25,11 +25,12 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from raftnow.firmware.interfaces import Files, Integers
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.node.status import Status
+    from raftnow.firmware.services.deploy import Deployment
     from raftnow.raft.message import Message
 
 # Header of an app status. Four app numbers: this node's, the cluster's, the previous one, and the
@@ -64,7 +65,9 @@ class AppManager:
     due_ms = 0
     wakes_on = METADATA
 
-    def __init__(self, replica: "Replica", status: "Status", files: "Files", numbers: "Integers"):
+    def __init__(
+        self, replica: "Replica", status: "Status", files: "Files", numbers: "Integers"
+    ) -> None:
         self._replica = replica
         self._status = status
         self.files = files
@@ -115,7 +118,7 @@ class AppManager:
     def write_files(self, steps: "Iterable[object]") -> None:
         """Run the `steps` of a file operation between heartbeats. An OSError ends them."""
 
-        def job():
+        def job() -> "Iterator[object]":
             try:
                 yield from steps
             except OSError as error:
@@ -130,7 +133,7 @@ class AppManager:
             self._file_error = text.encode()
             print("raftnow:", text)
 
-    def tick(self, now_ms: int):
+    def tick(self, now_ms: int) -> int:
         """Switch apps, download and report as needed. Return the next deadline (ms)."""
         raft = self._replica.raft
         metadata = self._replica.metadata()
@@ -155,16 +158,16 @@ class AppManager:
         self._deployment = None
         return due_ms
 
-    def on_app_chunk(self, message: "Message"):
+    def on_app_chunk(self, message: "Message") -> None:
         """Handle an APP_CHUNK. Only a client's chunk can begin a download."""
         if self._deployment is not None or message.src >= codes.FIRST_CLIENT_ID:
             self.deployment().on_app_chunk(message)
             self._replica.schedule(self)
 
-    def _on_chunk_request(self, message: "Message"):
+    def _on_chunk_request(self, message: "Message") -> None:
         self.deployment().on_chunk_request(message)
 
-    def deployment(self):
+    def deployment(self) -> "Deployment":
         """Return this node's firmware.services.deploy.Deployment, creating it if necessary."""
         if self._deployment is None:
             from raftnow.firmware.services.deploy import Deployment
@@ -179,7 +182,7 @@ class AppManager:
     def _on_push(self) -> None:
         self.rollback_error = b""
 
-    def _change(self, app: int, before: int, now_ms: int):
+    def _change(self, app: int, before: int, now_ms: int) -> None:
         self._numbers.set(nvs.APP, app)
         # `app` equals `before` only after the leader has rolled back a newer app.
         self.rollback_error = self._error if app == before else b""
@@ -199,13 +202,13 @@ class AppManager:
 
     # Reports from the app runner.
 
-    def started(self, module: str):
+    def started(self, module: str) -> None:
         """Record that `module` is running without errors. An empty name means no app."""
         self._module = module
         if self._error:
             self.failed("")
 
-    def failed(self, text: str):
+    def failed(self, text: str) -> None:
         """Record the app's error `text`, truncated to fit in a frame. An empty text clears it.
 
         The error is broadcast now, and included in the answer to later polls.
@@ -213,7 +216,7 @@ class AppManager:
         self._error = text.replace("\n", " ").encode()[:STATUS_DATA_MAX]
         self._status.announce(admin.APP_STATUS, self.status())
 
-    def status(self):
+    def status(self) -> bytes:
         """Return the answer to a POLL for APP_STATUS.
 
         It consists of HEAD, the bitmap of missing chunks, the name of the running module, a
@@ -239,13 +242,13 @@ class AppManager:
             text += b"\n" + self.rollback_error
         return (head + text)[:STATUS_DATA_MAX]
 
-    def mark_stable(self):
+    def mark_stable(self) -> None:
         """Record that the app has run for a minute without failing, so its push is not to blame."""
         self.started(self._module)
         self._report_ms = None
         self._numbers.set(nvs.GOOD_APP, self.running_app)
 
-    def give_up(self):
+    def give_up(self) -> None:
         """Report that the app does not work here. If most nodes do so in its trial, all go back."""
         if self.running_app and self._numbers.get(nvs.GOOD_APP) != self.running_app:
             self._report_ms = 0

@@ -76,7 +76,7 @@ class Channels:
         codec: "Codec",
         radio: "NodeRadio",
         keep: "Callable[[int], object]",
-    ):
+    ) -> None:
         raft, now_ms = replica.raft, replica.now_ms()
         self._replica = replica
         self._raft = raft
@@ -112,7 +112,7 @@ class Channels:
         replica.route(frame_types.ANNOUNCE, FROM_NODES, self.on_frame)
         replica.on_admin(admin.ADMIN_MOVE, self._on_move_request)
 
-    def tick(self, now_ms: int):
+    def tick(self, now_ms: int) -> int:
         """Run the timers and return the next deadline (ms)."""
         raft = self._raft
         if self._has_leader or raft.leader != codes.NOBODY:
@@ -140,7 +140,7 @@ class Channels:
             due_ms = min(due_ms, self._answer_ms)
         return min(due_ms, self._report_ms) if self._requested_channel else due_ms
 
-    def _learn(self, raft: "RaftView", now_ms: int):
+    def _learn(self, raft: "RaftView", now_ms: int) -> None:
         """Read the channel from the metadata, unless this node's copy may still be outdated."""
         if not raft.is_current():
             return
@@ -152,7 +152,7 @@ class Channels:
             self._next = channel
             self._move_ms = now_ms + _MOVE_MS
 
-    def _change_home(self, channel: int, now_ms: int):
+    def _change_home(self, channel: int, now_ms: int) -> None:
         self.home = channel
         self._next = self._requested_channel = self._visits = 0
         self._moved_ms = self._leader_seen_ms = now_ms
@@ -162,7 +162,7 @@ class Channels:
 
     # Scanning.
 
-    def _next_visit(self, raft: "RaftView", now_ms: int):
+    def _next_visit(self, raft: "RaftView", now_ms: int) -> None:
         """Visit the next channel, return to the home channel, or schedule the next scan."""
         settings = raft.settings
         if self._visits:
@@ -197,7 +197,7 @@ class Channels:
             self._visits = 1
             self._visit_ms = now_ms
 
-    def _go_home(self, leader: int):
+    def _go_home(self, leader: int) -> None:
         is_held = not self._radio.tune(self.home) and leader == codes.NOBODY
         if is_held and not self.is_held:
             channel = self._radio.channel
@@ -207,7 +207,7 @@ class Channels:
         self.is_held = is_held
         self._replica.reads.resend()  # a lock's renewal cannot wait for its timeout
 
-    def _can_leave(self, raft: "RaftView", now_ms: int):
+    def _can_leave(self, raft: "RaftView", now_ms: int) -> bool:
         """Return True if this node can miss one heartbeat, and no ack or result is pending.
 
         Under load, everything that it missed would have to be retransmitted.
@@ -216,17 +216,17 @@ class Channels:
             return False
         return raft.election_at_ms - now_ms >= _VISIT_MS + 2 * raft.settings.heartbeat_ms
 
-    def _pause(self, now_ms: int):
+    def _pause(self, now_ms: int) -> int:
         """Return the delay in ms until a follower's next visit."""
         since_ms = FORGOTTEN_MS if self.collector_ms is None else now_ms - self.collector_ms
         often = _MISSED_MS <= since_ms < FORGOTTEN_MS
         pause_ms = _SCAN_OFTEN_MS if often else _SCAN_MS
         return pause_ms + self._raft.random_below(pause_ms // 4)
 
-    def _discover(self, now_ms: int):
+    def _discover(self, now_ms: int) -> None:
         self._peers.fill(self._send(frame_types.DISCOVER, b""), now_ms)
 
-    def _send(self, kind: int, data: bytes):
+    def _send(self, kind: int, data: bytes) -> "Message":
         message = self._replica.send(kind, codes.EVERYONE)
         message.channel = self._next or self.home
         message.index = self._index
@@ -235,7 +235,7 @@ class Channels:
 
     # Incoming frames.
 
-    def on_frame(self, message: "Message"):
+    def on_frame(self, message: "Message") -> None:
         """Handle a DISCOVER or an ANNOUNCE, which is authentic but may be a replay."""
         now_ms = self._replica.now_ms()
         self._replica.schedule(self)
@@ -256,7 +256,7 @@ class Channels:
             if peers.due_ms is not None and now_ms >= peers.due_ms and not self._visits:
                 self._discover(now_ms)  # verifies the sender
 
-    def postpone_scan(self, now_ms: int):
+    def postpone_scan(self, now_ms: int) -> None:
         """Postpone scanning, because other nodes of the cluster respond on this channel.
 
         A node without an identity has no leader, but would miss those responses if it scanned.
@@ -264,13 +264,13 @@ class Channels:
         if not self._visits:
             self._leader_seen_ms = now_ms
 
-    def extend_visit(self, now_ms: int):
+    def extend_visit(self, now_ms: int) -> None:
         """Extend this visit once, to await a later generation (firmware.node.recovery)."""
         if self._visits and self._extended != self._scan_position:
             self._extended = self._scan_position
             self._visit_ms = now_ms + _VISIT_LONG_MS
 
-    def _on_discover(self, message: "Message", now_ms: int):
+    def _on_discover(self, message: "Message", now_ms: int) -> None:
         if self._visits or self._asked is not None:
             return
         if now_ms < self._answer_ms + _ANSWER_GAP_MS:
@@ -281,7 +281,7 @@ class Channels:
         if raft.role != codes.LEADER:
             self._answer_ms += _ANSWER_MS // 4 + raft.random_below(_ANSWER_MS)
 
-    def _on_announce(self, message: "Message", channel: int, now_ms: int):
+    def _on_announce(self, message: "Message", channel: int, now_ms: int) -> None:
         if message.src == codes.NOBODY:  # a collector
             if channel == self.home:
                 self.collector_ms = now_ms
@@ -298,14 +298,14 @@ class Channels:
             if channel != self.home:
                 self._change_home(channel, now_ms)
 
-    def request_move(self, channel: int, now_ms: int):
+    def request_move(self, channel: int, now_ms: int) -> None:
         """Ask the leader to move the cluster to `channel`, that of a collector or a router."""
         self._requested_channel = channel
         self._report_until_ms = now_ms + _REPORT_MS
         self._report_ms = now_ms
         self._replica.schedule(self)
 
-    def _report(self, raft: "RaftView", now_ms: int):
+    def _report(self, raft: "RaftView", now_ms: int) -> None:
         """Repeat the request to the leader until the cluster moves or the request expires."""
         self._report_ms = now_ms + _REPORT_EVERY_MS
         if now_ms >= self._report_until_ms or self._requested_channel in (self.home, self._next):
@@ -313,7 +313,7 @@ class Channels:
         elif not self._visits:
             self._replica.tell(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
 
-    def _on_move_request(self, sender: int, channel: int):
+    def _on_move_request(self, sender: int, channel: int) -> None:
         """As leader, move the cluster to `channel`. The requests of nodes have a rate limit.
 
         Raises:
@@ -326,7 +326,7 @@ class Channels:
             raise Busy()
         self.propose_move(channel)
 
-    def propose_move(self, channel: int):
+    def propose_move(self, channel: int) -> None:
         """As leader, propose to move the cluster to `channel`.
 
         Raises:

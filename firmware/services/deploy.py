@@ -29,7 +29,7 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Generator, Iterable, Iterator
 
     from raftnow.firmware.interfaces import Files
     from raftnow.firmware.node.replica import Replica
@@ -69,7 +69,7 @@ class Deployment:
         write_files: "Callable[[Iterable[object]], object]",
         running: "Callable[[], int]",
         on_push: "Callable[[], object]",
-    ):
+    ) -> None:
         self._replica = replica
         self._raft = replica.raft
         self._running = running
@@ -93,11 +93,11 @@ class Deployment:
         self._prefetch_end_ms = 0  # 0 if there is no prefetch
         write_files(self._find_apps())
 
-    def _find_apps(self):
+    def _find_apps(self) -> "Iterator[None]":
         self._complete = app_files.numbers(self._files)
         yield from ()
 
-    def holds(self, number: int):
+    def holds(self, number: int) -> bool:
         """Return True if this node has all of app `number`, or if `number` is 0."""
         return not number or number in self._complete
 
@@ -107,7 +107,7 @@ class Deployment:
         is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
         return self._wanted in (0, self._running()) and not (is_used or self._free_kb)
 
-    def tick(self, missing: int, now_ms: int):
+    def tick(self, missing: int, now_ms: int) -> int:
         """Continue a download, and return the next deadline (ms).
 
         `missing` is the number of the cluster's app if this node lacks it, otherwise 0.
@@ -130,7 +130,7 @@ class Deployment:
         self._prefetch_end_ms = self._free_kb = 0
         return False
 
-    def on_app_chunk(self, message: "Message"):
+    def on_app_chunk(self, message: "Message") -> None:
         """Handle an APP_CHUNK."""
         number, now_ms = message.digest, self._raft.now_ms
         if number != self._wanted:
@@ -155,7 +155,7 @@ class Deployment:
             self._is_saving = True
             self._write_files(self._save(message.total))
 
-    def _save(self, total: int):
+    def _save(self, total: int) -> "Iterator[None]":
         """Write the waiting chunks of the wanted app, which has `total` bytes. This is a job."""
         try:
             if self.holds(self._wanted):  # which was not known yet when its chunk arrived
@@ -175,7 +175,7 @@ class Deployment:
             self._waiting.clear()
             self._is_saving = False
 
-    def _begin(self, total: int):
+    def _begin(self, total: int) -> "Generator[None, None, Download]":
         """Make space for the wanted app, and return its Download."""
         yield from self.remove_old()
         free_kb = self._files.free_kb()
@@ -188,7 +188,7 @@ class Deployment:
         yield
         return self._download
 
-    def _verify(self, download: Download):
+    def _verify(self, download: Download) -> "Iterator[None]":
         for count, is_valid in enumerate(download.check(), 1):
             if is_valid:
                 self._complete.append(self._wanted)
@@ -201,7 +201,7 @@ class Deployment:
                 yield
         self._download = None
 
-    def _want(self, number: int):
+    def _want(self, number: int) -> None:
         if self._download is not None:
             self._write_files(_discard(self._download))
             self._download = None
@@ -210,7 +210,7 @@ class Deployment:
             self._complete.append(number)
         self._wanted = number
 
-    def remove_old(self):
+    def remove_old(self) -> "Iterator[None]":
         """Delete apps that are no longer needed, one in each step of this generator.
 
         Keep the running app, those that the cluster may run or roll back to, and the most recently
@@ -228,7 +228,7 @@ class Deployment:
             app_files.remove(self._files, old[0])
             yield
 
-    def _ask(self, number: int, now_ms: int):
+    def _ask(self, number: int, now_ms: int) -> None:
         """Request the next missing chunk, from the same peer for as long as it answers."""
         raft = self._raft
         if number != self._wanted and not self._is_saving:
@@ -259,7 +259,7 @@ class Deployment:
             offset = self._download.wanted(offset + app_files.APP_CHUNK_MAX)
         return offset if len(self._waiting) < _WAITING_MAX else -1
 
-    def on_chunk_request(self, message: "Message"):
+    def on_chunk_request(self, message: "Message") -> None:
         """Answer a CHUNK_REQUEST, unless one was just answered: all nodes receive each chunk."""
         number, now_ms = message.digest, self._replica.now_ms()
         self._asked_ms = now_ms
@@ -278,7 +278,7 @@ class Deployment:
         chunk.data = data
         app.close()
 
-    def progress(self):
+    def progress(self) -> tuple[int, bytes, int]:
         """Return the progress of the current download.
 
         Returns:
@@ -293,6 +293,6 @@ class Deployment:
         return self._wanted, missing, self._free_kb
 
 
-def _discard(download: Download):
+def _discard(download: Download) -> "Iterator[None]":
     download.close()
     yield from ()

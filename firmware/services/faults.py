@@ -37,7 +37,7 @@ _HEAD = const(4)
 _ANSWER_MS = const(30)  # time for the radio to send the reply
 
 
-def body(amount: int, lasts_s: int, members: "Iterable[int]" = ()):
+def body(amount: int, lasts_s: int, members: "Iterable[int]" = ()) -> bytes:
     """Encode the payload of a FAULT. Raises ValueError if a number is out of range."""
     if not 0 <= amount <= 0xFFFF or not 0 < lasts_s <= LASTS_MAX_S:
         raise ValueError("a fault must last 1 to %d seconds, with amount 0..65535" % LASTS_MAX_S)
@@ -68,7 +68,7 @@ class FaultyRadio:
         self._next = None  # a pause or restart, deferred until the reply has been sent
         self._answered = False  # the reply has been sent
 
-    def inject(self, message: "Message"):
+    def inject(self, message: "Message") -> int:
         """Start the fault that the FAULT `message` requests, and return the result code."""
         if len(message.data) < _HEAD:
             return admin.BAD_ADMIN_REQUEST
@@ -97,7 +97,7 @@ class FaultyRadio:
             return admin.BAD_ADMIN_REQUEST
         return codes.ACCEPTED
 
-    def _reboot(self):
+    def _reboot(self) -> None:
         self._sleep_ms(_ANSWER_MS)
         self._restart("requested by a client")
 
@@ -111,7 +111,7 @@ class FaultyRadio:
     def channel(self) -> int:
         return self._radio.channel
 
-    def receive(self):
+    def receive(self) -> int:
         """Receive like `Radio.receive`, but skip the frames that a fault drops."""
         if self._answered:
             self._answered = False
@@ -123,7 +123,7 @@ class FaultyRadio:
             if length < HEADER_SIZE or not self._deaf or self._is_received():
                 return length
 
-    def _is_received(self):
+    def _is_received(self) -> bool:
         kind, src = self.frame[TYPE_AT], self.frame[SRC_AT]
         if src >= codes.FIRST_CLIENT_ID and kind in (frame_types.FAULT, frame_types.HELLO):
             return True
@@ -132,7 +132,7 @@ class FaultyRadio:
                 return False
         return True
 
-    def send(self, frame: "memoryview | bytearray"):
+    def send(self, frame: "memoryview | bytearray") -> object:
         """Send like `Radio.send`. A dropped frame is reported as sent."""
         kind, dst = frame[TYPE_AT], frame[DST_AT]
         if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (
@@ -147,7 +147,7 @@ class FaultyRadio:
     def sleep_us(self, us: int) -> None:
         self._radio.sleep_us(us)
 
-    def _is_lost(self, fault: tuple[int, int] | None):
+    def _is_lost(self, fault: tuple[int, int] | None) -> bool:
         """Decide whether `fault`, which is (percent, until ms) or None, drops this frame."""
         if fault is None or not fault[0] or self._clock_ms() >= fault[1]:
             return False

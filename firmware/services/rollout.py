@@ -24,7 +24,7 @@ from raftnow.raft.message import COMMITTED, LEADER, NO_LEADER, NOBODY, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Generator, Iterator
 
     from raftnow.firmware.interfaces import Integers
     from raftnow.firmware.node.replica import Replica
@@ -82,7 +82,7 @@ class Rollout:
                     return metadata[SETTINGS]
             yield _STEP_MS
 
-    def _finish_trial(self):
+    def _finish_trial(self) -> "Iterator[int]":
         numbers = self._numbers
         end_ms = self._replica.started_ms + TRIAL_MS
         has_contact = yield from self._catch_up(end_ms)
@@ -95,7 +95,7 @@ class Rollout:
             numbers.set(nvs.TRIAL, -self._number)
             yield from self._reboot("the new settings have left it without radio contact")
 
-    def _await_witness(self, end_ms: int):
+    def _await_witness(self, end_ms: int) -> "Generator[int, None, bool]":
         """Return True once a learner acks or a client polls, or False at `end_ms`.
 
         The only voter reads without its radio, so that proves nothing. A client's frames are
@@ -120,7 +120,7 @@ class Rollout:
         replica.on_poll(admin.SETTINGS_STATUS, status)
         return is_heard
 
-    def _advance(self, metadata: tuple):
+    def _advance(self, metadata: tuple) -> "Generator[int, None, bool]":
         """Take the next step towards `metadata`. Return True if there is none."""
         raft, now_ms = self._raft, self._replica.now_ms()
         wanted, holder = metadata[SETTINGS], metadata[TURN] & 0xFF
@@ -149,7 +149,7 @@ class Rollout:
         """Return True for the flashed settings, and for those that this node had before."""
         return number in (0, self._numbers.get(nvs.PREVIOUS_SETTINGS))
 
-    def _switch(self, metadata: tuple):
+    def _switch(self, metadata: tuple) -> "Iterator[int]":
         """Restart with the settings of `metadata`, unless the turn or the settings change first."""
         replica, numbers, wanted = self._replica, self._numbers, metadata[SETTINGS]
         if self._raft.role == LEADER and self._raft.configuration.majority > 1:
@@ -175,7 +175,7 @@ class Rollout:
         print("raftnow: the settings cannot be changed, because NVS is full")
         self._failed, self._may_retry = wanted, False
 
-    def _catch_up(self, end_ms: int):
+    def _catch_up(self, end_ms: int) -> "Generator[int, None, bool]":
         """Return True once a linearizable read succeeds, or False at `end_ms`."""
         answers = [NO_LEADER]
         while answers != [COMMITTED]:
@@ -187,7 +187,7 @@ class Rollout:
             yield _STEP_MS
         return True
 
-    def _reboot(self, reason: str):
+    def _reboot(self, reason: str) -> "Iterator[int]":
         self._restart(reason)
         while True:  # a simulated node first finishes its step
             yield _STEP_MS

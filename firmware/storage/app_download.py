@@ -9,6 +9,8 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from raftnow.firmware.interfaces import Files
 
 _NEW = PREFIX + "new"  # an app that is incomplete or not yet verified
@@ -22,7 +24,7 @@ class Download:
         OSError: The flash is full, or the app is too large.
     """
 
-    def __init__(self, files: "Files", number: int, total: int):
+    def __init__(self, files: "Files", number: int, total: int) -> None:
         if count_chunks(total) > APP_CHUNKS_MAX:
             raise OSError(EINVAL)
         self._files = files
@@ -33,11 +35,11 @@ class Download:
         self._uses_reserve = False
         self._file = files.open(_NEW, "wb")
 
-    def wanted(self, start: int = 0):
+    def wanted(self, start: int = 0) -> int:
         """Return the offset of the first missing chunk from `start` on; it is negative if none."""
         return bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX) * APP_CHUNK_MAX
 
-    def missing(self):
+    def missing(self) -> bytes:
         """Return a bitmap in which the bits of missing chunks are set."""
         bits = bytearray((len(self._slots) + 7) // 8)
         for number, slot in enumerate(self._slots):
@@ -45,12 +47,12 @@ class Download:
                 bits[number // 8] |= 1 << number % 8
         return bytes(bits)
 
-    def needs_chunk(self, offset: int):
+    def needs_chunk(self, offset: int) -> bool:
         """Return True if the chunk at `offset` is missing."""
         number = offset // APP_CHUNK_MAX
         return number < len(self._slots) and self._slots[number] == _MISSING
 
-    def take(self, offset: int, data: bytes):
+    def take(self, offset: int, data: bytes) -> bool:
         """Store the chunk at `offset`, unless it is a duplicate or malformed.
 
         Returns:
@@ -72,7 +74,7 @@ class Download:
         self._write(self._total.to_bytes(2, "little"))
         return True
 
-    def check(self):
+    def check(self) -> "Iterator[bool | None]":
         """Verify the complete app, reading one chunk per iteration.
 
         Yields:
@@ -90,7 +92,7 @@ class Download:
                 self.close()
             yield is_valid
 
-    def _write(self, data: bytes | bytearray):
+    def _write(self, data: bytes | bytearray) -> None:
         """Write all of `data`. If the flash is full, use the reserve."""
         end = self._file.tell() + len(data)
         while self._file.tell() < end:
@@ -102,7 +104,7 @@ class Download:
                 self._files.release_reserve()
                 self._uses_reserve = True
 
-    def close(self):
+    def close(self) -> None:
         """Abort the download and delete the partial file."""
         try:
             self._file.close()

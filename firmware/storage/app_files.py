@@ -27,6 +27,8 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from raftnow.firmware.interfaces import Files
 
 APP_CHUNKS_MAX = const(254)
@@ -39,12 +41,12 @@ _IS_FILE = const(0x8000)
 _IS_FOLDER = const(0x4000)
 
 
-def number_of(digest: bytes):
+def number_of(digest: bytes) -> int:
     """Return the number of the app whose SHA-256 is `digest`: 0 < number < 2**29."""
     return int.from_bytes(digest[:4], "little") % ((1 << 29) - 1) + 1
 
 
-def count_chunks(total: int):
+def count_chunks(total: int) -> int:
     """Return the number of chunks in an app of `total` bytes."""
     return (total + APP_CHUNK_MAX - 1) // APP_CHUNK_MAX
 
@@ -61,18 +63,18 @@ def file_data(bundle: bytes) -> bytes:
     return bundle + padding + bytes(range(count)) + len(bundle).to_bytes(2, "little")
 
 
-def numbers(files: "Files"):
+def numbers(files: "Files") -> list[int]:
     """Return the numbers of all apps in flash."""
     names = [name[len(PREFIX) :] for name in files.names() if name.startswith(PREFIX)]
     return [int(name) for name in names if name.isdigit()]
 
 
-def remove(files: "Files", number: int):
+def remove(files: "Files", number: int) -> None:
     """Delete app `number`."""
     files.remove(PREFIX + str(number))
 
 
-def is_intact(files: "Files", number: int):
+def is_intact(files: "Files", number: int) -> bool:
     """Return True if app `number` exists and is intact; delete it if damaged. Takes ~100 ms."""
     if number not in numbers(files):
         return False
@@ -82,7 +84,7 @@ def is_intact(files: "Files", number: int):
     return False
 
 
-def verify(files: "Files", name: str, number: int):
+def verify(files: "Files", name: str, number: int) -> "Iterator[bool | None]":
     """Verify that file `name` holds app `number`, reading one chunk per iteration.
 
     Yields None until the result is known, then True or False.
@@ -102,7 +104,7 @@ def verify(files: "Files", name: str, number: int):
 class AppFile:
     """The app in file `name`. Raises OSError or ValueError if the file is missing or damaged."""
 
-    def __init__(self, files: "Files", name: str):
+    def __init__(self, files: "Files", name: str) -> None:
         self._file = files.open(name, "rb")
         end = self._file.seek(0, 2) - 2
         self._file.seek(max(0, end))
@@ -113,17 +115,17 @@ class AppFile:
         self._file.seek(end - count_chunks(self.total))
         self._slots = self._file.read(count_chunks(self.total))
 
-    def read(self, at: int):
+    def read(self, at: int) -> bytes:
         """Return the bytes from offset `at` to the end of its chunk."""
         start = at % APP_CHUNK_MAX
         self._file.seek(self._slots[at // APP_CHUNK_MAX] * APP_CHUNK_MAX + start)
         return self._file.read(min(APP_CHUNK_MAX - start, self.total - at))
 
-    def close(self):
+    def close(self) -> None:
         self._file.close()
 
 
-def load(files: "Files", number: int):
+def load(files: "Files", number: int) -> AppFile:
     """Open app `number` as an AppFile. Raises OSError or ValueError if that fails."""
     return AppFile(files, PREFIX + str(number) if number else FLASHED)
 
@@ -144,7 +146,7 @@ class AppFileSystem:
         ValueError: The app's header line is damaged.
     """
 
-    def __init__(self, app: "AppFile", frozen: tuple = ()):
+    def __init__(self, app: "AppFile", frozen: tuple = ()) -> None:
         self._app = app
         head = b""
         for at in range(0, app.total, APP_CHUNK_MAX):
@@ -170,17 +172,17 @@ class AppFileSystem:
                 self.heap_bytes += loaded_bytes(end - at)
             at = end
 
-    def mount(self, readonly: bool, mkfs: bool):
+    def mount(self, readonly: bool, mkfs: bool) -> None:
         pass
 
-    def umount(self):
+    def umount(self) -> None:
         self._app.close()
 
-    def ilistdir(self, path: str):
+    def ilistdir(self, path: str) -> "Iterator[tuple]":
         """List nothing: tools that walk all files, as `raftnow flash` does, find the bundle."""
         return iter(())
 
-    def stat(self, path: str):
+    def stat(self, path: str) -> tuple[int, ...]:
         if path in self._spans:
             return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
         path += "/"
@@ -189,19 +191,19 @@ class AppFileSystem:
                 return (_IS_FOLDER, 0, 0, 0, 0, 0, 0, 0, 0, 0)
         raise OSError(errno.ENOENT)
 
-    def open(self, path: str, mode: str):
+    def open(self, path: str, mode: str) -> "_Module":
         return _Module(self._app, *self._spans[path])
 
 
 class _Module(io.IOBase):
     """An open module file, as read by MicroPython's import."""
 
-    def __init__(self, app: "AppFile", at: int, end: int):
+    def __init__(self, app: "AppFile", at: int, end: int) -> None:
         self._app = app
         self._at = at
         self._end = end
 
-    def readinto(self, buffer: bytearray):
+    def readinto(self, buffer: bytearray) -> int:
         """Fill `buffer` completely except at EOF: MicroPython treats a short read as EOF."""
         count = 0
         size = min(len(buffer), self._end - self._at)
@@ -212,5 +214,5 @@ class _Module(io.IOBase):
             self._at += len(data)
         return count
 
-    def ioctl(self, request: int, argument: int):
+    def ioctl(self, request: int, argument: int) -> int:
         return APP_CHUNK_MAX if request == _GET_BUFFER_SIZE else 0

@@ -45,7 +45,7 @@ def head_check(length: int, kind: int) -> int:
     return (length ^ length >> 8 ^ kind ^ 0xA5) & 0xFF
 
 
-def is_marked(byte: int):
+def is_marked(byte: int) -> bool:
     """Return True if most bits of a mark byte are programmed (from 0xFF to 0).
 
     A single bit flip in either direction neither sets nor clears a mark.
@@ -73,7 +73,7 @@ class WearCounters:
         bad: Sectors that cannot be erased or read. They are retried after the next boot.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.writes = 0
         self.written = 0
         self.erases = 0
@@ -86,26 +86,26 @@ class WearCounters:
         self.save_ms = 0
         self.save_ms_max = 0
 
-    def append(self, record: "Buffer", sequence: int):
+    def append(self, record: "Buffer", sequence: int) -> None:
         """Append `record` with number `sequence`. It is durable when `sync` returns."""
         self.writes += 1
         self.written += len(record)
 
-    def note_save(self, ms: int):
+    def note_save(self, ms: int) -> None:
         """Count a synchronous write that took `ms`."""
         self.saves += 1
         self.save_ms += ms
         self.save_ms_max = max(self.save_ms_max, ms)
 
-    def lifetime_erases(self):
+    def lifetime_erases(self) -> int:
         """Return the total erase count of all sectors since they were new, as far as known."""
         return self.erases
 
-    def erases_incurred(self):
+    def erases_incurred(self) -> int:
         """Return the erases that the writes since boot have caused, including pending ones."""
         return self.erases
 
-    def years(self, uptime_s: int):
+    def years(self, uptime_s: int) -> int | None:
         """Estimate the flash lifetime in years from the wear in the last `uptime_s` seconds.
 
         Returns None if it is unknown or over 1000 years.

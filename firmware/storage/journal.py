@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from raftnow.firmware.interfaces import JournalStorage
+    from raftnow.firmware.storage.reader import Recovered
     from raftnow.raft.interfaces import Entry
     from raftnow.raft.log import Log
 
@@ -63,7 +64,7 @@ class Journal:
             send heartbeats during a long write. It must not use the journal.
     """
 
-    def __init__(self, storage: "JournalStorage"):
+    def __init__(self, storage: "JournalStorage") -> None:
         self.storage = storage
         self.generation = 1
         self.bytes_max = self.lease_grant_ms = 0
@@ -78,7 +79,7 @@ class Journal:
         self._end = 0
         self._next = self._term = self._kind = 0
 
-    def recover(self):
+    def recover(self) -> "Recovered":
         """Read the entire journal. Call this once, before any other method.
 
         Returns:
@@ -100,13 +101,13 @@ class Journal:
         self.bytes_max, self.lease_grant_ms = recovery.settings
         return recovered
 
-    def hard_state(self, term: int, vote: int):
+    def hard_state(self, term: int, vote: int) -> None:
         """Write the current term and vote."""
         self._close()
         pack_into("<II", self._buf, HEAD, _counter(term), vote)
         self._append(HARD_STATE, 8)
 
-    def identity(self, member: int, incarnation: int, chip: int):
+    def identity(self, member: int, incarnation: int, chip: int) -> None:
         """Write the identity of the node that owns the journal."""
         self._close()
         self._identity = (member, incarnation, chip)
@@ -116,7 +117,7 @@ class Journal:
             pack_into("<H", self._buf, HEAD, self.generation)
             self._append(GENERATION, 2)
 
-    def epoch(self, epoch: int):
+    def epoch(self, epoch: int) -> None:
         """Write the epoch."""
         self._close()
         self._epoch = epoch
@@ -129,7 +130,7 @@ class Journal:
         pack_into("<I", self._buf, HEAD, index)
         self._append(APPLIED, 4)
 
-    def entry(self, index: int, entry: "Entry", applied_index: int = 0):
+    def entry(self, index: int, entry: "Entry", applied_index: int = 0) -> None:
         """Write `entry`, a (term, kind, data), at `index`, replacing all entries from there on.
 
         Consecutive entries share a record if they fit. The record also carries `applied_index`,
@@ -152,14 +153,14 @@ class Journal:
         self._end += size
         self._next = index + 1
 
-    def _close(self):
+    def _close(self) -> None:
         """Append the open record of entries, if there is one."""
         end = self._end
         if end:
             self._end = 0
             self._append(ENTRIES, end - HEAD)
 
-    def reset(self, member: int, incarnation: int, chip: int):
+    def reset(self, member: int, incarnation: int, chip: int) -> None:
         """Durably replace the journal with an empty one that has a new identity."""
         self.storage.discard()
         self._begin()
@@ -167,7 +168,7 @@ class Journal:
         self.epoch(1)
         self.storage.finish()
 
-    def snapshot(self, snapshot: "Snapshot"):
+    def snapshot(self, snapshot: "Snapshot") -> None:
         """Write `snapshot`, which replaces the entries up to its index.
 
         Later entries are retained only if the log has a matching entry at that index (§7).
@@ -175,13 +176,13 @@ class Journal:
         for offset in range(0, snapshot.size or 1, CHUNK):
             self._chunk(snapshot, offset)
 
-    def needs_compaction(self):
+    def needs_compaction(self) -> bool:
         """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""
         return self._identity is not None and self.storage.needs_compaction()
 
     def rewrite(
         self, term: int, vote: int, snapshot: "Snapshot", log: "Log", applied_index: int = 0
-    ):
+    ) -> None:
         """Compact the journal atomically and durably. A power cut leaves the old or the new one.
 
         Args:
@@ -204,11 +205,11 @@ class Journal:
         self._close()
         self.storage.finish()
 
-    def _begin(self):
+    def _begin(self) -> None:
         self.storage.begin()
         self._sequence = self._end = 0
 
-    def _chunk(self, snapshot: "Snapshot", offset: int):
+    def _chunk(self, snapshot: "Snapshot", offset: int) -> None:
         self._close()
         pack_into(
             "<IIHH",
@@ -221,7 +222,7 @@ class Journal:
         )
         self._append(SNAPSHOT, 12 + snapshot.read_into(offset, self._view[HEAD + 12 : -FOOT]))
 
-    def _append(self, kind: int, length: int):
+    def _append(self, kind: int, length: int) -> None:
         if self.keep_alive is not None:
             self.keep_alive()
         buf = self._buf
@@ -231,13 +232,13 @@ class Journal:
         pack_into("<I", buf, end, crc32(self._view[1:end]))
         self.storage.append(self._view[: end + FOOT], self._sequence)
 
-    def sync(self):
+    def sync(self) -> None:
         """Block until everything written so far is durable."""
         self._close()
         self.storage.sync()
 
 
-def _counter(value: int):
+def _counter(value: int) -> int:
     if not 0 <= value < COUNTER_LIMIT:
         raise ValueError("%d does not fit into the journal: numbers end at 2**30" % value)
     return value

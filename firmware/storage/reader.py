@@ -51,7 +51,7 @@ class Recovered:
         applied_index: The entries up to this index were applied, so they are committed.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.identity: tuple | None = None
         self.term = 0
         self.vote = NOBODY
@@ -60,7 +60,7 @@ class Recovered:
         self.entries = []
         self.applied_index = 0
 
-    def holds_a_log(self):
+    def holds_a_log(self) -> bool:
         return self.snapshot is not None or len(self.entries) > 0
 
 
@@ -73,7 +73,7 @@ class Recovery:
         sequence: The sequence number of the last record read.
     """
 
-    def __init__(self, storage: "JournalStorage"):
+    def __init__(self, storage: "JournalStorage") -> None:
         self.storage = storage
         self.generation = 1
         self.settings = 0, 0
@@ -83,7 +83,7 @@ class Recovery:
         self._partial_index = 0
         self._partial_size = 0  # how much of it was read
 
-    def run(self):
+    def run(self) -> Recovered:
         """Replay all records and return a Recovered. Raises JournalDamaged."""
         recovered = Recovered()
         storage = self.storage
@@ -99,7 +99,7 @@ class Recovery:
             storage.cut(torn_at)
         return recovered
 
-    def _read_part(self, recovered: "Recovered"):
+    def _read_part(self, recovered: "Recovered") -> int | None:
         """Replay the current part. Return the offset of a torn record, or None."""
         at = 0
         while True:
@@ -111,7 +111,7 @@ class Recovery:
                 return at
             at += size
 
-    def _read_record(self, head: "Buffer", recovered: "Recovered", at: int):
+    def _read_record(self, head: "Buffer", recovered: "Recovered", at: int) -> int:
         """Replay the record at offset `at` with header `head`. Return its size, or 0 if torn."""
         storage = self.storage
         is_short = len(head) < HEAD
@@ -133,7 +133,7 @@ class Recovery:
             storage.mark(at)
         return HEAD + length + FOOT
 
-    def _restore(self, kind: int, payload: "Buffer", recovered: "Recovered", at: int):  # noqa: C901
+    def _restore(self, kind: int, payload: "Buffer", recovered: "Recovered", at: int) -> None:  # noqa: C901
         if kind not in SIZES:
             raise JournalDamaged("unknown record type %d at %s" % (kind, self.storage.location(at)))
         least, most = SIZES[kind]
@@ -199,7 +199,7 @@ class Recovery:
         if recovered.applied_index > base_index + len(recovered.entries):
             raise JournalDamaged("an applied entry is missing at %s" % self.storage.location(at))
 
-    def _numbers(self, layout: str, payload: "Buffer", at: int):
+    def _numbers(self, layout: str, payload: "Buffer", at: int) -> tuple[int, ...]:
         """Unpack and range-check the leading integers of the record at offset `at`."""
         numbers = unpack_from(layout, payload)
         if max(numbers) >= COUNTER_LIMIT:
@@ -209,7 +209,7 @@ class Recovery:
         return numbers
 
 
-def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot"):
+def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
     """Keep later entries only if the log has the snapshot's last entry (Figure 13, steps 6, 7)."""
     position = snapshot.index - (0 if recovered.snapshot is None else recovered.snapshot.index)
     entries = recovered.entries
@@ -220,5 +220,5 @@ def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot"):
     recovered.snapshot = snapshot
 
 
-def _crc(head: "Buffer", rest: "Buffer", length: int):
+def _crc(head: "Buffer", rest: "Buffer", length: int) -> int:
     return crc32(rest[:length], crc32(head[1:]))

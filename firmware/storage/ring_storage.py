@@ -69,7 +69,7 @@ class RingStorage(WearCounters):
         ValueError: The partition is too small, or has a different block size.
     """
 
-    def __init__(self, partition: "Any"):
+    def __init__(self, partition: "Any") -> None:
         super().__init__()
         count = partition.ioctl(4, 0)
         if count < _SECTORS_MIN or partition.ioctl(5, 0) != SECTOR:
@@ -104,15 +104,15 @@ class RingStorage(WearCounters):
         self._pos = 0  # read offset in `_buffer`
         self._end = 0  # end of the records in `_buffer`; only blank bytes follow
 
-    def erases_incurred(self):
+    def erases_incurred(self) -> int:
         return self._opened
 
-    def lifetime_erases(self):
+    def lifetime_erases(self) -> int:
         return sum(self._erases)
 
     # Recovery.
 
-    def find(self):
+    def find(self) -> None:
         """Find the newest complete chain and seek to its start. Call this once, before `read`.
 
         Raises:
@@ -161,7 +161,7 @@ class RingStorage(WearCounters):
         self._buffer = bytearray(SECTOR)
         self._load(0)
 
-    def _scan(self):
+    def _scan(self) -> tuple[dict[int, tuple[int, int, int]], int, list[int]]:
         """Read all sector headers.
 
         Returns:
@@ -207,7 +207,7 @@ class RingStorage(WearCounters):
             self._erases[sector] = self._erases[sector] or most
         return opened, orphan, torn
 
-    def _settle(self, torn: list):
+    def _settle(self, torn: list) -> None:
         """Invalidate torn headers permanently.
 
         A bit that a power cut left half programmed may read as 0 or 1, so the same header could
@@ -216,7 +216,7 @@ class RingStorage(WearCounters):
         for sector in torn:
             self.invalidate_sector(sector)
 
-    def _load(self, part: int):
+    def _load(self, part: int) -> None:
         self._part = part
         try:
             self._flash.readblocks(self._chain[part], self._buffer, 0)
@@ -230,7 +230,7 @@ class RingStorage(WearCounters):
         self._pos = _RECORDS
         self._end = max(end, _RECORDS)
 
-    def read(self, n: int):
+    def read(self, n: int) -> "Buffer":
         """Read the next `n` bytes of the current part (a sector), or fewer at its end."""
         if self._pos >= self._end:
             return b""
@@ -238,7 +238,7 @@ class RingStorage(WearCounters):
         self._pos += len(chunk)
         return chunk
 
-    def next_part(self):
+    def next_part(self) -> int | None:
         """Advance to the next part.
 
         Returns:
@@ -253,13 +253,13 @@ class RingStorage(WearCounters):
         self._previous_sequences = []
         return None
 
-    def location(self, at: int):
+    def location(self, at: int) -> str:
         """Describe offset `at` of the current part, for error messages."""
         if not self._chain:
             return "the empty journal"
         return "byte %d of sector %d" % (_RECORDS + at, self._chain[self._part])
 
-    def is_torn(self, at: int, is_short: bool):
+    def is_torn(self, at: int, is_short: bool) -> bool:
         """Return True if a power cut explains the invalid record at offset `at` of this part.
 
         `is_short` means that the part ends within the record.
@@ -267,7 +267,7 @@ class RingStorage(WearCounters):
         at += _RECORDS
         return not is_marked(self._buffer[at]) and self._end - at <= _RUN_MAX
 
-    def mark(self, at: int):
+    def mark(self, at: int) -> None:
         """Set the missing mark of the complete record at offset `at` of the current part.
 
         Call this before anything depends on the record.
@@ -278,7 +278,7 @@ class RingStorage(WearCounters):
         self._program(sector, begin + 1, self._buffer[begin + 1 : self._pos])
         self._mark(sector, begin)
 
-    def cut(self, at: int):
+    def cut(self, at: int) -> None:
         """Drop the torn record at offset `at` of the last part, and stop using that sector."""
         begin = _RECORDS + at + 1
         try:
@@ -289,7 +289,7 @@ class RingStorage(WearCounters):
 
     # Writing.
 
-    def append(self, record: "Buffer", sequence: int):
+    def append(self, record: "Buffer", sequence: int) -> None:
         super().append(record, sequence)
         size = len(record)
         if self._length + size > _RUN_MAX or self._at + size > SECTOR:
@@ -303,7 +303,7 @@ class RingStorage(WearCounters):
         self._length += size
         self._at += size
 
-    def sync(self):
+    def sync(self) -> None:
         """Block until all appended records are durable.
 
         The buffered records are programmed together, and then their marks. Programming 0xFF leaves
@@ -326,7 +326,7 @@ class RingStorage(WearCounters):
         self._starts.clear()
         self._length = 0
 
-    def begin(self):
+    def begin(self) -> None:
         """Begin a new chain, which receives all records that are appended until `finish`."""
         self._starts.clear()
         self._length = 0
@@ -335,7 +335,7 @@ class RingStorage(WearCounters):
         self._chain = []
         self._at = SECTOR
 
-    def finish(self):
+    def finish(self) -> None:
         """Atomically and durably replace the old chain with the new one.
 
         A power cut before this point leaves the old chain intact.
@@ -350,17 +350,17 @@ class RingStorage(WearCounters):
             if self._uses[sector] == _TAKEN and sector not in self._chain:
                 self._use(sector, _DIRTY)
 
-    def discard(self):
+    def discard(self) -> None:
         """Give up the old chain, so that it may be erased before a new one is complete."""
         for sector in self._chain:
             self._use(sector, _DIRTY)
 
-    def needs_compaction(self):
+    def needs_compaction(self) -> bool:
         """Return True if rewriting the journal would free a lot of space."""
         most = min(_GROWS_MAX, (self.sectors - self.bad) // 4)
         return len(self._chain) - self._length_at_rewrite >= most
 
-    def _open(self, before: int):
+    def _open(self, before: int) -> None:
         """Open the next sector. `before` is the sequence number of the last record so far."""
         previous = self._number if self._chain else 0
         while True:
@@ -383,14 +383,14 @@ class RingStorage(WearCounters):
         self._number = self._highest
         self._at = _RECORDS
 
-    def _head(self, sector: int, number: int, previous: int, before: int):
+    def _head(self, sector: int, number: int, previous: int, before: int) -> None:
         """Write the "opened" header of `sector`."""
         head = self._small
         pack_into("<III", head, 0, number, previous, before)
         pack_into("<I", head, 12, crc32(self._view[:12]))
         self._program(sector, _OPENED, bytes(head[:16]))
 
-    def take_sector(self):
+    def take_sector(self) -> int:
         """Return an erased sector. If none is ready, erase one now, which delays the write."""
         while not self.ready:
             if not self.dirty:
@@ -426,16 +426,16 @@ class RingStorage(WearCounters):
 
     # Background erase.
 
-    def background_erase(self):
+    def background_erase(self) -> None:
         """Erase one dirty sector, if there is one. The node handles no frames meanwhile."""
         if self.dirty:
             self.erase_sector(self._next(_DIRTY))
 
-    def needs_erase(self):
+    def needs_erase(self) -> bool:
         """Return True if an upcoming write may block on an erase without `background_erase`."""
         return self.ready < _RESERVE and self.dirty > 0
 
-    def _erase_ahead(self):
+    def _erase_ahead(self) -> None:
         """Erase a few sectors at boot, while no peer is waiting for this node yet."""
         while self.ready < _AHEAD_AT_BOOT and self.dirty:
             self.background_erase()
@@ -452,7 +452,7 @@ class RingStorage(WearCounters):
                 break
         return sector
 
-    def erase_sector(self, sector: int):
+    def erase_sector(self, sector: int) -> None:
         self.erases += 1
         try:
             # Invalidate first: the header of a partly erased sector must not look valid.
@@ -472,7 +472,7 @@ class RingStorage(WearCounters):
 
     # Flash access.
 
-    def _use(self, sector: int, use: int):
+    def _use(self, sector: int, use: int) -> None:
         """Change the state of `sector` to `use`, and update the counters."""
         for state, change in ((self._uses[sector], -1), (use, 1)):
             if state == _DIRTY:
@@ -483,7 +483,7 @@ class RingStorage(WearCounters):
                 self.bad += change
         self._uses[sector] = use
 
-    def _program(self, sector: int, at: int, data: "Buffer"):
+    def _program(self, sector: int, at: int, data: "Buffer") -> None:
         """Program `data` at offset `at` of `sector` and verify it. Raises OSError on a mismatch."""
         self._flash.writeblocks(sector, data, at)
         for begin in range(0, len(data), len(_BLANK)):
@@ -493,25 +493,25 @@ class RingStorage(WearCounters):
             if back != chunk:
                 raise OSError(_EIO)
 
-    def _has_mark(self, sector: int, at: int):
+    def _has_mark(self, sector: int, at: int) -> bool:
         self._flash.readblocks(sector, self._view[:1], at)
         return is_marked(self._small[0])
 
-    def _mark(self, sector: int, at: int):
+    def _mark(self, sector: int, at: int) -> None:
         """Set or complete a mark. If some of its bits fail, the others suffice."""
         try:
             self._program(sector, at, _MARK)
         except OSError:
             pass
 
-    def invalidate_sector(self, sector: int):
+    def invalidate_sector(self, sector: int) -> None:
         """Invalidate the header of `sector`, which removes the sector from the journal."""
         try:
             self._program(sector, 0, _INVALID_HEADER)
         except OSError:
             pass  # later sectors get higher numbers, so this one is ignored
 
-    def _is_blank(self, sector: int, at: int):
+    def _is_blank(self, sector: int, at: int) -> bool:
         """Return True if `sector` is erased from offset `at` to its end."""
         while at < SECTOR:
             at = min(at, SECTOR - len(_BLANK))  # always read a full chunk, to avoid allocating
@@ -566,12 +566,12 @@ class Spool:
             rest, offset = rest[size:], offset + size
 
 
-def _is_good(head: "Buffer", begin: int, end: int):
+def _is_good(head: "Buffer", begin: int, end: int) -> bool:
     """Return True if head[begin:end] ends with the CRC-32 of its preceding bytes."""
     return crc32(head[begin : end - 4]) == unpack_from("<I", head, end - 4)[0]
 
 
-def _chain_to(number: int, opened: dict):
+def _chain_to(number: int, opened: dict) -> tuple[list[int], int]:
     """Follow the chain back from the sector with `number`.
 
     Return (its sector numbers, oldest first; the number of a missing sector, or 0 if none is).

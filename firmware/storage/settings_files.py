@@ -63,7 +63,7 @@ def load_pushed(
     numbers: "Integers",
     new_config: "Callable[[dict], Any]",
     log: "Callable[[str], object]",
-):
+) -> "Any":
     """Return the config for this boot, with the pushed settings that are on trial or confirmed.
 
     Args:
@@ -198,7 +198,7 @@ def seal(secret: bytes, value: object) -> bytes:
     return iv + data
 
 
-def unseal(secret: bytes, sealed: bytes):
+def unseal(secret: bytes, sealed: bytes) -> "Any":
     """Return the value that `seal` was given. Raises ValueError if it was not sealed so."""
     iv, data = sealed[:_BLOCK], bytearray(sealed[_BLOCK:])
     if data:
@@ -213,5 +213,5 @@ def tag(secret: bytes, data: bytes | bytearray) -> bytes:
     return Authenticator(derive(secret, b"settings tag")).digest(data)[:_BLOCK]
 
 
-def _cipher(secret: bytes, iv: bytes):
+def _cipher(secret: bytes, iv: bytes) -> aes:
     return aes(derive(secret, b"settings cipher")[:_BLOCK], _CBC, iv)

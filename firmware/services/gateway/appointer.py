@@ -72,7 +72,7 @@ class Appointer:
 
     due_ms = wakes_on = 0
 
-    def __init__(self, replica: "Replica", channels: "Channels", nodes: "Sequence[int]"):
+    def __init__(self, replica: "Replica", channels: "Channels", nodes: "Sequence[int]") -> None:
         self.replica = replica
         self._channels = channels
         self._nodes = nodes
@@ -103,7 +103,7 @@ class Appointer:
         """Return the id of the node that it names."""
         return self._appointment() % NUMBER
 
-    def _appoint(self, raft: "RaftView", now_ms: int):
+    def _appoint(self, raft: "RaftView", now_ms: int) -> None:
         """As leader, appoint a new gateway unless the current one is healthy."""
         appointee = self._appointed_id()
         if self.appointee is None:  # newly elected: assume that the gateway is active
@@ -153,7 +153,7 @@ class Appointer:
         if kind_of(self._last) in (ACTIVE, NO_NODE):
             self._last = CONNECTING
 
-    def is_appointee_healthy(self, now_ms: int):
+    def is_appointee_healthy(self, now_ms: int) -> bool:
         """Return True if the appointee is active, or if another node would do no better."""
         if self.last_report is None:
             return now_ms - self._appointed_ms < _JOIN_MS
@@ -163,7 +163,7 @@ class Appointer:
             return now_ms - self._appointed_ms < _BROKER_MS
         return kind_of(self.last_report) == ACTIVE
 
-    def _on_report(self, sender: int, report: int):
+    def _on_report(self, sender: int, report: int) -> None:
         """As leader, record a `report` from the node with the identity `sender`."""
         if codes.id_of(sender) != self.appointee:
             return
@@ -186,7 +186,7 @@ class Appointer:
         replica.set_metadata({EXTENSION: (replica.metadata()[EXTENSION] + 1) | 1})
         replica.postpone_step_down(replica.now_ms() + _SCAN_MS)  # the quorum may need that node
 
-    def status(self):
+    def status(self) -> bytes:
         """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""
         if self.appointee is None:
             return b""
@@ -198,7 +198,7 @@ def kind_of(report: int) -> int:
     return report % NUMBER
 
 
-def read_status(data: bytes):
+def read_status(data: bytes) -> tuple[int, int, int, int] | None:
     """Decode the result of `Appointer.status`.
 
     Returns:

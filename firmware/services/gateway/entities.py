@@ -114,7 +114,7 @@ class BrokerConnection:
         settings: "GatewaySettings",
         stream: "Stream",
         writer: "_Writer",
-    ):
+    ) -> None:
         self._replica = replica
         self._writer = writer
         self._entities = settings.entities
@@ -151,7 +151,7 @@ class BrokerConnection:
         """Stop following the store."""
         self._replica.state_machine.on_reshape = None
 
-    def poll(self, now_ms: int):
+    def poll(self, now_ms: int) -> None:
         """Handle a few messages from the broker, and publish the next pending update.
 
         Raises:
@@ -391,7 +391,7 @@ class BrokerConnection:
     def _mark(self, key: str, component: str, part: str) -> None:
         self._client.publish("%sentity/%s/%s" % (self._base, component, level(key)), part)
 
-    def _publish_health(self):
+    def _publish_health(self) -> None:
         """Publish the leader and the reachability of each node."""
         replica, leader = self._replica, self._replica.raft.leader
         nodes = self._members()
@@ -428,12 +428,12 @@ class BrokerConnection:
         self._forget("binary_sensor", "node_%d" % node)
         self._client.publish("%snode/%d" % (self._base, node), "")  # it is also the marker
 
-    def _publish_state(self, key: int, topic: str, text: str, name: str = ""):
+    def _publish_state(self, key: int, topic: str, text: str, name: str = "") -> None:
         if self._health.get(key) != (text, name):
             self._health[key] = text, name
             self._client.publish(self._base + topic, text)
 
-    def _describe(self, component: str, name: str, state: str, title: str, options: dict):
+    def _describe(self, component: str, name: str, state: str, title: str, options: dict) -> None:
         """Publish the Home Assistant discovery message for an entity."""
         config = {
             "name": title,
@@ -455,13 +455,13 @@ class BrokerConnection:
         half = {key: config.pop(key) for key in list(config)[::2]}
         self._forget(component, name, json.dumps(half)[:-1], "," + json.dumps(config)[1:])
 
-    def _forget(self, component: str, name: str, config: str = "", rest: str = ""):
+    def _forget(self, component: str, name: str, config: str = "", rest: str = "") -> None:
         topic = "homeassistant/%s/%s/%s/config" % (component, self._id, name)
         self._client.publish(topic, config, rest=rest)
 
     # Messages from the broker.
 
-    def _on_message(self, now_ms: int, topic: str, data: bytes, number: int):
+    def _on_message(self, now_ms: int, topic: str, data: bytes, number: int) -> None:
         """Handle an untrusted message.
 
         Any client of the broker can publish anything here, and can add subscriptions to our
@@ -524,7 +524,7 @@ class BrokerConnection:
             return None
         return part, key, component
 
-    def _change(self, now_ms: int):
+    def _change(self, now_ms: int) -> None:
         """Propose, retry or finish the first queued command."""
         result = self._writer.result
         if result is None:  # the write in flight may be from an earlier connection
@@ -565,7 +565,7 @@ class BrokerConnection:
         self._is_proposed = True
         self._writer.write(command)
 
-    def _finish(self, result: object):
+    def _finish(self, result: object) -> None:
         name, text, number, _ = self._commands.pop(0)
         self._is_proposed = False
         result = "%s to %s: %s" % (name, "..." if text is None else text[:_ECHOED_MAX], result)
@@ -597,7 +597,7 @@ def _default_options(component: str, value: "Value | None", configured: dict) ->
     return {}
 
 
-def level(text: str):
+def level(text: str) -> str:
     """Encode `text` as one MQTT topic level, percent-encoding illegal characters."""
     return "".join([c if _is_legal_in_level(c) else _percent_encoded(c) for c in str(text)])
 
@@ -618,17 +618,17 @@ def _percent_encoded(character: str) -> str:
     return "".join(["%%%02X" % byte for byte in character.encode()])
 
 
-def key_of(part: str):
+def key_of(part: str) -> str:
     """Decode a topic level into a key: the inverse of `level`. Raises ValueError."""
     first, *others = part.encode().split(b"%")
     data = first + b"".join([unhexlify(one[:2]) + one[2:] for one in others])
     return str(data, "utf-8")
 
 
-def identifier(text: str):
+def identifier(text: str) -> str:
     """Encode `text` as a Home Assistant id. Different strings get different ids."""
     return "".join([c if _is_plain(c) else "_%x_" % ord(c) for c in str(text)])
 
 
-def _is_plain(letter: str):
+def _is_plain(letter: str) -> bool:
     return "0" <= letter <= "9" or "a" <= letter <= "z" or "A" <= letter <= "Z" or letter == "-"

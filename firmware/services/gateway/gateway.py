@@ -27,7 +27,7 @@ from raftnow.raft.sessions import metadata_fence
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Callable, Generator, Iterator, Sequence
 
     from raftnow.firmware.config.gateway import GatewaySettings
     from raftnow.firmware.interfaces import Router
@@ -108,7 +108,7 @@ class Gateway(Appointer):
         router: "Router",
         random_bytes: "Callable[[int], bytes]",
         nodes: "Sequence[int]" = (),
-    ):
+    ) -> None:
         super().__init__(replica, channels, nodes)
         self._neighbours = neighbours
         self._settings = settings
@@ -126,7 +126,7 @@ class Gateway(Appointer):
         self._report_due_ms = 0  # when to resend that report
         self._current_ms = 0  # when its store was last known to be current
 
-    def tick(self, now_ms: int):
+    def tick(self, now_ms: int) -> int:
         """Advance the gateway without blocking, and return when to do that again (ms)."""
         if self._task is not None:
             self._advance(self._task, now_ms)
@@ -140,7 +140,7 @@ class Gateway(Appointer):
         self.wakes_on = APPLIED
         return self.replica.now_ms() + _SOCKET_MS  # a resync must not take all the time
 
-    def _review(self, now_ms: int):
+    def _review(self, now_ms: int) -> None:
         """Appoint a gateway as leader, begin to act as the appointee, and report."""
         raft = self.replica.raft
         if self.replica.is_current():
@@ -155,26 +155,26 @@ class Gateway(Appointer):
         if self.own_report is not None and now_ms >= self._report_due_ms:
             self._send_report(self.own_report, now_ms)
 
-    def is_appointed(self):
+    def is_appointed(self) -> bool:
         """Return True if this node is the appointed gateway, and has not been left behind."""
         is_recent = self.replica.now_ms() - self._current_ms < _CUT_OFF_MS
         return is_recent and self._appointed_id() == self.replica.raft.id
 
-    def _send_report(self, report: int, now_ms: int):
+    def _send_report(self, report: int, now_ms: int) -> None:
         if report == ACTIVE:
             active_s = (self.replica.now_ms() - self._since_ms) // 1000
             report = ACTIVE + min(active_s, _ACTIVE_MAX_S) * NUMBER
         self._report_due_ms = now_ms + _REPORT_MS
         self.replica.tell(self.replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, report)
 
-    def set_report(self, kind: int, number: int = 0):
+    def set_report(self, kind: int, number: int = 0) -> None:
         report = kind + number * NUMBER
         if report != self.own_report:
             self.own_report = report
             self._report_due_ms = 0
             print("raftnow: the MQTT gateway", _STATES[kind].format(number))
 
-    def _advance(self, task: "Generator", now_ms: int):
+    def _advance(self, task: "Generator", now_ms: int) -> None:
         """Run the gateway task until it next yields, and report any failure."""
         try:
             # Wi-Fi now scans for the router on its own, so leave it whatever the task waits for.
@@ -193,7 +193,7 @@ class Gateway(Appointer):
             self.retry_at_ms = now_ms + _RETRY_MS
         self._task = None
 
-    def run(self):
+    def run(self) -> "Generator[None, None, None]":
         """Act as the gateway while this node is appointed.
 
         This and the methods below are generators that yield while they wait.
@@ -225,7 +225,7 @@ class Gateway(Appointer):
 
             self._sntp = synchronise(self.replica, self._router, server, self._random_bytes)
 
-    def _catch_up(self):
+    def _catch_up(self) -> "Iterator[None]":
         """Wait until everything that was committed before this call is applied."""
         answers = []
         while answers != [codes.COMMITTED] and self.is_appointed():
@@ -235,7 +235,7 @@ class Gateway(Appointer):
             while not answers:
                 yield
 
-    def _wait(self, is_done: "Callable[[], object]", ms: int):
+    def _wait(self, is_done: "Callable[[], object]", ms: int) -> "Generator[None, None, bool]":
         """Wait up to `ms` for `is_done()`. Return False on timeout."""
         end_ms = self.replica.now_ms() + ms
         while not is_done():
@@ -244,7 +244,7 @@ class Gateway(Appointer):
             yield
         return True
 
-    def _join(self):
+    def _join(self) -> "Iterator[None]":
         """Join the router's network, and move the cluster to its channel if necessary."""
         router, channels = self._router, self._channels
         for _ in range(2):
@@ -257,7 +257,7 @@ class Gateway(Appointer):
             yield from self._wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
         raise GatewayError(FAR_CHANNEL, channel)
 
-    def _search(self):
+    def _search(self) -> "Iterator[None]":
         """Scan for the router and join its network. No frames are received during the scan."""
         replica, router = self.replica, self._router
         raft = replica.raft
@@ -280,12 +280,12 @@ class Gateway(Appointer):
                 raise GatewayError(NO_ROUTER, router.failure_reason())
             yield
 
-    def _extend_leases(self):
+    def _extend_leases(self) -> "Iterator[None]":
         """Ask the leader to extend all TTLs, and give all holders time to renew."""
         replica = self.replica
         before = replica.metadata()[EXTENSION]
 
-        def is_extended():
+        def is_extended() -> bool:
             return replica.metadata()[EXTENSION] >= (before + 1) | 1
 
         while self.is_appointed() and not is_extended():
@@ -294,7 +294,7 @@ class Gateway(Appointer):
         if replica.state_machine.has_leases():
             yield from self._wait(lambda: False, replica.raft.settings.election_max_ms)
 
-    def _majority_needs_us(self):
+    def _majority_needs_us(self) -> "Generator[None, None, bool]":
         """Return True unless we overhear a quorum of other voters within an election timeout."""
         raft = self.replica.raft
         configuration = raft.configuration
@@ -304,12 +304,12 @@ class Gateway(Appointer):
         count = self._neighbours.count
         before = {codes.id_of(peer): count(codes.id_of(peer)) for peer in configuration.voters}
 
-        def others_suffice():
+        def others_suffice() -> bool:
             return sum([count(node) != before[node] for node in before]) >= configuration.majority
 
         return not (yield from self._wait(others_suffice, raft.settings.election_max_ms))
 
-    def run_connection(self):
+    def run_connection(self) -> "Iterator[None]":
         """Connect to the broker, and serve the connection until it ends."""
         self._router.make_room()  # for these modules, which stay loaded
         from raftnow.firmware.services.gateway.entities import BrokerConnection

@@ -62,7 +62,7 @@ class MqttClient:
 
     def __init__(
         self, stream: "Stream", name: str, user: tuple, will: tuple, gone_s: int, now_ms: int
-    ):
+    ) -> None:
         self._stream = stream
         self._in = b""
         self._out = []  # packets to send; joining them would need a large contiguous allocation
@@ -84,7 +84,7 @@ class MqttClient:
             body += _text(user[0]) + _text(user[1])
         self._enqueue(_CONNECT, body)
 
-    def _enqueue(self, kind: int, body: bytes, rest: bytes = b""):
+    def _enqueue(self, kind: int, body: bytes, rest: bytes = b"") -> None:
         size = total = len(body) + len(rest)
         head = bytearray([kind])
         while size > 127:
@@ -97,13 +97,13 @@ class MqttClient:
         self._out_size += len(head) + total
         self._batch_size = 0 if kind in (_PINGREQ, _CONNECT) else self._batch_size + total
 
-    def publish(self, topic: str, text: str, retain: bool = True, rest: str = ""):
+    def publish(self, topic: str, text: str, retain: bool = True, rest: str = "") -> None:
         """Send `text + rest` to `topic`, without joining them. Raises OSError, like `poll`."""
         self._enqueue(_PUBLISH | retain, _text(topic) + b"\0" + text.encode(), rest.encode())
         self._is_growing = True
         self._write()  # at once: a whole batch would take 2 KB of a crowded heap
 
-    def subscribe(self, options: dict[str, int]):
+    def subscribe(self, options: dict[str, int]) -> None:
         """Subscribe to `options`, which is {topic filter: STATE_OPTIONS or COMMAND_OPTIONS}."""
         body = b"\0\1\0"
         for topic in options:
@@ -111,11 +111,11 @@ class MqttClient:
         self._enqueue(_SUBSCRIBE, body)
         self._batch_size += _BATCH_BYTES  # nothing follows until the broker has accepted it
 
-    def acknowledge(self, number: int):
+    def acknowledge(self, number: int) -> None:
         """Acknowledge the message with packet id `number`, so that it is not redelivered."""
         self._enqueue(_PUBACK, pack(">H", number))
 
-    def has_space(self):
+    def has_space(self) -> bool:
         """Return True if the broker has received the last batch, and the next is not full."""
         return self._is_connected and not self._unanswered and self._batch_size < _BATCH_BYTES
 
@@ -123,7 +123,7 @@ class MqttClient:
         """Return True if the broker has processed every packet so far."""
         return not self._unanswered and not self._batch_size
 
-    def poll(self, now_ms: int, can_receive: bool = True):
+    def poll(self, now_ms: int, can_receive: bool = True) -> tuple[str, bytes, int] | None:
         """Send queued packets, and receive at most one message.
 
         Args:
@@ -208,7 +208,7 @@ class MqttClient:
             return _message(kind, body)
         return None
 
-    def _next(self):
+    def _next(self) -> tuple[int, bytes] | None:
         """Return (kind, body) of the next packet, or None if it is incomplete.
 
         Raises ValueError if it is too long, so that `_in` never exceeds _PACKET_MAX + _READ bytes.
@@ -223,17 +223,17 @@ class MqttClient:
         self._in = self._in[end:]
         return kind, body
 
-    def close(self):
+    def close(self) -> None:
         """Close without a DISCONNECT, so that the broker keeps the session for another node."""
         self._stream.close()
 
 
-def _text(text: str):
+def _text(text: str) -> bytes:
     data = text.encode()
     return pack(">H", len(data)) + data
 
 
-def read_length(data: bytes, at: int):
+def read_length(data: bytes, at: int) -> tuple[int, int]:
     """Decode the variable-length integer at offset `at`. Raises ValueError if it is malformed.
 
     Return (value, end offset), or (0, 0) if it is incomplete.
@@ -250,7 +250,7 @@ def read_length(data: bytes, at: int):
     return 0, 0
 
 
-def _message(kind: int, body: bytes):
+def _message(kind: int, body: bytes) -> tuple[str, bytes, int]:
     """Parse a PUBLISH into (topic, data, packet id). Raises IndexError or ValueError."""
     at = 2 + (body[0] << 8 | body[1])
     topic = str(body[2:at], "utf-8")
