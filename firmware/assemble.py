@@ -47,7 +47,7 @@ def assemble(
 
     Args:
         config: The node's settings.
-        hardware: Its board, or a simulated one.
+        hardware: The node's board, or a simulated one.
         new_journal: Makes the journal on the board's storage. The simulator watches its writes.
         state_machine: The state machine, or None for the one that `config` describes.
 
@@ -65,7 +65,8 @@ def assemble(
     replica.names[config.id] = config.name
     replica.generation, replica.ephemeral_s = journal.generation, config.ephemeral_s
 
-    # These two services come first, because they stand between the node and its radio.
+    # The fault injector and the channel service come first, because they stand between
+    # the node and its radio.
     inject = None
     if config.faults:
         from raftnow.firmware.services.faults import FaultyRadio
@@ -74,7 +75,7 @@ def assemble(
         inject = radio.inject
     channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
 
-    # This one comes early too, because it must hear of other nodes' HELLOs.
+    # TimeOfDay comes early too, because Joining reports other nodes' HELLOs to it.
     status = Status(replica, raft, hardware.free_heap)
     time_of_day = TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc)
 

@@ -17,6 +17,7 @@ from hashlib import sha256
 
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.raft.message import const
+from raftnow.raft.wire import TYPE_AT
 
 try:
     from cryptolib import aes
@@ -211,7 +212,7 @@ class SecretRing:
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
         """Encrypt the whole blocks `buf[:end]` in place, and write their 8-byte tag after them."""
         sealed = memoryview(buf)[:end]
-        seal = self._seal_for(buf[1], self.secret_number)
+        seal = self._seal_for(buf[TYPE_AT], self.secret_number)
         seal.encrypt(sealed)
         buf[end : end + _TAG_SIZE] = seal.tag(sealed, self._scratch[:end])
 
@@ -228,6 +229,6 @@ class SecretRing:
             or None if the tag is wrong.
         """
         frame = memoryview(frame)
-        return self._seal_for(frame[1], secret_number).open(
+        return self._seal_for(frame[TYPE_AT], secret_number).open(
             frame[:end], frame[end:], self._scratch[:end]
         )

@@ -39,14 +39,14 @@ def start(collect: "Callable[[Config], object]") -> "Started":
     """
     from raftnow.firmware.board.files import Files
     from raftnow.firmware.board.hardware import set_cpu_mhz
-    from raftnow.firmware.config import Config, ConfigError, load
+    from raftnow.firmware.config import Config, ConfigError, has_pushed_settings, load
     from raftnow.firmware.storage import nvs
     from raftnow.firmware.storage.base import JournalDamaged
 
     numbers = supervisor.get_crashes()
     try:
         config = load()
-        if numbers.get(nvs.SETTINGS) or numbers.get(nvs.TRIAL) > 0:
+        if has_pushed_settings(numbers):
             from raftnow.firmware.storage.settings_files import load_pushed
 
             unload("storage.settings_files")

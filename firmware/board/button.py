@@ -26,8 +26,8 @@ def button() -> int:
 def default_button(name: str) -> int:
     """Return the BOOT button's GPIO on a board whose os.uname().machine is `name`."""
     chip = name.upper().replace("-", "").split("ESP32")[-1]
-    for part, pin in _BUTTONS:
-        if chip.startswith(part):
+    for prefix, pin in _BUTTONS:
+        if chip.startswith(prefix):
             return pin
     return 0
 

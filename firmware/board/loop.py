@@ -29,7 +29,7 @@ class MainLoop:
 
     Args:
         driver: The node's firmware.node.driver.Driver, which must be started before the first step.
-        radio: Its firmware.board.espnow.EspNowRadio.
+        radio: The node's radio.
         watchdog: A firmware.board.housekeeping.Watchdog.
         garbage: A firmware.board.housekeeping.IdleGc.
         led: A firmware.board.led.Led, or None.

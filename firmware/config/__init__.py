@@ -13,10 +13,15 @@ from raftnow.firmware.config.values import (
     pop_choice,
     pop_int,
 )
+from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
 from raftnow.raft.membership import VOTERS_MAX, Configuration
 from raftnow.raft.message import COUNTER_LIMIT, FIRST_CLIENT_ID, VOTER, const
 from raftnow.raft.settings import Settings
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import Integers
 
 ROLES = ("node", "collector")
 
@@ -158,6 +163,11 @@ def load(path: str = "raftnow-config.json") -> Config:
     except (ValueError, RuntimeError, MemoryError):  # deep nesting raises the last two
         raise ConfigError("%s is not JSON: set up the board again with 'raftnow flash'" % path)
     return Config(values)
+
+
+def has_pushed_settings(numbers: "Integers") -> bool:
+    """Return True if settings were pushed to this node, so that its boot needs `load_pushed`."""
+    return numbers.get(nvs.SETTINGS) != 0 or numbers.get(nvs.TRIAL) > 0
 
 
 def _initial_configuration(voters: list, node_id: int) -> Configuration:

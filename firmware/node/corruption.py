@@ -34,9 +34,9 @@ class CorruptionCheck:
     """One node's part in the corruption check.
 
     Args:
-        replica: Its replica, whose `is_diverged` is set here.
-        raft: Its core.
-        numbers: Its persistent integers.
+        replica: The node's replica, whose `is_diverged` is set here.
+        raft: The node's core.
+        numbers: The node's persistent integers.
         restart: `restart(reason)` resets the chip.
 
     Attributes:
@@ -61,7 +61,7 @@ class CorruptionCheck:
         self._numbers = numbers
         self._restart = restart
         self._digests: dict[int, int] = {}  # leader: identity -> its digest at `index`
-        self._told: list[int] = []  # leader: those of them that were told to have diverged
+        self._notified: list[int] = []  # leader: those of them that were told to have diverged
         replica.on_poll(admin.CORRUPTION, lambda: bytes([replica.is_diverged]))
         replica.on_admin(admin.ADMIN_DIVERGED, lambda sender, index: self.mark_diverged())
         replica.on_admin(admin.ADMIN_REPAIR, lambda sender, argument: self.repair())
@@ -73,7 +73,7 @@ class CorruptionCheck:
         raft = self._raft
         self.index, self.digest = raft.applied_index, self._replica.state_machine.digest()
         self._digests.clear()
-        self._told.clear()
+        self._notified.clear()
         self._digests[raft.identity] = self.digest
 
     def tick(self, now_ms: int) -> int:
@@ -93,19 +93,19 @@ class CorruptionCheck:
         if ack.check_index == self.index and ack.sender not in digests:
             digests[ack.sender] = ack.check_digest
             if min(digests.values()) != max(digests.values()):
-                self._tell_outliers()
+                self._notify_outliers()
 
-    def _tell_outliers(self) -> None:
+    def _notify_outliers(self) -> None:
         configuration, digests = self._raft.configuration, self._digests
         witnesses = configuration.voters
         if len(witnesses) < 3:  # too few to tell which of them is wrong
             witnesses = witnesses + configuration.learners
         for peer, digest in digests.items():
             differing = [digests.get(witness, digest) != digest for witness in witnesses]
-            if sum(differing) <= len(witnesses) // 2 or peer in self._told:
+            if sum(differing) <= len(witnesses) // 2 or peer in self._notified:
                 continue
-            self._told.append(peer)  # if the frame is lost, the next checkpoint repeats it
-            self._replica.tell(codes.id_of(peer), admin.ADMIN_DIVERGED, self.index)
+            self._notified.append(peer)  # if the frame is lost, the next checkpoint repeats it
+            self._replica.send_admin(codes.id_of(peer), admin.ADMIN_DIVERGED, self.index)
 
     def mark_diverged(self) -> None:
         """Stop trusting this node's store, until it is repaired."""

@@ -31,7 +31,7 @@ _RETRY_MS = const(25)  # pending proposals and reads are ticked at least this of
 
 
 class Driver:
-    """The driver of one node. The arguments and public attributes are its parts of these names."""
+    """The driver of one node. Its arguments, except `corruption`, are also public attributes."""
 
     def __init__(
         self,
@@ -83,8 +83,7 @@ class Driver:
         if frames == HANDLED:
             self._update_deadline()
         now_ms = self._clock_ms()
-        is_due = replica.is_dirty or now_ms >= self._due_ms or now_ms >= replica.due_ms
-        if is_due or self.raft.has_output():  # most frames change nothing
+        if self._is_due(now_ms) or self.raft.has_output():  # most frames change nothing
             self.run_core()
             if self._storage.needs_erase():
                 self.persistence.erase_now()
@@ -96,20 +95,23 @@ class Driver:
 
     def run_core(self) -> None:
         """Tick, persist, send and apply until no work is left. This is a part of `step`."""
-        raft, replica = self.raft, self.replica
+        raft = self.raft
         for _ in range(_ROUNDS_PER_STEP):
             now_ms = self._clock_ms()
             raft.set_time(now_ms)
-            if replica.is_dirty or now_ms >= self._due_ms or now_ms >= replica.due_ms:
+            if self._is_due(now_ms):
                 self.tick(now_ms)
             self._handle_ready()
             self._update_deadline()
             if self._has_stalled(now_ms):
                 break
-            now_ms = raft.now_ms
-            is_due = replica.is_dirty or now_ms >= self._due_ms or now_ms >= replica.due_ms
-            if not is_due and not self._await_ack_slot():
+            if not self._is_due(raft.now_ms) and not self._await_ack_slot():
                 break
+
+    def _is_due(self, now_ms: int) -> bool:
+        """Return True if `tick` has work: a timer has expired, or the core was changed."""
+        replica = self.replica
+        return replica.is_dirty or now_ms >= self._due_ms or now_ms >= replica.due_ms
 
     def tick(self, now_ms: int) -> None:
         """Run the timers of the services, then those of the core. This is a part of `run_core`."""

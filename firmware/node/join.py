@@ -53,9 +53,9 @@ class Joining:
 
     Args:
         replica: The node's replica. HELLOs carry and update its `names` and its `cluster_clock`.
-        raft: Its core.
-        peers: Its replay protection.
-        persistence: Its journal's writer.
+        raft: The node's core.
+        peers: The node's replay protection.
+        persistence: The writer of the node's journal.
         state: The initial state according to the journal: NEW, LOST or JOINED.
         chip: The 30-bit chip id.
         on_peer: Functions that are called with the time for each HELLO of another node.

@@ -59,7 +59,7 @@ class Pacing:
         self._raft.expect_late_acks(gap_ms)
         if not gap_ms:
             return now_ms + IDLE_MS
-        self._replica.tell(EVERYONE, ADMIN_PACE, gap_ms)
+        self._replica.send_admin(EVERYONE, ADMIN_PACE, gap_ms)
         return now_ms + _PERIOD_MS
 
     def _on_pace(self, sender: int, gap_ms: int) -> None:

@@ -35,7 +35,7 @@ from raftnow.firmware.config.values import check_node_name
 from raftnow.raft import message as codes
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import const
-from raftnow.raft.wire import SRC_AT, number_of, sender_of
+from raftnow.raft.wire import SRC_AT, epoch_and_seq_of, sender_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -200,7 +200,7 @@ class Peers:
     def is_duplicate(self, frame: "Buffer") -> bool:
         """Return True if the header shows that `frame` would be dropped, as ours or as a replay."""
         peer = self._verified.get(sender_of(frame))
-        epoch, seq = number_of(frame)
+        epoch, seq = epoch_and_seq_of(frame)
         if peer is None or peer[_EPOCH] != epoch:
             return frame[SRC_AT] == self.codec.src and epoch == self.codec.epoch
         return seq <= peer[_NEWEST_SEQ]

@@ -61,7 +61,11 @@ class Relay:
     no Service: all that it does is a reaction to a frame, so frames run its timers.
 
     Args:
-        replica, raft, radio, peers, airtime: The node's parts of these names.
+        replica: The node's replica.
+        raft: The node's Raft core.
+        radio: The radio that repeats frames.
+        peers: The replay protection.
+        airtime: The node's airtime budget.
         is_enabled: If False, this node neither asks nor relays. It still accepts copies.
 
     Attributes:

@@ -63,7 +63,7 @@ class Replica:
         admits_read: None, or a function that is called with the identity of each follower that asks
             for a read index. If it returns False, the request is dropped.
         on_first_lease: None, or a function that is called once, when the store has a key lease.
-        on_first_timer: Likewise, when it has a key that expires.
+        on_first_timer: The same kind of function, for the first key that expires.
     """
 
     generation = 1
@@ -95,7 +95,7 @@ class Replica:
         self.reads = ReadQueue(raft)
         self.node_routes: dict[int, Callable[[Message], object]] = {}
         self.client_routes: dict[int, Callable[[Message], object]] = {}
-        self.parts: dict[int, Callable[[], bytes]] = {}
+        self.status_encoders: dict[int, Callable[[], bytes]] = {}
         self.operations: dict[int, Callable[[int, int], object]] = {}
         self.jobs: list[Iterator[object]] = []
         self.is_dirty = True  # something has changed that the core's timers must see
@@ -207,7 +207,7 @@ class Replica:
 
     def on_poll(self, part: int, encode: "Callable[[], bytes]") -> None:
         """Answer each POLL for the status part `part` (firmware.node.admin) with `encode()`."""
-        self.parts[part] = encode
+        self.status_encoders[part] = encode
 
     def on_admin(self, operation: int, handler: "Callable[[int, int], object]") -> None:
         """Call `handler(sender's identity, argument)` for each ADMIN_REQUEST of `operation`.
@@ -223,7 +223,7 @@ class Replica:
         """Queue a frame of type `kind` for `dst` or EVERYONE. The caller must set its fields."""
         return self._for_update().outbox.add(kind, dst, self.raft.term)
 
-    def tell(self, dst: int, operation: int, argument: int) -> None:
+    def send_admin(self, dst: int, operation: int, argument: int) -> None:
         """Make an admin request of node `dst`, which may be this one, or NOBODY.
 
         There is no reply, and the request may be lost or rejected: repeat it until it has worked.

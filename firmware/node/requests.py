@@ -164,5 +164,5 @@ class Requests:
         if part == admin.COUNTS:
             transport = self._transport
             return counts.encode(transport.codec.drops, transport.drops, transport.radio.counts())
-        encode = self._replica.parts.get(part)
+        encode = self._replica.status_encoders.get(part)
         return b"" if encode is None else encode()

@@ -29,13 +29,13 @@ def restore(
         JournalDamaged: The journal belongs to a different state machine.
     """
     identity, settings, spool = hardware.identity, config.settings, journal.storage.spool
-    stored = None
+    stored, is_left_behind = None, False
     try:
         stored = journal.recover()
-        lost = _why_lost(config, identity, stored, journal.generation)
+        is_left_behind = _is_left_behind(config, stored, journal.generation)
+        lost = _why_lost(config, identity, stored, journal.generation, is_left_behind)
     except JournalDamaged as error:
         lost = str(error)
-    is_survivor = stored is not None and _is_left_behind(config, stored, journal.generation)
     journal.generation = max(journal.generation, config.generation)
     _keep_settings(config, journal, store, lost is None and stored.identity is not None)
     if lost is not None:
@@ -62,13 +62,17 @@ def restore(
     except ValueError as error:
         raise JournalDamaged("the snapshot belongs to another state machine: %s" % error)
     raft.commit(stored.applied_index)
-    if is_survivor:
+    if is_left_behind:  # and not lost, so the recovery has chosen this node
         become_only_member(raft, journal, identity.chip)
     return raft, frame_types.NEW if stored.identity is None else frame_types.JOINED, None
 
 
 def _why_lost(
-    config: "Config", identity: "Identity", stored: "Recovered", generation: int
+    config: "Config",
+    identity: "Identity",
+    stored: "Recovered",
+    generation: int,
+    is_left_behind: bool,
 ) -> str | None:
     """Return why this node must not vote, or None (node identity rule).
 
@@ -90,7 +94,7 @@ def _why_lost(
         return "the journal belongs to another node"
     if 0 < incarnation == -identity.numbers.get(nvs.DIVERGED):
         return "its store is being repaired"
-    if _is_left_behind(config, stored, generation):
+    if is_left_behind:
         is_chosen = initial.members == ((node_id, incarnation, codes.VOTER, chip),)
         is_diverged = incarnation == identity.numbers.get(nvs.DIVERGED)
         if is_diverged or not (is_chosen and stored.holds_a_log()):

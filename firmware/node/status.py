@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class Status:
-    """The status reporter for `replica`. `free_heap` is that of its Hardware."""
+    """The status reporter for `replica`. `free_heap` is interfaces.Hardware.free_heap."""
 
     def __init__(
         self, replica: "Replica", raft: "Raft", free_heap: "Callable[[], tuple[int, int] | None]"

@@ -266,14 +266,14 @@ class AppManager:
         others = [peer for peer in raft.configuration.voters if peer != raft.identity]
         if is_repeated and raft.role == codes.LEADER and others:
             self._asked = (self._asked + 1) % len(others)
-            self._replica.tell(codes.id_of(others[self._asked]), admin.ADMIN_RELIEVE, 0)
+            self._replica.send_admin(codes.id_of(others[self._asked]), admin.ADMIN_RELIEVE, 0)
         return is_repeated
 
     def _on_relieve(self, sender: int, argument: int) -> None:
         replica, raft = self._replica, self._replica.raft
         is_gateway = replica.metadata()[GATEWAY] & 0xFF == raft.id  # it blocks when it scans
         if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
-            replica.tell(raft.leader, admin.ADMIN_TRANSFER, raft.id)
+            replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 
     def _report_failure(self, now_ms: int) -> int:
         replica = self._replica
@@ -281,7 +281,7 @@ class AppManager:
             return now_ms + _RARELY_MS
         if now_ms >= self._report_ms:
             self._report_ms = now_ms + _REPORT_EVERY_MS
-            replica.tell(replica.raft.leader, admin.ADMIN_FAILS, self.running_app)
+            replica.send_admin(replica.raft.leader, admin.ADMIN_FAILS, self.running_app)
         return self._report_ms
 
     # The trial rule, on the leader. `field` is APP or SETTINGS; `field + 1` has the previous one.

@@ -62,8 +62,8 @@ class Channels:
 
     Args:
         replica: The node's replica.
-        codec: Its codec.
-        radio: Its radio.
+        codec: The node's codec.
+        radio: The node's radio.
         keep: `keep(channel)` saves the channel for the next boot.
     """
 
@@ -311,7 +311,7 @@ class Channels:
         if now_ms >= self._report_until_ms or self._requested_channel in (self.home, self._next):
             self._requested_channel = 0
         elif not self._visits:
-            self._replica.tell(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
+            self._replica.send_admin(raft.leader, admin.ADMIN_MOVE, self._requested_channel)
 
     def _on_move_request(self, sender: int, channel: int) -> None:
         """As leader, move the cluster to `channel`. The requests of nodes have a rate limit.

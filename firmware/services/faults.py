@@ -49,7 +49,7 @@ class FaultyRadio:
 
     Args:
         replica: The node's replica.
-        hardware: Its hardware, whose radio is wrapped.
+        hardware: The node's hardware, whose radio is wrapped.
         pause_max_ms: The longest pause that does not trigger the watchdog.
     """
 

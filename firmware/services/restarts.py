@@ -17,7 +17,7 @@ class Restarts:
     """The restarts of one node that are requested by radio.
 
     Args:
-        replica: Its replica.
+        replica: The node's replica.
         restart: `restart(reason)` resets the chip.
     """
 

@@ -102,7 +102,7 @@ class Rollout:
         accepted only after it has answered a challenge, so it has received this node.
         """
         replica, raft = self._replica, self._raft
-        status = replica.parts[admin.SETTINGS_STATUS]
+        status = replica.status_encoders[admin.SETTINGS_STATUS]
         is_heard = False
 
         def on_poll() -> bytes:
@@ -199,4 +199,4 @@ class Rollout:
     def _request(self, operation: int, argument: int) -> None:
         if self._replica.now_ms() >= self._request_ms:
             self._request_ms = self._replica.now_ms() + _REPEAT_MS
-            self._replica.tell(self._raft.leader, operation, argument)
+            self._replica.send_admin(self._raft.leader, operation, argument)

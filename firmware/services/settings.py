@@ -33,9 +33,10 @@ class SettingsManager:
     """The manager of one node's settings.
 
     Args:
-        replica, apps: The node's parts of these names.
-        config: The config with which it has booted.
-        numbers: Its persistent integers.
+        replica: The node's replica.
+        apps: The app manager, which downloads settings as it does apps.
+        config: The config with which the node has booted.
+        numbers: The node's persistent integers.
         restart: `restart(reason)` resets the chip.
     """
 
@@ -83,7 +84,7 @@ class SettingsManager:
             return now_ms + IDLE_MS
 
     def is_outdated(self) -> bool:
-        """Return True while this node has a part to play in a change of the settings."""
+        """Return True while this node has work left in a change of the settings."""
         metadata = self._replica.metadata()
         return metadata[SETTINGS] != self._settled or metadata[TURN] & 0xFF == self._replica.raft.id
 

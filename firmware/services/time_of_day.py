@@ -63,9 +63,11 @@ class TimeOfDay:
     """One node's time of day.
 
     Args:
-        replica, status, codec: The node's parts of these names.
+        replica: The node's replica.
+        status: The sender of Status frames, which carry the time.
+        codec: The node's codec, whose sequence numbers serve as timestamps.
         zone: The time zone.
-        set_rtc: That of the node's Hardware.
+        set_rtc: `set_rtc(ms)` sets the board's real-time clock.
     """
 
     due_ms = wakes_on = 0

@@ -69,7 +69,7 @@ class Recovery:
 
     Attributes:
         generation: The cluster's generation, according to the records read so far.
-        settings: Likewise, (bytes_max, lease_grant_ms).
+        settings: The recorded (bytes_max, lease_grant_ms).
         sequence: The sequence number of the last record read.
     """
 

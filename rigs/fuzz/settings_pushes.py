@@ -85,8 +85,8 @@ def demand_no_rollback(world: World, field: int) -> None:
     demand(world, is_proven, "the end of the trial", _TRIAL_END_MS)
     (proven,) = pushes()
     for node in world.alive():
-        tell = node.running.replica.tell
-        world.touch(node.id, lambda raft, tell=tell: tell(raft.leader, ADMIN_FAILS, proven[0]))
+        send = node.running.replica.send_admin
+        world.touch(node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, proven[0]))
     world.run(500)
     if (proven[1], proven[1]) in pushes() - {proven}:
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

@@ -234,7 +234,7 @@ def test_delayed_request_does_not_take_the_turn_from_another_node():
     )[0]
     site.world.crash(first.id)
     (second,) = [node for node in site.followers() if node is not first]
-    second.running.replica.tell(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
+    second.running.replica.send_admin(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
     site.world.run(2000)
     assert second.boots == 1
 

@@ -16,7 +16,7 @@ from raftnow.firmware.assemble import assemble
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import Console
 from raftnow.firmware.board.housekeeping import RadioCheck, Watchdog
-from raftnow.firmware.config import Config
+from raftnow.firmware.config import Config, has_pushed_settings
 from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.interfaces import JournalStorage, Router
 from raftnow.firmware.node.driver import Driver
@@ -25,7 +25,7 @@ from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.services.time_of_day import TimeOfDay
-from raftnow.firmware.storage import nvs, settings_files
+from raftnow.firmware.storage import settings_files
 from raftnow.firmware.storage.app_files import load
 from raftnow.firmware.storage.base import JournalDamaged
 from raftnow.firmware.storage.journal import Journal
@@ -260,7 +260,7 @@ class SimulatedNode:
         clock.begin_work(self.world.now_us)
         if self.epoch_left_ms is not None:
             clock.shift(COUNTER_LIMIT - EPOCH_MS)  # so that it passes 2**30 as the epoch ends
-        if self.config.pushed or numbers.get(nvs.SETTINGS) or numbers.get(nvs.TRIAL) > 0:
+        if self.config.pushed or has_pushed_settings(numbers):
             self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
         radio.restart_espnow()
         radio.is_silent = False

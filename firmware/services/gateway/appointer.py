@@ -64,7 +64,8 @@ class Appointer:
     """The leader's side of the gateway. It is all that a node loads if it may not be the gateway.
 
     Args:
-        replica, channels: The node's parts of these names.
+        replica: The node's replica.
+        channels: The service that moves the cluster to another channel.
         nodes: The ids of the nodes that may be the gateway. If it is empty, any node may.
 
     Its public attributes are for observers: the fuzzer counts with them which timers have expired.

@@ -90,10 +90,12 @@ class Gateway(Appointer):
     """One node's gateway logic, as leader and as appointee.
 
     Args:
-        replica, channels, neighbours: The node's parts of these names.
+        replica: The node's replica.
+        channels: The service that moves the cluster to another channel.
+        neighbours: The counts of frames received from each peer.
         settings: The settings of the gateway.
         router: The network that the broker is in.
-        random_bytes: That of the node's Hardware.
+        random_bytes: `random_bytes(n)` returns n random bytes.
         nodes: As for Appointer.
 
     Its public attributes are for observers: the fuzzer counts with them which timers have expired.
@@ -165,7 +167,7 @@ class Gateway(Appointer):
             active_s = (self.replica.now_ms() - self._since_ms) // 1000
             report = ACTIVE + min(active_s, _ACTIVE_MAX_S) * NUMBER
         self._report_due_ms = now_ms + _REPORT_MS
-        self.replica.tell(self.replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, report)
+        self.replica.send_admin(self.replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, report)
 
     def set_report(self, kind: int, number: int = 0) -> None:
         report = kind + number * NUMBER
@@ -289,7 +291,7 @@ class Gateway(Appointer):
             return replica.metadata()[EXTENSION] >= (before + 1) | 1
 
         while self.is_appointed() and not is_extended():
-            replica.tell(replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, SCAN_REQUEST)
+            replica.send_admin(replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, SCAN_REQUEST)
             yield from self._wait(is_extended, _REQUEST_MS)
         if replica.state_machine.has_leases():
             yield from self._wait(lambda: False, replica.raft.settings.election_max_ms)

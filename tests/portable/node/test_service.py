@@ -59,7 +59,7 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
             node.driver.replica.add(Pings(node.driver.replica))
         testbed.run(950)
         testbed.client_sends(PING, 1, index=99)  # clients may not send it
-        testbed[2].driver.replica.tell(1, FORGET, 3)
+        testbed[2].driver.replica.send_admin(1, FORGET, 3)
         testbed.run(5)
         testbed.client_sends(frame_types.POLL, 1, part=PINGS_HEARD)
         testbed.run(5)
@@ -155,13 +155,13 @@ def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
 
 def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     testbed = running()
-    asker = testbed.other_than()
-    replica, named = testbed[asker].driver.replica, testbed.other_than(asker)
+    requester = testbed.other_than()
+    replica, named = testbed[requester].driver.replica, testbed.other_than(requester)
     service = Recorder(0)
     service.tick = lambda now_ms: replica.name_of(named) or now_ms + 10
     testbed.run(3000)
     del replica.names[named]
-    testbed.drop = lambda message, to: message.type == frame_types.HELLO and to == asker
+    testbed.drop = lambda message, to: message.type == frame_types.HELLO and to == requester
     replica.add(service)
     testbed.run(1500)
     testbed.drop = None
