@@ -184,7 +184,7 @@ class Bench:
 
 
 def main():
-    from raftnow.tools.boards import chip, flash, ports, serial
+    from raftnow.tools.boards import chip, flash, ports, serial, writer
     from raftnow.tools.cli import main as cli
     from raftnow.tools.image import firmware
 
@@ -207,7 +207,7 @@ def main():
     detect, chip.esptool.detect_chip = chip.esptool.detect_chip, enter
     ports.find = lambda: [ports.Port(port, url, port, chip) for port, url, _, chip in there]
     chip.esptool.reset_chip = restart
-    flash.Flasher.firmware = lambda self: pickle.loads(Path(os.environ[MODULES]).read_bytes())
+    writer.ImageWriter.firmware = lambda self: pickle.loads(Path(os.environ[MODULES]).read_bytes())
     firmware.freeze = small_freeze.freeze
     flash._parallel_map = parallel_map
     left = int(os.environ[KILL])

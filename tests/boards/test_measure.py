@@ -30,7 +30,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             assert done.exit_code == 0, done.output
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
             assert reading.values["2"] == 34, "the journal is unchanged"
-    (file,) = (tmp_path / measure.FOLDER).glob("measured-*.json")
+    (file,) = (tmp_path / measure.SAVED).glob("measured-*.json")
     text = file.read_text()
     assert demo.cluster.secret.hex() not in text and demo.cluster.password not in text
     assert "failed" not in text

@@ -301,7 +301,7 @@ def test_check_of_a_recording_without_frames_fails(tmp_path):
 @pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])
 def test_missing_optional_package_gives_an_install_hint(garden, monkeypatch, extra, package):
     for name in list(sys.modules):
-        ours = name.endswith((".host_ui.web_server", ".tools.boards.flash", ".tools.boards.chip"))
+        ours = name.endswith((".web_server", ".boards.flash", ".boards.writer", ".boards.chip"))
         if ours or name.split(".")[0] == package:
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, package, None)

@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools import build
-from raftnow.tools.boards import flash, measure
+from raftnow.tools.boards import measure, writer
 from raftnow.tools.cli import main as cli
 from raftnow.tools.image import ImageError, firmware, images, partitions
 from raftnow.tools.image.application import Application
@@ -54,12 +54,12 @@ def test_only_the_plain_esp32_has_slow_flash():
 
 
 def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, monkeypatch):
-    monkeypatch.setattr(flash.Flasher, "firmware", lambda self: {})
-    monkeypatch.setattr(flash, "firmware_image", lambda official, modules: official)
+    monkeypatch.setattr(writer.ImageWriter, "firmware", lambda self: {})
+    monkeypatch.setattr(writer, "firmware_image", lambda official, modules: official)
     path = tmp_path / "cluster.toml"
 
     def written(chip):
-        return flash.Flasher(path, None)._image(images.KINDS[chip], {})
+        return writer.ImageWriter(path, None).image(images.KINDS[chip], {})
 
     old = written("ESP32")
     assert old.data == official("ESP32").data

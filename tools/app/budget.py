@@ -63,7 +63,7 @@ class Footprint:
         UserError: A board could not run the app. The message names the file and line.
     """
 
-    def __init__(self, path: Path):
+    def __init__(self, path: Path) -> None:
         found, self._suspicions = modules.checked(path)
         self._name = found[0].file.name
         self._compiled = {module.name: module.compiled() for module in found}

@@ -4,6 +4,9 @@ import io
 
 _INTERNED = 25  # bytes; shorter string constants are interned, as in MicroPython's own build
 
+Constant = None | bool | int | float | str | bytes | tuple["Constant", ...]
+Code = tuple[bytes, list["Code"]]  # bytecode, and the code of each nested function
+
 
 class Module:
     """A parsed .mpy file. The constructor raises ValueError if it cannot be frozen.
@@ -12,11 +15,11 @@ class Module:
         path: The path under which the module is imported.
         strings: Its qstr table. Each entry is a string, or the number of a static qstr.
         constants: Its constant objects.
-        code: (bytecode, [code of each nested function]).
+        code: The code of its top level.
         texts: All strings that must be interned.
     """
 
-    def __init__(self, path: str, data: bytes):
+    def __init__(self, path: str, data: bytes) -> None:
         self.path = path
         self._file = io.BytesIO(data)
         magic, version, features, _ = self._file.read(4)
@@ -46,7 +49,7 @@ class Module:
         self.texts.add(text)
         return text
 
-    def _constant(self):
+    def _constant(self) -> Constant:
         (kind,) = self._file.read(1)
         if kind in (1, 2, 3):
             return (None, False, True)[kind - 1]
@@ -62,7 +65,7 @@ class Module:
             self.texts.add(data.decode())
         return {5: bytes.decode, 6: bytes, 7: int, 8: float}[kind](data)
 
-    def _code(self):
+    def _code(self) -> Code:
         head = self._number()
         bytecode = self._file.read(head >> 3)
         return bytecode, [self._code() for _ in range(self._number() if head & 4 else 0)]

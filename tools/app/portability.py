@@ -117,7 +117,7 @@ class _Scope:
         defined: The names of the app's functions, classes and variables.
     """
 
-    def __init__(self, tree: ast.Module, assigned: set[str], defined: set[str]):
+    def __init__(self, tree: ast.Module, assigned: set[str], defined: set[str]) -> None:
         self._meanings: dict[str, set[str | None]] = defaultdict(set)
         self._exempt = set(assigned)
         self._defined = defined

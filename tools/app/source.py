@@ -181,11 +181,11 @@ def _is_plain_use(parent: ast.AST) -> bool:
     return isinstance(parent, _NEVER_AWAITED)
 
 
-def _parameters(function):
+def _parameters(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[str]:
     return [argument.arg for argument in function.args.args]
 
 
-def _is_assigned(name, function):
+def _is_assigned(name: str, function: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:
     """Return whether `function` rebinds `name`."""
     return any(
         isinstance(node, ast.Name) and node.id == name and isinstance(node.ctx, ast.Store)

@@ -3,6 +3,7 @@
 Only this folder opens serial ports for that, with esptool and mpremote.
 
     flash.py            creates a cluster from new boards
+    writer.py           writes MicroPython to them, and saves what they had
     update.py           performs a rolling firmware update
     secret_rotation.py  rotates the cluster secret
     recovery.py         recovers from a permanent loss of quorum
@@ -14,8 +15,23 @@ Only this folder opens serial ports for that, with esptool and mpremote.
     reporter.py         shows progress and asks for confirmation
 """
 
+from typing import Protocol
+
 from raftnow.host_ui.client.errors import UserError
 
 
 class BoardError(UserError):
     """An error that the user can fix. The message says how."""
+
+
+class Reporter(Protocol):
+    """Shows the progress of flashing and asks questions, in a terminal or in a browser."""
+
+    def info(self, port: str, text: str) -> None:
+        """Show a step of the board at `port`."""
+
+    def progress(self, port: str, done: int, of: int) -> None:
+        """Show that `done` out of `of` chunks are written."""
+
+    def confirm(self, question: str) -> None:
+        """Ask `question`, and raise BoardError unless the user confirms."""

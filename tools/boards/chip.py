@@ -7,8 +7,8 @@ board that has the raftnow table was initialized completely, and its data can be
 import contextlib
 import hashlib
 import os
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Iterator
+from typing import NoReturn, Self, TypeVar
 
 import esptool
 from esptool import loader
@@ -16,6 +16,7 @@ from esptool.logger import log
 from esptool.util import flash_size_bytes
 
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.ports import Port
 from raftnow.tools.boards.serial import NotRunning, gone, open_error_text
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.partitions import TABLE_ADDRESS
@@ -48,18 +49,15 @@ _slow_ports: set[str] = set()  # ports where the high baud rate failed; it is no
 class Chip:
     """A connection to a chip's bootloader. Leaving the `with` block resets the chip.
 
-    Args:
-        port: The board's tools.boards.ports.Port.
-
     Attributes:
-        kind: The chip model, an images.Kind.
+        kind: The chip model.
         flash_bytes: The size of the flash.
 
     Raises:
         BoardError: No chip responds, or the chip is unsupported.
     """
 
-    def __init__(self, port):
+    def __init__(self, port: Port) -> None:
         self.port = port.name
         self._address = port.loader
         # A fake chip has no reset and boot lines, and cannot run esptool's flasher stub.
@@ -128,34 +126,34 @@ class Chip:
         assert self._connected is not None
         return self._connected
 
-    def _reject(self, what):
+    def _reject(self, what: str) -> NoReturn:
         self.close()
         text = "the board at %s has %s: use one with %s"
         raise BoardError(text % (self.port, what, ", ".join(images.KINDS)))
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         with self._translate_errors():
             esptool.reset_chip(self._esp, "hard-reset")
         self.close()
 
-    def close(self):
+    def close(self) -> None:
         """Close the port. The chip stays in its bootloader."""
         with contextlib.suppress(OSError):
             self._esp._port.close()
 
-    def read(self, address, size):
+    def read(self, address: int, size: int) -> bytes:
         """Read `size` bytes of flash at `address`."""
         return self._call(lambda esp: esp.read_flash(address, size, None))
 
-    def holds(self, address, data):
+    def holds(self, address: int, data: bytes) -> bool:
         """Return whether the flash contains `data` at `address`."""
         digest = self._call(lambda esp: esp.flash_md5sum(address, len(data)))
         return digest == hashlib.md5(data).hexdigest()
 
-    def is_free(self):
+    def is_free(self) -> bool:
         """Return whether the flash is blank, or a confirmed erase was interrupted."""
         starts = (self.kind.offset, TABLE_ADDRESS)
         is_blank = all(self.read(at, 64) == b"\xff" * 64 for at in starts)
@@ -178,11 +176,13 @@ class Chip:
         table = partitions.unpack(self.read(TABLE_ADDRESS, partitions.TABLE_BYTES))
         return any(partition.label == partitions.JOURNAL.label for partition in table)
 
-    def write(self, image, keep_data, progress):
+    def write(
+        self, image: images.Image, keep_data: bool, progress: Callable[[int, int], object]
+    ) -> None:
         """Write an image to flash.
 
         Args:
-            image: An images.Image.
+            image: The image.
             keep_data: If false, also wipe the data partitions and write the partition table.
             progress: Called with (chunks written, total chunks) after each chunk.
         """
@@ -203,7 +203,7 @@ class Chip:
             self._write(address, data)
             progress(done, len(chunks))
 
-    def _write(self, address, data):
+    def _write(self, address: int, data: bytes) -> None:
         # Only the bootloader's header stores the flash size. `force` skips esptool's compatibility
         # checks, which we have already made.
         options = {"flash_size": "detect", "force": True, "compress": True}
@@ -212,7 +212,7 @@ class Chip:
         )
 
     @contextlib.contextmanager
-    def _translate_errors(self):
+    def _translate_errors(self) -> Iterator[None]:
         """Convert esptool and OS errors to BoardError."""
         try:
             yield

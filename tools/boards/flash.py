@@ -3,7 +3,7 @@
 Each step is idempotent, so a new run completes one that was interrupted at any point:
 
 1. Write MicroPython with the raftnow firmware and the app frozen in, and the partition table,
-   unless the board has both. Without a new app, that is the one in the board's files.
+   unless the board has both. Without a new app, that is the one in the board's files (writer.py).
 2. Add each board to the cluster file, and save that before any board gets its config.
 3. Copy the board's files, restart it, and wait until it reports that it is up.
 """
@@ -13,12 +13,13 @@ import os
 import pathlib
 import secrets
 import threading
-import time
+from collections.abc import Callable, Collection, Iterator, Sequence
 from multiprocessing.pool import ThreadPool
+from os import PathLike
+from typing import TypeVar
 
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.config.values import FARTHEST
-from raftnow.host_ui.client import files
 from raftnow.host_ui.client.cluster_config import (
     BoardEntry,
     ClusterConfig,
@@ -31,17 +32,19 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools import build
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import WARNING, Footprint, Target
-from raftnow.tools.boards import BoardError, provision
+from raftnow.tools.boards import BoardError, Reporter, provision
 from raftnow.tools.boards.chip import Chip
-from raftnow.tools.boards.serial import NotRunning, SerialBoard
+from raftnow.tools.boards.ports import Port
+from raftnow.tools.boards.provision import BoardIdentity, Files
+from raftnow.tools.boards.serial import START_S, NotRunning, SerialBoard, connect
+from raftnow.tools.boards.writer import ImageWriter
 from raftnow.tools.image import ImageError, images
-from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_flash
 
 NODE, COLLECTOR = "node", "collector"
-SAVED = "saved"  # a folder next to the cluster file
 _UP = {NODE: "raftnow: node ", COLLECTOR: "raftnow: collector"}
-_START_S = 30  # long enough to catch a board that wakes from a shorter deep sleep
-_CONSOLE_S = 5  # a board in a boot loop only repeats its output
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
 
 
 class Flasher:
@@ -49,7 +52,7 @@ class Flasher:
 
     Args:
         path: The cluster file. It is created if it does not exist.
-        reporter: A tools.boards.reporter.ConsoleReporter, or an object with the same methods.
+        reporter: Shows the progress, and asks the user.
         image: A MicroPython image file. Defaults to the official image for each chip.
         role: The role, NODE or COLLECTOR, of boards that are not in the cluster file yet.
         app: The file or folder of an app to install on the nodes.
@@ -61,29 +64,37 @@ class Flasher:
         BoardError: The app has an error.
     """
 
+    writer_class = ImageWriter
+
     def __init__(
-        self, path, reporter, image=None, role=NODE, app=None, name=None, vote=None, bytes_max=None
-    ):
+        self,
+        path: str | PathLike,
+        reporter: Reporter,
+        image: pathlib.Path | None = None,
+        role: str = NODE,
+        app: pathlib.Path | None = None,
+        name: str | None = None,
+        vote: bool | None = None,
+        bytes_max: int | None = None,
+    ) -> None:
         self._path = pathlib.Path(path)
         self._reporter = reporter
-        self._file = image
+        self._writer = self.writer_class(self._path, reporter, image)
         self._role = role
         self._name = name
         self._vote = vote
         self._bytes_max = bytes_max
-        self._app = provision.compiled_app(pathlib.Path(app)) if app else {}
-        self._footprint = Footprint(pathlib.Path(app)) if app else None
-        self._images = {}  # {(chip model, app file): images.Image with the firmware and that app}
-        self._written = {}  # {Port: chip model} of the boards that this run has flashed
-        self._blank = set()  # chip ids of the nodes that have lost their cluster state
-        self._confirmed = set()  # the questions that the user has answered
+        self._app = provision.compiled_app(app) if app else {}
+        self._footprint = Footprint(app) if app else None
+        self._blank: set[str] = set()  # chip ids of the nodes that have lost their cluster state
+        self._confirmed: set[str] = set()  # the questions that the user has answered
         self._has_failed = False
-        self._lock = threading.Lock()  # guards the images, the questions and the cluster file
+        self._lock = threading.Lock()  # guards the questions and the cluster file
         self._cluster: ClusterConfig  # as last read from the file
-        self._here = set()  # chip ids of the boards in this run
+        self._here: set[str] = set()  # chip ids of the boards in this run
 
-    def run(self, ports):
-        """Add the boards at `ports`, a list of tools.boards.ports.Port, to the cluster in parallel.
+    def run(self, ports: Sequence[Port]) -> bool:
+        """Add the boards at `ports` to the cluster in parallel.
 
         Returns:
             False if anything failed. The reporter has then been given the reason.
@@ -109,7 +120,7 @@ class Flasher:
             )
         return not self._has_failed
 
-    def update(self, port):
+    def update(self, port: Port) -> int:
         """Update the firmware of one board of a running cluster.
 
         Returns:
@@ -125,7 +136,7 @@ class Flasher:
             raise BoardError(text % (port.name, self._path))
         return self._provision(port, identity).id
 
-    def _try(self, do, port, *others):
+    def _try(self, do: Callable[..., _Result], port: Port, *others: object) -> _Result | None:
         """Return `do(port, *others)`. Report a failure, and return None for it."""
         try:
             return do(port, *others)
@@ -136,8 +147,8 @@ class Flasher:
 
     # --- MicroPython ---
 
-    def _make_ready(self, port, may_erase=True):
-        """Ensure that the board runs the current firmware, and return its BoardIdentity.
+    def _make_ready(self, port: Port, may_erase: bool = True) -> BoardIdentity:
+        """Ensure that the board runs the current firmware, and identify it.
 
         Unless `may_erase` is set, raise BoardError if that would erase the board's data.
         """
@@ -150,27 +161,29 @@ class Flasher:
                 identity = provision.identify(board)
             if identity:
                 app = self._prepare(board, identity)
-            if identity and self._is_current(board, identity, app):
+            if identity and self._writer.is_current(board, identity, app):
                 self._reporter.info(port.name, "runs MicroPython, board %s" % identity.chip)
                 return identity
             if identity and not identity.is_ours:
-                is_saved = self._save(board, identity)
+                is_saved = self._writer.save(board, identity)
         identity, wanted = self._install(port, app, is_saved, may_erase)
         if wanted != app:  # the board did not run before, so its files could not be read
             identity, _ = self._install(port, wanted, is_saved, may_erase)
         return identity
 
-    def _install(self, port, app, is_saved, may_erase):
+    def _install(
+        self, port: Port, app: Files, is_saved: bool, may_erase: bool
+    ) -> tuple[BoardIdentity, Files]:
         """Write the image with `app`. Return the BoardIdentity, and the app that it should have."""
         with Chip(port) as chip:
-            self._write(port, chip, is_saved, may_erase, app)
+            self._writer.write(port, chip, is_saved, may_erase, app)
         self._reporter.info(port.name, "starting MicroPython: if it takes long, press RESET")
-        with self._restore_official_on_failure(port), _connect(port) as board:
+        with self._writer.restore_official_on_failure(port), connect(port) as board:
             identity = provision.identify(board)
             return identity, self._prepare(board, identity)
 
-    def _prepare(self, board, identity):
-        """Check a board against the cluster file. Return its app to be, as a `compiled_app`."""
+    def _prepare(self, board: SerialBoard, identity: BoardIdentity) -> Files:
+        """Check a board against the cluster file. Return the app that it should have."""
         role = self._role
         if self._path.exists():
             cluster = ClusterConfig.load(self._path)
@@ -187,7 +200,7 @@ class Flasher:
             return self._app
         return provision.app_on(board) if identity.is_ours else {}
 
-    def _check_pushed_app(self, board, identity):
+    def _check_pushed_app(self, board: SerialBoard, identity: BoardIdentity) -> None:
         """Ask before the new app displaces frozen libraries that the pushed app runs from."""
         if not (identity.pushed_app and identity.frozen):
             return
@@ -200,131 +213,15 @@ class Flasher:
                 " memory, until you push the new app. Continue?" % ([*used][0], ", ".join(names))
             )
 
-    def _confirm_once(self, question):
+    def _confirm_once(self, question: str) -> None:
         with self._lock:
             if question not in self._confirmed:
                 self._reporter.confirm(question)
                 self._confirmed.add(question)
 
-    def _is_current(self, board, identity, app):
-        """Return whether the board already runs the image that we would write."""
-        if not identity.is_ours or identity.kind is None:  # a virtual board is always current
-            return identity.is_ours
-        image = self._image(identity.kind, app)
-        if provision.runs(board, image.application[1]):
-            return True
-        if self._file or identity.machine.encode() in image.data:
-            return False
-        text = "keeps its own MicroPython, %s: use IMAGE=file to update its firmware"
-        self._reporter.info(board.port, text % identity.machine)
-        return True
-
-    def _image(self, kind, app):
-        """Return the images.Image for chip model `kind`, with the firmware and `app` frozen in."""
-        key = kind, *app.values()
-        with self._lock:
-            if key not in self._images:
-                modules = self.firmware() | app_modules(provision.modules_of(app))
-                image = firmware_image(self.official(kind), modules)
-                self._images[key] = with_fast_flash(image) if self._has_fast_flash() else image
-            return self._images[key]
-
-    def _has_fast_flash(self) -> bool:
-        return self._path.exists() and ClusterConfig.load(self._path).fast_flash
-
-    def firmware(self):
-        """Return the compiled modules of the raftnow firmware."""
-        return build.modules()
-
-    def official(self, kind):
-        """Return the official images.Image, which is restored if a board fails to boot ours."""
-        return images.get(kind, self._file)
-
-    def _write(self, port, chip, is_saved, may_erase=True, app=None):
-        """Write the raftnow image, with `app` frozen in.
-
-        The board keeps its data only if it has the raftnow partition table and an intact file
-        system: MicroPython would not boot with stale bytes there.
-        """
-        image = self._image(chip.kind, app or {})
-        has_our_table = chip.holds(*image.table)
-        keep_data = has_our_table and chip.can_mount()
-        if not keep_data and not chip.is_free():
-            if has_our_table:
-                problem = "has a damaged file system"
-            elif chip.has_journal():
-                problem = "has an earlier partition table of raftnow"
-            else:
-                problem = "was used for something else"
-            if not may_erase:
-                raise BoardError(
-                    "the board at %s %s, so it cannot be updated: save the data with 'raftnow"
-                    " backup', then let 'raftnow flash' erase the board" % (port.name, problem)
-                )
-            lost = "" if is_saved else " Its files could not be read: there is no copy of them."
-            self._reporter.confirm(
-                "The board at %s %s.%s Erase all of its data?" % (port.name, problem, lost)
-            )
-        what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
-        self._reporter.info(port.name, "writing MicroPython: " + what)
-        self._written[port] = chip.kind
-        chip.write(image, keep_data, lambda done, of: self._reporter.progress(port.name, done, of))
-
-    @contextlib.contextmanager
-    def _restore_official_on_failure(self, port):
-        """Restore the official image if a board fails to run the image that was just written."""
-        try:
-            yield
-        except NotRunning as error:
-            if port not in self._written:
-                raise
-            self._reporter.info(port.name, "does not start: restoring the official MicroPython")
-            output = error.output or _console(port)
-            image = self.official(self._written.pop(port))
-            with Chip(port) as chip:
-                chip.write(
-                    image, True, lambda done, of: self._reporter.progress(port.name, done, of)
-                )
-            name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
-            folder = self._archive("console", {name: output.encode()})
-            advice = "please attach that to a bug report"
-            if self._has_fast_flash():
-                advice = "remove fast_flash from %s, and run this again" % self._path
-            raise BoardError(
-                "our firmware does not run on the board at %s, which has the official MicroPython"
-                " again. Its console output is in %s: %s" % (port.name, folder, advice)
-            ) from None
-
-    def _save(self, board, identity):
-        """Back up the files of a board before it is erased. Return False if it lists none."""
-        contents = {path: board.read(path) for path in board.files()}
-        folder = self._archive(identity.chip, contents)
-        self._reporter.info(board.port, "saved its %d files in %s" % (len(contents), folder))
-        return bool(contents)
-
-    def _archive(self, name, contents):
-        """Save files from a board, {path: bytes}, in a new folder, and return the folder."""
-        parent, stamp = (
-            self._path.absolute().parent / SAVED / name,
-            time.strftime("%Y-%m-%d-%H%M%S"),
-        )
-        folder, count = parent / stamp, 1
-        while folder.exists():  # a script may run the command twice in a second
-            count += 1
-            folder = parent / ("%s-%d" % (stamp, count))
-        try:
-            for path, data in contents.items():
-                files.save(folder, path, data)
-        except (ValueError, OSError) as error:
-            raise BoardError(
-                "cannot save %r from the board (%s): free some space or, if you do not need its"
-                " files, erase the board with 'esptool erase-flash'" % (path, error)
-            ) from None
-        return folder
-
     # --- the cluster ---
 
-    def _assign(self, identities):
+    def _assign(self, identities: list[BoardIdentity]) -> ClusterConfig:
         """Add an entry for each new board to the cluster file, and return the ClusterConfig."""
         is_new = not self._path.exists()
         if is_new:
@@ -369,7 +266,7 @@ class Flasher:
             )
         return cluster
 
-    def members(self, cluster):
+    def members(self, cluster: ClusterConfig) -> set[int]:
         """Return the ids that are in use according to the cluster, if this host can reach it."""
         if not any(board.role == COLLECTOR and board.is_ready for board in cluster.boards):
             return set()
@@ -384,7 +281,7 @@ class Flasher:
             self._confirm_once("It seems that %s, and is an old copy. Use it anyway?" % text)
         return members
 
-    def _make_collector(self, cluster, chip):
+    def _make_collector(self, cluster: ClusterConfig, chip: str) -> None:
         """Convert a node into the collector, after confirmation.
 
         A user who flashed all boards as nodes has none left for that role. Raise BoardError if the
@@ -405,7 +302,7 @@ class Flasher:
         cluster.boards.remove(board)
         cluster.boards.append(BoardEntry(chip, COLLECTOR, 0, **board.settings))
 
-    def _provision(self, port, identity):
+    def _provision(self, port: Port, identity: BoardIdentity) -> BoardEntry:
         """Copy the board's files, restart it, and return its BoardEntry."""
         cluster = self._cluster
         entry = next(board for board in cluster.boards if board.chip == identity.chip)
@@ -420,7 +317,7 @@ class Flasher:
         if entry.role == NODE:
             self._report_app(port, cluster, entry)
             files |= self._app
-        with self._restore_official_on_failure(port), _connect(port) as board:
+        with self._writer.restore_official_on_failure(port), connect(port) as board:
             if provision.identify(board).chip != entry.chip:
                 raise BoardError("another board is at %s now: run this again" % port.name)
             if not entry.is_ready:
@@ -437,11 +334,11 @@ class Flasher:
             entry.secret_number = _secret_number(config)
             self._save_entry(entry)
             board.restart()
-            line = board.wait_for(_UP[entry.role], _START_S)
+            line = board.wait_for(_UP[entry.role], START_S)
         self._reporter.info(port.name, "%s (%d files sent)" % (line, count))
         return entry
 
-    def _report_app(self, port, cluster, entry):
+    def _report_app(self, port: Port, cluster: ClusterConfig, entry: BoardEntry) -> None:
         """Say whether the firmware and the app fit on a node, and whether it lacks an app."""
         target = Target.of(cluster, entry.id)
         if not chips.model(target.model).app_kb():
@@ -454,7 +351,7 @@ class Flasher:
             text = "other nodes have a flashed app, which is not sent by radio, and this one has"
             self._reporter.info(port.name, WARNING + text + " none: flash it with that app too")
 
-    def _save_entry(self, entry):
+    def _save_entry(self, entry: BoardEntry) -> ClusterConfig:
         """Update one BoardEntry in the cluster file, and return the ClusterConfig.
 
         The file is reloaded first, because a concurrent run may have changed it. The first run to
@@ -472,7 +369,7 @@ class Flasher:
             cluster.save(self._path)
         return cluster
 
-    def _leave_other_cluster(self, port, board):
+    def _leave_other_cluster(self, port: Port, board: SerialBoard) -> None:
         """Wipe a new board's cluster state, asking first if it belongs to another cluster."""
         other = provision.config_of(board).get("cluster")
         if other and other != self._cluster.name:
@@ -482,13 +379,13 @@ class Flasher:
         provision.forget(board)
 
 
-def new_cluster(name):
+def new_cluster(name: str) -> ClusterConfig:
     """Return a ClusterConfig with a new secret and no boards."""
     return ClusterConfig.create(name, [], host="", settings={"planned_voters": 5})
 
 
 @contextlib.contextmanager
-def _locked(folder):
+def _locked(folder: pathlib.Path) -> Iterator[None]:
     """Lock `folder`, so that concurrent runs do not change its cluster file at the same time.
 
     On Windows and some network drives, locking is unavailable and is skipped.
@@ -503,7 +400,7 @@ def _locked(folder):
         yield
 
 
-def _parallel_map(do, items):
+def _parallel_map(do: Callable[[_Item], _Result], items: Collection[_Item]) -> list[_Result]:
     """Call `do(item)` for all `items` in parallel, and return the results."""
     if len(items) == 1:  # a browser has no threads
         return [do(item) for item in items]
@@ -515,8 +412,8 @@ def _parallel_map(do, items):
         return job.get()
 
 
-def _contradiction(cluster, entry, board):
-    """Return what `board` knows and the file does not, or "". `entry` is its BoardEntry or None."""
+def _contradiction(cluster: ClusterConfig, entry: BoardEntry | None, board: SerialBoard) -> str:
+    """Return what `board` knows and the file does not, or "". A new board has no `entry`."""
     config = provision.config_of(board)
     if config.get("cluster") != cluster.name:
         # A new board is asked about in `_leave_other_cluster`.
@@ -533,19 +430,19 @@ def _contradiction(cluster, entry, board):
     return ""
 
 
-def _secret_number(config):
+def _secret_number(config: dict) -> int:
     """Return the number of the newest secret in a board's config."""
     return (config.get("secret_number", 0) + ("next_secret" in config)) % 16
 
 
-def _config(cluster, board):
+def _config(cluster: ClusterConfig, board: BoardEntry) -> dict:
     """Return the board config for a BoardEntry."""
     if board.role == NODE:
         return cluster.node_config(board.id)
     return cluster.collector_config(board.chip)
 
 
-def destroy(path, reporter, ports):
+def destroy(path: str | PathLike, reporter: Reporter, ports: Sequence[Port]) -> list[BoardEntry]:
     """Wipe the cluster state of the boards at `ports`, and remove them from the cluster file.
 
     The file is deleted once it lists no boards.
@@ -575,34 +472,3 @@ def destroy(path, reporter, ports):
     if not cluster.boards:
         pathlib.Path(path).unlink()
     return cluster.boards
-
-
-def _connect(port):
-    """Open the SerialBoard at `port`, and stop it at the REPL.
-
-    Retry for _START_S, because the board may be booting or in deep sleep.
-    """
-    end = time.monotonic() + _START_S
-    while True:
-        # In a browser, an attempt may spend all the time waiting for the user to select the port.
-        is_last_attempt = time.monotonic() >= end
-        try:
-            board = SerialBoard(port.name)
-            try:
-                board.stop()
-                return board
-            except BaseException:
-                board.close()
-                raise
-        except BoardError:
-            if is_last_attempt:
-                raise
-            time.sleep(0.2)
-            port.find_again()
-
-
-def _console(port):
-    """Capture the console output of a board that fails to boot."""
-    with contextlib.suppress(BoardError), SerialBoard(port.name) as board:
-        return "\n".join(board.lines(_CONSOLE_S))
-    return ""

@@ -8,17 +8,18 @@ import ast
 import json
 import pathlib
 import time
+from typing import Any
 
 from esptool.targets import CHIP_DEFS
 
 from raftnow.host_ui.client import files
 from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards.writer import SAVED
 from raftnow.tools.image import images
 from raftnow.tools.sim import probes, timing
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
-FOLDER = "saved"  # the folder in which 'raftnow flash' saves files, too
 # {label: expression to evaluate in measure_on_board.py}
 FIGURES = {
     "heap in use, and free, bytes": "gc.mem_alloc(), gc.mem_free()",
@@ -30,7 +31,7 @@ _FRAME_BYTES = 100
 _RATES = ("1M", "2M", "5M", "11M", "6M", "12M", "24M", "54M")  # MicroPython's names
 
 
-def measure_board(port):
+def measure_board(port: str) -> dict:
     """Benchmark the board at `port`.
 
     Returns:
@@ -89,7 +90,7 @@ def _side_by_side(measured_us: float, model_us: float) -> str:
     return "%.2f ms measured, %.2f ms in the model" % (measured_us / 1000, model_us / 1000)
 
 
-def listen(sender, receiver):
+def listen(sender: str, receiver: str) -> dict:
     """Send frames between the boards at two ports, at each rate.
 
     Returns:
@@ -109,13 +110,13 @@ def listen(sender, receiver):
     return found
 
 
-def save(report, folder=FOLDER):
+def save(report: dict, folder: str = SAVED) -> pathlib.Path:
     """Write the measurements to a new file in `folder`, and return its path."""
     name = time.strftime("measured-%Y-%m-%d-%H%M%S.json")
     return files.save(pathlib.Path(folder), name, json.dumps(report, indent=1).encode())
 
 
-def _prepare(board):
+def _prepare(board: SerialBoard) -> dict:
     """Load measure_on_board.py on the board, and return its model and MicroPython version."""
     identity = provision.identify(board)
     if not identity.is_ours:
@@ -126,7 +127,7 @@ def _prepare(board):
     return {"board": kind, "MicroPython": _ask(board, "repr(os.uname().version)")}
 
 
-def _ask(board, call):
+def _ask(board: SerialBoard, call: str) -> Any:
     """Evaluate the expression `call` on the board. If that fails, return the error message."""
     try:
         return ast.literal_eval(board.run("print((%s))" % call).strip())

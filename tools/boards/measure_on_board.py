@@ -20,6 +20,13 @@ from raftnow.firmware.storage.base import WearCounters
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import LEADER
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.node.driver import Driver
+    from raftnow.raft.core import Raft
+
 _TIMES = 15  # samples per median
 _ERASE = 6  # ioctl
 _MARK = b"raftnow measure"
@@ -34,10 +41,10 @@ _ENTER, _LEAVE, _SWITCH = range(3)  # as in tools.sim.probes
 class _NoSpool:
     """The two nodes stay in step, so neither needs a snapshot."""
 
-    def read(self, offset, size):
+    def read(self, offset: int, size: int) -> bytes:
         raise OSError("a measured node needs a snapshot")
 
-    def write(self, offset, data):
+    def write(self, offset: int, data: bytes) -> None:
         raise OSError("a measured node needs a snapshot")
 
 
@@ -46,27 +53,27 @@ class _Forgetful(WearCounters):
 
     spool = _NoSpool()
 
-    def find(self):
+    def find(self) -> None:
         pass
 
-    def read(self, n):
+    def read(self, n: int) -> bytes:
         return b""
 
-    def next_part(self):
+    def next_part(self) -> None:
         return None
 
-    def sync(self):
+    def sync(self) -> None:
         pass
 
-    def needs_compaction(self):
+    def needs_compaction(self) -> bool:
         return False
 
-    def needs_erase(self):
+    def needs_erase(self) -> bool:
         return False
 
 
 class _NoNumbers:
-    def get(self, name):
+    def get(self, name: str) -> int:
         return 0
 
 
@@ -74,13 +81,13 @@ class _Identity:
     chip = 1
     numbers = _NoNumbers()
 
-    def has_joined(self):
+    def has_joined(self) -> bool:
         return False
 
-    def mark_joined(self):
+    def mark_joined(self) -> None:
         pass
 
-    def keep_channel(self, channel):
+    def keep_channel(self, channel: int) -> None:
         pass
 
 
@@ -89,24 +96,24 @@ class _Loopback:
 
     rate, rssi, channel = FAST, -50, 1
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.frame = bytearray(250)
         self.waiting = []
         self.peer = self
 
-    def receive(self):
+    def receive(self) -> int:
         frame = self.waiting.pop(0) if self.waiting else b""
         self.frame[: len(frame)] = frame
         return len(frame)
 
-    def send(self, frame):
+    def send(self, frame: bytes) -> bool:
         self.peer.waiting.append(bytes(frame))
         return True
 
-    def tune(self, channel):
+    def tune(self, channel: int) -> bool:
         return True
 
-    def sleep_us(self, us):
+    def sleep_us(self, us: int) -> None:
         pass
 
 
@@ -117,13 +124,13 @@ class _Stopwatch:
         samples: {(kind, frame type, is_leader, size): its latest times in us}.
     """
 
-    def __init__(self, raft):
+    def __init__(self, raft: "Raft") -> None:
         self.samples = {}
         self._raft = raft
         self._stack = [[None, 0]]  # of [key of `samples`, us so far]
         self._since_us = time.ticks_us()
 
-    def mark(self, move, kind, frame_type, size):
+    def mark(self, move: int, kind: "str | None", frame_type: int, size: int) -> None:
         stack = self._stack
         stack[-1][1] += time.ticks_diff(time.ticks_us(), self._since_us)
         key = kind and (kind, frame_type, self._raft.role == LEADER, size)
@@ -144,25 +151,25 @@ class _Hardware:
     identity = _Identity()
     files = restart = set_rtc = read_log = None
 
-    def __init__(self, radio, clock_ms):
+    def __init__(self, radio: _Loopback, clock_ms: "Callable[[], int]") -> None:
         self.radio = radio
         self.clock_ms = clock_ms
         self.open_storage = _Forgetful
         self.random_bytes = os.urandom
         self.random_below = random_below
 
-    def new_router(self):
+    def new_router(self) -> None:
         return None
 
-    def free_heap(self):
+    def free_heap(self) -> None:
         return None
 
 
-def _new_driver(node_id, radio, clock_ms):
+def _new_driver(node_id: int, radio: _Loopback, clock_ms: "Callable[[], int]") -> "Driver":
     return assemble(Config(dict(_OWN, id=node_id)), _Hardware(radio, clock_ms))
 
 
-def work_us(attach):
+def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
     """Run a leader and a follower in turns, with writes, and time each kind of their work.
 
     Unlike repeated calls of one function, this leaves the flash cache as a running node finds it.
@@ -192,28 +199,28 @@ def work_us(attach):
     return found
 
 
-def mhz():
+def mhz() -> int:
     return machine.freq() // 1_000_000
 
 
-def image_header():
+def image_header() -> "list[int]":
     """Return the first bytes of the running application, which include its flash clock."""
     header = bytearray(16)
     esp32.Partition(esp32.Partition.RUNNING).readblocks(0, header, 0)
     return list(header)
 
 
-def _time_us(run, *arguments):
+def _time_us(run: "Callable", *arguments: object) -> int:
     began_us = time.ticks_us()
     run(*arguments)
     return time.ticks_diff(time.ticks_us(), began_us)
 
 
-def _median(times_us):
+def _median(times_us: "list[int]") -> int:
     return sorted(times_us)[len(times_us) // 2]
 
 
-def flash_us(size):
+def flash_us(size: int) -> "tuple[int, int]":
     """Return the times in us to erase a sector and to write `size` bytes, as the journal does.
 
     If the power fails meanwhile, the journal erases the sector later.
@@ -231,12 +238,12 @@ def flash_us(size):
     return erase_us, write_us
 
 
-def start_radio():
+def start_radio() -> None:
     global radio, dropped
     radio, dropped = EspNowRadio(1, _RXBUF_BYTES), 0
 
 
-def send(name, count, size):
+def send(name: str, count: int, size: int) -> int:
     """Send `count` frames of `size` bytes at the `espnow` rate `name`. Return the time in ms."""
     import espnow
 
@@ -250,7 +257,7 @@ def send(name, count, size):
     return time.ticks_diff(time.ticks_ms(), began_ms)
 
 
-def _wait_for_queue(most):
+def _wait_for_queue(most: int) -> None:
     """Wait until at most `most` frames are in the transmit queue."""
     began_ms = time.ticks_ms()
     while radio.espnow.stats()[0] - radio.espnow.stats()[1] > most:
@@ -258,7 +265,7 @@ def _wait_for_queue(most):
             raise OSError("the radio sends nothing")
 
 
-def receive():
+def receive() -> "tuple[int, int, int]":
     """Read the frames that another board's `send` has left in the receive buffer.
 
     Returns:

@@ -24,17 +24,17 @@ class Port:
     location: str | None = None  # the physical USB socket, if the OS reports it
     chip: str | None = None  # the board's Wi-Fi MAC in hex, if it is the USB serial number
 
-    def __post_init__(self):
+    def __post_init__(self) -> None:
         self.loader = self.loader or self.name
 
-    def find_again(self):
+    def find_again(self) -> None:
         """Refresh `name`: a chip with native USB may re-enumerate under another name."""
         for port in find():
             if self.location and port.location == self.location:
                 self.name = port.name
 
 
-def find():
+def find() -> list[Port]:
     """Return this host's candidate Ports, sorted by name."""
     from serial.tools import list_ports
 
@@ -45,14 +45,14 @@ def find():
     ]
 
 
-def _virtual(path):
+def _virtual(path: pathlib.Path) -> Port:
     """Return the Port of a virtual board (see rigs/virtual/process.py)."""
     return Port(
         str(path), chip=json.loads(path.with_name("settings.json").read_text("utf-8"))["mac"]
     )
 
 
-def choose(named, want_all, cluster=""):
+def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[Port]:
     """Select the ports to work on.
 
     Args:

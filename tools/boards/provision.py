@@ -9,6 +9,7 @@ import hashlib
 import io
 import json
 import re
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
@@ -95,6 +96,8 @@ nvs.commit()
 """
 _PUSHED_KEYS = nvs.APP, nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL
 
+Files = dict[str, bytes]  # {path on the board: data}
+
 
 class BoardIdentity(NamedTuple):
     """A board's identity and state, as reported by MicroPython."""
@@ -119,8 +122,8 @@ class BoardIdentity(NamedTuple):
         return self.kind.name + chips.WITH_PSRAM * self.has_psram if self.kind else ""
 
 
-def identify(board):
-    """Return the BoardIdentity of a tools.boards.serial.SerialBoard."""
+def identify(board: SerialBoard) -> BoardIdentity:
+    """Ask a board for its identity."""
     try:
         identity = BoardIdentity(*json.loads(board.run(_IDENTIFY)))
         if re.fullmatch("[0-9a-f]{12}", identity.chip):
@@ -130,12 +133,12 @@ def identify(board):
     raise BoardError("the board at %s did not identify itself: run this again" % board.port)
 
 
-def runs(board, application):
+def runs(board: SerialBoard, application: bytes) -> bool:
     """Return whether the board runs `application`, by comparing the trailing SHA-256."""
     return board.run(_END % divmod(len(application) - 32, 4096)).strip() == application[-32:].hex()
 
 
-def config_of(board):
+def config_of(board: SerialBoard) -> dict:
     """Return the board's config, or {} if missing or invalid. Raise BoardError if unreadable."""
     return _table(board, CONFIG) if CONFIG in board.files() else {}
 
@@ -154,7 +157,7 @@ def _table(board: SerialBoard, path: str) -> dict:
     return values if isinstance(values, dict) else {}
 
 
-def forget(board):
+def forget(board: SerialBoard) -> None:
     """Wipe a board's cluster state: config, apps, pushed settings, journal and "joined" flag."""
     # The config is deleted first: without it, the firmware does not start after an interruption.
     board.run(_DELETE % ("== %r" % CONFIG))
@@ -173,11 +176,11 @@ def erase_integers(board: SerialBoard, *names: str) -> None:
     board.run(_ERASE_INTEGERS % (names,))
 
 
-def compiled_app(path):
+def compiled_app(path: Path) -> Files:
     """Compile the app in the file or folder `path`: a board lacks the memory to do so.
 
     Returns:
-        {path on the board: data}. It is one file, so that an app is replaced atomically.
+        One file, so that an app is replaced atomically.
 
     Raises:
         BoardError: The app is too large, or has an error. The message names the line.
@@ -185,7 +188,7 @@ def compiled_app(path):
     return {_APP: app_files.file_data(packing.load(path).bundle)}
 
 
-def app_on(board):
+def app_on(board: SerialBoard) -> Files:
     """Return the app that was flashed on a board, like `compiled_app`, or {} if there is none."""
     has_app = board.run("import os; print(%r in os.listdir('/'))" % app_files.FLASHED)
     return {_APP: board.read(_APP)} if has_app.strip() == "True" else {}
@@ -197,7 +200,7 @@ def pushed_modules(board: SerialBoard, number: int) -> dict[str, bytes]:
     return modules_of({_APP: board.read(path)} if path in board.files() else {})
 
 
-def modules_of(app):
+def modules_of(app: Files) -> dict[str, bytes]:
     """Return {module path: .mpy data} of a `compiled_app`, or {} if it is empty or damaged."""
     files: Any = SimpleNamespace(open=lambda name, mode: io.BytesIO(app.get(_APP, b"")))
     try:
@@ -206,7 +209,7 @@ def modules_of(app):
         return {}
 
 
-def logs(port):
+def logs(port: str) -> dict[str, str]:
     """Return the crash logs of the board at `port`, as {path: text}.
 
     This restarts the board, and waits for it to come up.
@@ -222,7 +225,7 @@ def logs(port):
         return noted
 
 
-def provision(board, files, config):
+def provision(board: SerialBoard, files: Files, config: dict) -> int:
     """Write `files` and `config` to a board, and return the number of files that changed.
 
     The config is written last, because the firmware does not start without one.

@@ -6,17 +6,21 @@ automatically.
 """
 
 import json
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
+from os import PathLike
 
 from raftnow.firmware.auth import cluster_hash, network_name
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.storage import nvs
+from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import STALE, VOTER
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.provision import CONFIG, erase_integers
+from raftnow.tools.boards.serial import SerialBoard
 
 LISTEN_S = 4  # long enough for two status reports per node, and for any election to finish
 LEADER_S = 20
@@ -39,11 +43,11 @@ class Survivors:
     diverged: Collection[int] = ()
 
     @property
-    def missing(self):
+    def missing(self) -> list[int]:
         return [node for node in self.voters if node not in self.logs]
 
 
-def examine(cluster):
+def examine(cluster: ClusterConfig) -> Survivors:
     """Find the Survivors of `cluster`.
 
     If no node of the current generation responds, an earlier recovery may have been interrupted, so
@@ -63,10 +67,10 @@ def examine(cluster):
     )
 
 
-def _examine(cluster):
+def _examine(cluster: ClusterConfig) -> Survivors | None:
     logs = {}
 
-    def take(received):
+    def take(received: ReceivedFrame) -> None:
         message = received.message
         if message is not None and message.type == STATUS and not received.ours:
             logs[message.src] = message.last_term, message.last_index
@@ -95,7 +99,7 @@ def _examine(cluster):
     return Survivors(logs, seed, voters, diverged)
 
 
-def warnings(found):
+def warnings(found: Survivors) -> Iterator[str]:
     """Yield the warnings that the user must read before confirming a recovery."""
     node = found.seed[0]
     term, index = found.logs[node]
@@ -113,7 +117,7 @@ def warnings(found):
     yield "until two other nodes have joined and can vote, everything depends on node %d" % node
 
 
-def next_generation(cluster):
+def next_generation(cluster: ClusterConfig) -> int:
     """Return the next generation whose cluster hash differs from that of all earlier ones."""
     used = {cluster_hash(network_name(cluster.name, n)) for n in range(1, cluster.generation + 1)}
     number = cluster.generation + 1
@@ -122,19 +126,21 @@ def next_generation(cluster):
     return number
 
 
-def recover(cluster, path, found, board):
+def recover(
+    cluster: ClusterConfig, path: str | PathLike, found: Survivors, board: SerialBoard
+) -> ClusterConfig:
     """Restart `board` as the only member of a new generation, and wait until it is leader.
 
     An interrupted recovery can be run again: each attempt uses a new generation.
 
     Args:
-        cluster: The current ClusterConfig.
+        cluster: The current cluster.
         path: The cluster file, which is updated.
         found: The result of `examine`.
-        board: A tools.boards.serial.SerialBoard.
+        board: The board on USB.
 
     Returns:
-        The new ClusterConfig.
+        The cluster in its new generation.
 
     Raises:
         BoardError: `board` is not the node with the most up-to-date log.

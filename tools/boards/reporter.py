@@ -2,17 +2,18 @@
 
 import sys
 import threading
+from typing import Self
 
 import typer
 from rich.console import Console
-from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
+from rich.progress import BarColumn, Progress, TaskID, TaskProgressColumn, TextColumn
 
 from raftnow.host_ui.client.printing import printable
 from raftnow.tools.boards import BoardError
 
 
 class ConsoleReporter:
-    """A context manager that reports progress on standard error.
+    """A Reporter that writes to standard error. It is a context manager.
 
     It is thread-safe, as each board has its own thread. A prompt blocks the other threads' output.
 
@@ -20,27 +21,27 @@ class ConsoleReporter:
         yes: Answer every confirmation with yes.
     """
 
-    def __init__(self, yes=False):
+    def __init__(self, yes: bool = False) -> None:
         self._yes = yes
         console = Console(stderr=True, soft_wrap=True, highlight=False)
         columns = TextColumn("{task.description}"), BarColumn(), TaskProgressColumn()
         self._bars = Progress(
             *columns, console=console, transient=True, disable=not console.is_terminal
         )
-        self._tasks = {}
+        self._tasks: dict[str, TaskID] = {}
         self._lock = threading.RLock()
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self._bars.stop()
 
-    def info(self, port, text):
+    def info(self, port: str, text: str) -> None:
         with self._lock:
             self._bars.console.print(printable("%s: %s" % (port, text)), markup=False)
 
-    def progress(self, port, done, of):
+    def progress(self, port: str, done: int, of: int) -> None:
         """Show that `done` out of `of` steps are complete. The last step hides the bar."""
         with self._lock:
             self._bars.start()
@@ -48,7 +49,7 @@ class ConsoleReporter:
                 self._tasks[port] = self._bars.add_task(port)
             self._bars.update(self._tasks[port], completed=done, total=of, visible=done < of)
 
-    def confirm(self, question):
+    def confirm(self, question: str) -> None:
         """Ask `question`, and raise BoardError unless the user confirms."""
         if self._yes:
             return

@@ -12,8 +12,9 @@ new secret (tools.boards.flash). To Raft, that is a partition, which the nodes c
 The file records which board has which secret, so an interrupted rotation can be run again.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
+from os import PathLike
 
 from raftnow.firmware.config import ROLES
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_REMOVE, ADMIN_RUN
@@ -21,7 +22,7 @@ from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.update import BACK_S, LEADER_S, rolling
+from raftnow.tools.boards.update import BACK_S, LEADER_S, Target, rolling
 
 NODE, COLLECTOR = ROLES
 _REACHED_AGAIN = {
@@ -31,12 +32,17 @@ _REACHED_AGAIN = {
 }
 
 
-def run_rotation(path, boards, on_progress, lost=()):
+def run_rotation(
+    path: str | PathLike,
+    boards: Sequence[Target],
+    on_progress: Callable[[str], object],
+    lost: Collection[int] = (),
+) -> None:
     """Install a new secret on `boards`, and retire the old one once every board has it.
 
     Args:
         path: The cluster file.
-        boards: The connected boards, as for tools.boards.update.rolling.
+        boards: The boards that are connected.
         on_progress: Called with a message at each step.
         lost: The ids of permanently lost nodes, which are removed from the cluster and its file.
 
@@ -103,7 +109,9 @@ def _without(cluster: ClusterConfig, lost: Collection[int]) -> ClusterConfig:
     return replace(cluster.with_next_secret(), boards=kept, is_compromised=True, revision=0)
 
 
-def _lock_out(path, boards, on_progress):
+def _lock_out(
+    path: str | PathLike, boards: Sequence[Target], on_progress: Callable[[str], object]
+) -> None:
     """Give `boards` the new secret. Once all have it, undo what a thief may have committed."""
     cluster = ClusterConfig.load(path)
     missing = {board.id for role in ROLES for board in cluster.without_newest_secret(role)}
@@ -129,7 +137,7 @@ def _lock_out(path, boards, on_progress):
     on_progress("all boards use the new secret now. Flash or push your app, and check the store")
 
 
-def _wait_for_all(cluster, on_progress):
+def _wait_for_all(cluster: ClusterConfig, on_progress: Callable[[str], object]) -> None:
     """Wait until each board uses the new secret."""
     nodes = {board.id for board in cluster.boards if board.role == NODE}
     try:

@@ -19,13 +19,16 @@ import os
 import struct
 import time
 from collections.abc import Iterator
+from typing import Self
 
 import serial
 from mpremote import transport_serial
 from mpremote.transport import TransportError, TransportExecError
 
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.ports import Port
 
+START_S = 30  # long enough to catch a board that wakes from a shorter deep sleep
 _BAUD = 115200
 _READ_S = 1  # timeout of one read, which is then retried
 _WRITE_S = 60
@@ -46,20 +49,19 @@ class NotRunning(BoardError):
         output: What the board printed.
     """
 
-    def __init__(self, text, output=""):
+    def __init__(self, text: str, output: str = "") -> None:
         super().__init__(text)
         self.output = output
 
 
-def _on_mpremote_failure(output=b"", **_):
+def _on_mpremote_failure(output: object = b"", **_: object) -> None:
     """Intercept what mpremote prints on failure, to skip retries if there is no bootable image."""
     if isinstance(output, bytes) and b"invalid header: 0x" in output:
         raise NotRunning("there is no firmware on the board", output.decode(errors="replace"))
 
 
-transport_serial.__dict__["print"] = (
-    _on_mpremote_failure  # hides the built-in function in that module
-)
+# This hides the built-in function in that module.
+transport_serial.__dict__["print"] = _on_mpremote_failure
 
 
 class SerialBoard:
@@ -69,16 +71,16 @@ class SerialBoard:
     Every method may raise BoardError.
     """
 
-    def __init__(self, port):
+    def __init__(self, port: str) -> None:
         self.port = port
         self._is_stopped = False
         self._unread = b""
         self._transport = _open(port)
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind, error, trace):
+    def __exit__(self, kind: type | None, *_: object) -> None:
         try:
             if self._is_stopped:
                 self.restart()
@@ -88,12 +90,12 @@ class SerialBoard:
         finally:
             self.close()
 
-    def close(self):
+    def close(self) -> None:
         """Close the port. Stopped firmware stays stopped."""
         with contextlib.suppress(OSError):
             self._transport.close()
 
-    def stop(self):
+    def stop(self) -> None:
         """Interrupt the board, and enter the raw REPL. Other methods call this as needed."""
         if self._is_stopped:
             return
@@ -111,7 +113,7 @@ class SerialBoard:
             " 'raftnow flash' installs MicroPython on a board that has none" % self.port
         )
 
-    def _resync(self):
+    def _resync(self) -> None:
         """Discard a slow board's late responses to earlier attempts."""
         mark = os.urandom(4).hex()
         self._transport.serial.write(b"print('%s')\x04" % mark.encode())
@@ -119,7 +121,7 @@ class SerialBoard:
         if not self._transport.read_until(1, end, timeout_overall=_PROMPT_S).endswith(end):
             raise TransportError("no answer")
 
-    def run(self, code):
+    def run(self, code: str) -> str:
         """Run `code` on the board, and return its output.
 
         Raises:
@@ -129,7 +131,7 @@ class SerialBoard:
         with self._translate_errors():
             return self._transport.exec(code).decode().replace("\r\n", "\n")
 
-    def files(self, folder=""):
+    def files(self, folder: str = "") -> dict[str, str]:
         """Return {absolute path: SHA-256 in hex} of all files under `folder`."""
         self.stop()
         found = {}
@@ -139,7 +141,7 @@ class SerialBoard:
                 found |= self.files(path) if entry.st_mode & 0x4000 else {path: self._digest(path)}
         return found
 
-    def read(self, path):
+    def read(self, path: str) -> bytes:
         """Return the contents of a file, verified by its hash."""
         self.stop()
         with self._translate_errors():
@@ -147,7 +149,7 @@ class SerialBoard:
             self._compare(path, data)
         return data
 
-    def write(self, path, data):
+    def write(self, path: str, data: bytes) -> None:
         """Replace the contents of a file atomically."""
         self.stop()
         fresh = path + ".new"
@@ -162,11 +164,11 @@ class SerialBoard:
             raise
         self.run("import os; os.rename(%r, %r)" % (fresh, path))
 
-    def delete(self, path):
+    def delete(self, path: str) -> None:
         """Remove a file, or an empty folder."""
         self.run("import os; os.remove(%r)" % path)
 
-    def restart(self):
+    def restart(self) -> None:
         """Reset the chip, which restarts the firmware."""
         self.stop()
         with self._translate_errors():
@@ -174,7 +176,7 @@ class SerialBoard:
         self._is_stopped = False
         self._unread = b""
 
-    def wait_for(self, text, timeout_s=20):
+    def wait_for(self, text: str, timeout_s: float = 20) -> str:
         """Return the next console line that contains `text`, which the board prints after booting.
 
         A chip with native USB disconnects while it restarts, and what it prints before the port is
@@ -233,7 +235,7 @@ class SerialBoard:
                 if reopened_s is not None:
                     end = min(limit, time.monotonic() + reopened_s)
 
-    def _reopen(self, end):
+    def _reopen(self, end: float) -> None:
         """Reopen the port, which disappears while a chip with native USB restarts."""
         self.close()
         while True:
@@ -245,16 +247,16 @@ class SerialBoard:
                     raise
                 time.sleep(0.1)
 
-    def _digest(self, path):
+    def _digest(self, path: str) -> str:
         return self._transport.fs_hashfile(path, "sha256", _CHUNK).hex()
 
-    def _compare(self, path, data):
+    def _compare(self, path: str, data: bytes) -> None:
         if self._digest(path) != hashlib.sha256(data).hexdigest():
             text = "a file was damaged in transfer to or from the board at %s: try another cable"
             raise BoardError(text % self.port)
 
     @contextlib.contextmanager
-    def _translate_errors(self):
+    def _translate_errors(self) -> Iterator[None]:
         """Convert mpremote and OS errors to BoardError."""
         try:
             yield
@@ -272,13 +274,37 @@ class SerialBoard:
             raise BoardError("the board at %s: %s: %s" % (self.port, path, why)) from None
 
 
+def connect(port: Port) -> SerialBoard:
+    """Open the SerialBoard at `port`, and stop it at the REPL.
+
+    Retry for START_S, because the board may be booting or in deep sleep.
+    """
+    end = time.monotonic() + START_S
+    while True:
+        # In a browser, an attempt may spend all the time waiting for the user to select the port.
+        is_last_attempt = time.monotonic() >= end
+        try:
+            board = SerialBoard(port.name)
+            try:
+                board.stop()
+                return board
+            except BaseException:
+                board.close()
+                raise
+        except BoardError:
+            if is_last_attempt:
+                raise
+            time.sleep(0.2)
+            port.find_again()
+
+
 def _port_of(transport: transport_serial.SerialTransport) -> serial.SerialBase:
     """Return the underlying serial port. mpremote wraps it only while a folder is mounted."""
     assert isinstance(transport.serial, serial.SerialBase)
     return transport.serial
 
 
-def _open(port):
+def _open(port: str) -> transport_serial.SerialTransport:
     try:
         transport = transport_serial.SerialTransport(port, _BAUD, timeout=_READ_S)
         _port_of(transport).write_timeout = _WRITE_S
@@ -292,12 +318,12 @@ def _open(port):
     raise BoardError("%s cannot be opened: try again" % port)
 
 
-def gone(port):
+def gone(port: str) -> str:
     """Return the error message for a board that has been disconnected."""
     return "the board at %s is gone: plug it in again, and run this again" % port
 
 
-def open_error_text(port, error):
+def open_error_text(port: str, error: Exception) -> str:
     """Return the error message for the OS `error` from opening `port`."""
     number, text = getattr(error, "errno", None), str(error)  # Windows provides only the text
     if number in (errno.EACCES, errno.EPERM):

@@ -4,10 +4,15 @@ The leader is updated last, after a leadership transfer to an updated node, so l
 only once. If it is unknown which node is at which port, the first updated node becomes the leader.
 """
 
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
 from raftnow.host_ui.client import admin
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError
+from raftnow.tools.boards.ports import Port
 
 LEADER_S = 20
 READ_S = 10
@@ -15,27 +20,35 @@ BACK_S = 60  # a board must restart and catch up within this time
 REACHABLE_MS = 3000  # a healthy node sends more often than this
 
 
+class Target(Protocol):
+    """A board to update. `node` is its node id, 0 for a collector, or None if not known yet."""
+
+    node: int | None
+
+    def install(self) -> int:
+        """Install the firmware, restart the board, and return `node`."""
+        ...
+
+
 class UsbTarget:
-    """A target for `rolling`: the board at a Port, updated by `run`, a flash.Flasher."""
+    """The Target at `port`. `update` is that method of a flash.Flasher."""
 
-    def __init__(self, port, cluster, run):
-        self.node = {board.chip: board.id for board in cluster.boards}.get(port.chip)
+    def __init__(self, port: Port, cluster: ClusterConfig, update: Callable[[Port], int]) -> None:
+        self.node = {board.chip: board.id for board in cluster.boards}.get(port.chip or "")
         self._port = port
-        self._run = run
+        self._update = update
 
-    def install(self):
-        self.node = self._run.update(self._port)
+    def install(self) -> int:
+        self.node = self._update(self._port)
         return self.node
 
 
-def rolling(link: Link, boards, on_progress):
+def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], object]) -> None:
     """Update the boards of a running cluster, one at a time.
 
     Args:
-        link: The Link to the cluster.
-        boards: The targets. Each has `node`, which is its node id, 0 for a collector, or None if
-            not known yet. Its `install()` installs the firmware, restarts the board and returns
-            that id.
+        link: The link to the cluster.
+        boards: The boards that are connected.
         on_progress: Called with a message at each step.
 
     Raises:
@@ -69,10 +82,10 @@ def rolling(link: Link, boards, on_progress):
         done.append(node)
 
 
-def _check(link, voters):
+def _check(link: Link, voters: list[int]) -> None:
     """Raise BoardError unless all voters are reachable, since each restart takes one down."""
 
-    def silent():
+    def silent() -> list[int]:
         now_ms = link.now_ms()
         nodes = link.client.nodes
         return [
@@ -84,10 +97,10 @@ def _check(link, voters):
         raise BoardError(text % link.client.label(silent()[0]))
 
 
-def _wait_for(link, node, before, committed):
-    """Wait until `node` has a boot count above `before`, and has applied index `committed`."""
+def _wait_for(link: Link, node: int, before: tuple[int, int] | None, committed: int) -> None:
+    """Wait until `node` reports a later boot than `before`, and has applied index `committed`."""
 
-    def is_back():
+    def is_back() -> bool:
         seen = link.client.nodes.get(node)
         if seen is None or seen.store is None or seen.store[0] < committed:
             return False

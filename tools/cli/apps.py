@@ -40,7 +40,7 @@ POLLS = 3  # waits of FAILS_S each: enough for crashed nodes to restart
 
 
 @commands.callback(invoke_without_command=True)
-def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = False):
+def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = False) -> None:
     """Show or change the app that all nodes run.
 
     Without a subcommand, show each node's app, its uptime and its errors.
@@ -67,7 +67,7 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
 def push(
     file: Annotated[Path, typer.Argument(exists=True, help="Your app: a file or a folder.")],
     cluster: ClusterFile = "",
-):
+) -> None:
     """Deploy an app to all nodes by radio, and start it on all at once."""
     config = ClusterConfig.load(cluster)
     with Link.to(config) as link:
@@ -104,7 +104,7 @@ def _deploy(link: Link, app: PackedApp, members: Collection[int]) -> list[int]:
 
 
 @commands.command()
-def back(cluster: ClusterFile = ""):
+def back(cluster: ClusterFile = "") -> None:
     """Roll back to the previous app. Run it again to undo the rollback."""
     with connect(cluster) as link:
         members = link.present()
@@ -120,7 +120,7 @@ def back(cluster: ClusterFile = ""):
 
 
 @commands.command()
-def restart(nodes: Nodes = None, cluster: ClusterFile = ""):
+def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
     """Restart the app, also one that has ended or failed. The nodes keep running."""
     with connect(cluster) as link:
         chosen = node_ids(link, nodes) or list(link.present())
@@ -138,7 +138,7 @@ def restart(nodes: Nodes = None, cluster: ClusterFile = ""):
     raise typer.Exit(0 if is_healthy and not failed else 1)
 
 
-def await_switch(link: Link, members: dict[int, int], holders: list[int], number: int):
+def await_switch(link: Link, members: dict[int, int], holders: list[int], number: int) -> None:
     """Wait until all nodes run app `number`, show the result, and exit.
 
     Args:

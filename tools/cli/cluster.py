@@ -9,7 +9,7 @@ import typer
 from raftnow.firmware.node.admin import ADMIN_MOVE, ADMIN_REMOVE
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.printing import echo, node_label
 from raftnow.tools.boards.reporter import ConsoleReporter
@@ -35,7 +35,7 @@ RESTART_TIMEOUT_S = 30
 
 
 @group.command()
-def status(cluster: ClusterFile = "", as_json: Json = False):
+def status(cluster: ClusterFile = "", as_json: Json = False) -> None:
     """Show the cluster's health, any problems, and how to fix them.
 
     The exit code is 0 if the cluster is healthy, 3 if it works but has a
@@ -53,7 +53,7 @@ def radio(
     cluster: ClusterFile = "",
     seconds: Annotated[float, typer.Option(min=1, help="Listen for this many seconds.")] = 10,
     as_json: Json = False,
-):
+) -> None:
     """Show the radio link quality between nodes, and how to improve it."""
     from raftnow.tools.cluster import radio as radios
 
@@ -62,7 +62,7 @@ def radio(
 
 
 @group.command()
-def transfer(node: Node, cluster: ClusterFile = ""):
+def transfer(node: Node, cluster: ClusterFile = "") -> None:
     """Transfer leadership to another node."""
     with connect(cluster) as link:
         try:
@@ -74,7 +74,7 @@ def transfer(node: Node, cluster: ClusterFile = ""):
 
 
 @group.command()
-def restart(node: Node, cluster: ClusterFile = ""):
+def restart(node: Node, cluster: ClusterFile = "") -> None:
     """Restart one node by radio, and wait until it is back.
 
     Its app is stopped first. 'raftnow app restart' restarts only the app.
@@ -86,7 +86,7 @@ def restart(node: Node, cluster: ClusterFile = ""):
 
 
 @clock.command("set")
-def set_time(cluster: ClusterFile = ""):
+def set_time(cluster: ClusterFile = "") -> None:
     """Give the cluster this host's time of day.
 
     It lasts as long as one node stays awake. 'raftnow status' shows it.
@@ -102,11 +102,11 @@ def set_time(cluster: ClusterFile = ""):
     echo(time_line(found, link.client.names) if found else "the time is set")
 
 
-def send_admin_request(what, about, cluster):
-    """Send an admin request to the leader, and print a confirmation."""
+def send_admin_request(what: int, about: int | str, cluster: str) -> None:
+    """Send an admin request to the leader, and print a confirmation. A string names a node."""
     with connect(cluster) as link:
         try:
-            target = link.node_id(about) if what == ADMIN_REMOVE else about
+            target = link.node_id(about) if isinstance(about, str) else about
             admin.request(link, what, target, ADMIN_TIMEOUT_S)
         except ValueError as error:
             fail(error)
@@ -114,13 +114,13 @@ def send_admin_request(what, about, cluster):
 
 
 @members.command()
-def remove(node: Node, cluster: ClusterFile = ""):
+def remove(node: Node, cluster: ClusterFile = "") -> None:
     """Remove a permanently lost node. If it returns, it rejoins."""
     send_admin_request(ADMIN_REMOVE, node, cluster)
 
 
 @members.command()
-def repair(node: Node, yes: Yes = False, cluster: ClusterFile = ""):
+def repair(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
     """Replace the data of a node whose store has diverged.
 
     The node gives up its vote, restarts, and gets a copy from the leader. If
@@ -141,7 +141,7 @@ def repair(node: Node, yes: Yes = False, cluster: ClusterFile = ""):
 def move(
     channel: Annotated[int, typer.Argument(min=1, max=13, help="The new channel, 1 to 13.")],
     cluster: ClusterFile = "",
-):
+) -> None:
     """Move all nodes and collectors to another radio channel."""
     send_admin_request(ADMIN_MOVE, channel, cluster)
 
@@ -151,7 +151,7 @@ def recover(
     port: Ports = None,
     cluster: ClusterFile = "",
     yes: Yes = False,
-):
+) -> None:
     """Recover a cluster that has permanently lost its majority.
 
     Shows which data may be lost, and asks for confirmation. Connect the board
@@ -179,7 +179,7 @@ def rotate_secret(
         typer.Option(help="The id or name of a lost or stolen node. Can be repeated."),
     ] = None,
     cluster: ClusterFile = "",
-):
+) -> None:
     """Rotate the cluster secret, one board at a time, without downtime.
 
     Updates the boards that are on USB now. Connect the others later, and run
@@ -202,7 +202,7 @@ def rotate_secret(
     chosen = ports.choose(port, True, cluster)
     with ConsoleReporter() as reporter:
         run = module.Flasher(cluster, reporter)
-        boards = [UsbTarget(port, loaded, run) for port in chosen]
+        boards = [UsbTarget(port, loaded, run.update) for port in chosen]
         run_rotation(cluster, boards, lambda text: reporter.info(loaded.name, text), lost_ids)
 
 
@@ -214,7 +214,7 @@ def destroy(
     ] = False,
     yes: Yes = False,
     cluster: ClusterFile = "",
-):
+) -> None:
     """Delete a cluster: its data on the boards on USB, and its file."""
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
@@ -233,7 +233,7 @@ def destroy(
         )
 
 
-def _list(boards):
+def _list(boards: list[BoardEntry]) -> str:
     """List the boards by node id; a collector has none."""
     return ", ".join(str(board.id or "the collector") for board in boards)
 

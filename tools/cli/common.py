@@ -5,6 +5,7 @@ import os
 import pathlib
 import sys
 from collections.abc import Callable
+from types import ModuleType
 from typing import Annotated, NoReturn
 
 import typer
@@ -36,7 +37,7 @@ def find_cluster(named: str) -> str:
     return str(CLUSTER_FILE)
 
 
-def _cluster_option(callback: Callable[[str], str] | None):
+def _cluster_option(callback: Callable[[str], str] | None) -> typer.models.OptionInfo:
     default = "the running demo's, otherwise the nearest %s" % PATH
     return typer.Option(
         "--cluster", callback=callback, show_default=default, help="The cluster file."
@@ -89,7 +90,7 @@ def node_ids(link: Link, nodes: list[str] | None) -> list[int]:
         fail(error)
 
 
-def import_extra(name: str, extra: str = "flash"):
+def import_extra(name: str, extra: str = "flash") -> ModuleType:
     """Import a module that needs an optional `extra`, or exit with installation instructions."""
     try:
         return importlib.import_module(name)

@@ -18,7 +18,7 @@ group.add_typer(commands, name="config", help="Change the nodes' settings by rad
 
 
 @commands.command()
-def push(yes: Yes = False, cluster: ClusterFile = ""):
+def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
     """Apply the edited cluster file to all nodes by radio.
 
     Shows the differences, and asks for confirmation. The nodes restart one at

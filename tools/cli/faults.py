@@ -17,7 +17,7 @@ WAIT_S = 10
 def fault(
     words: Annotated[list[str], typer.Argument(help="For example: mute 3 for 10 s")],
     cluster: ClusterFile = "",
-):
+) -> None:
     """Inject a fault, to see how the cluster handles it.
 
     \b

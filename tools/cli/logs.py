@@ -32,7 +32,7 @@ def logs(
     port: Ports = None,
     every: All = False,
     cluster: ClusterFile = "",
-):
+) -> None:
     """Show what the nodes print, and their crash logs.
 
     They are read by radio, which neither stops nor restarts a board.

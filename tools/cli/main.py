@@ -8,6 +8,7 @@ import importlib
 import io
 import shlex
 import sys
+from typing import TYPE_CHECKING
 
 import typer
 from typer.core import TyperGroup
@@ -15,6 +16,9 @@ from typer.core import TyperGroup
 import raftnow
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.printing import echo
+
+if TYPE_CHECKING:
+    from typer._click import Command, Context, HelpFormatter
 
 # `raftnow` without a command shows these examples.
 FIRST = {
@@ -60,17 +64,19 @@ COMMON = ("demo", "flash", "status", "get", "set", "app", "viewer", "web")  # --
 class LazyCommands(TyperGroup):
     """A command group that imports each command on demand, and lists them all on one screen."""
 
-    def list_commands(self, ctx):
+    def list_commands(self, ctx: "Context") -> list[str]:
         return list(MODULES)
 
-    def get_command(self, ctx, cmd_name):
+    def get_command(self, ctx: "Context", cmd_name: str) -> "Command | None":
         if cmd_name not in MODULES:
             return None
         module = importlib.import_module("raftnow.tools.cli." + MODULES[cmd_name])
         module.group.rich_markup_mode = None  # plain help: Rich's shows flags as taking a <bool>
         return typer.main.get_group(module.group).commands[cmd_name]
 
-    def resolve_command(self, ctx, args):
+    def resolve_command(
+        self, ctx: "Context", args: list[str]
+    ) -> "tuple[str | None, Command | None, list[str]]":
         from raftnow.tools.cli import hints
 
         if args[0] in MODULES:
@@ -85,7 +91,7 @@ class LazyCommands(TyperGroup):
             ctx.exit(2)
         return super().resolve_command(ctx, args)
 
-    def format_help(self, ctx, formatter):
+    def format_help(self, ctx: "Context", formatter: "HelpFormatter") -> None:
         formatter.write("Usage: raftnow [--version] [--install-completion] COMMAND [--help] ...\n")
         formatter.write("%s\n\n" % self.help)
         for name in COMMON:
@@ -108,7 +114,7 @@ app = typer.Typer(
 
 
 @app.callback(invoke_without_command=True)
-def first(context: typer.Context):
+def first(context: typer.Context) -> None:
     if context.invoked_subcommand is None:
         echo("\n".join("%-28s %s" % pair for pair in FIRST.items()))
         echo("\n'raftnow --help' lists all commands. 'raftnow set --help' explains one of them.")

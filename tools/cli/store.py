@@ -76,7 +76,7 @@ def get(
     node: Through = None,
     as_json: Json = False,
     cluster: ClusterFile = "",
-):
+) -> None:
     """Print the value of a key, or all keys and values."""
 
     def read(action: Callable[[Connection], Awaitable[T]]) -> T:
@@ -126,7 +126,7 @@ def set_value(
     ttl: Ttl = None,
     node: Through = None,
     cluster: ClusterFile = "",
-):
+) -> None:
     """Set a key to a value, on all nodes.
 
     A new key gets the type that the value looks like: 21, 21.5, true, hex:01ff,
@@ -152,7 +152,9 @@ def set_value(
 
 
 @group.command(context_settings=NUMBERS)
-def add(key: Key, delta: Delta, ttl: Ttl = None, node: Through = None, cluster: ClusterFile = ""):
+def add(
+    key: Key, delta: Delta, ttl: Ttl = None, node: Through = None, cluster: ClusterFile = ""
+) -> None:
     """Add to an integer value atomically."""
 
     async def write(store: Connection) -> None:
@@ -164,7 +166,7 @@ def add(key: Key, delta: Delta, ttl: Ttl = None, node: Through = None, cluster: 
 
 
 @group.command()
-def delete(key: Key, node: Through = None, cluster: ClusterFile = ""):
+def delete(key: Key, node: Through = None, cluster: ClusterFile = "") -> None:
     """Delete a key and its value."""
     change(cluster, node, lambda store: store.delete(key))
 
@@ -219,7 +221,7 @@ def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) 
 def backup(
     file: Annotated[str, typer.Argument(help="The name of the new file.")],
     cluster: ClusterFile = "",
-):
+) -> None:
     """Save all keys and values to a text file.
 
     Ephemeral keys and keys that expire are left out.
@@ -236,7 +238,7 @@ def restore(
     file: Annotated[str, typer.Argument(help="A file from 'raftnow backup'.")],
     cluster: ClusterFile = "",
     yes: Yes = False,
-):
+) -> None:
     """Restore a backup. Shows the differences and asks first.
 
     If the backup does not fit into the store, nothing is changed. The cluster

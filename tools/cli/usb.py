@@ -54,7 +54,7 @@ def flash(
     cluster: Annotated[
         str, typer.Option("--cluster", help="The cluster file. It is created if it does not exist.")
     ] = str(PATH),
-):
+) -> None:
     """Create a cluster from the boards on USB, or add them to it.
 
     Installs MicroPython, raftnow and your app. It is safe to interrupt this
@@ -92,7 +92,7 @@ def update(
     every: All = False,
     image: Image = None,
     cluster: ClusterFile = "",
-):
+) -> None:
     """Update the firmware on the boards, one at a time.
 
     The cluster stays available. If a board does not rejoin, the update stops.
@@ -107,12 +107,12 @@ def update(
     chosen = ports.choose(port, every, cluster)
     with ConsoleReporter() as reporter, Link.to(loaded) as link:
         run = module.Flasher(cluster, reporter, image)
-        boards = [updates.UsbTarget(port, loaded, run) for port in chosen]
+        boards = [updates.UsbTarget(port, loaded, run.update) for port in chosen]
         updates.rolling(link, boards, lambda text: reporter.info(loaded.name, text))
 
 
 @group.command()
-def measure(port: Ports = None):
+def measure(port: Ports = None) -> None:
     """Compare the boards with our timing model.
 
     It takes a minute, and no data is lost.
@@ -143,7 +143,7 @@ def bridge(
         str, typer.Option(help="The address to listen on; 0.0.0.0 admits other hosts.")
     ] = "127.0.0.1",
     port: Annotated[int, typer.Option(help="The UDP port for the other commands.")] = PORT,
-):
+) -> None:
     """Bridge a collector on USB to the viewer and the other commands.
 
     Leave this running while you use them.

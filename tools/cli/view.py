@@ -8,7 +8,8 @@ import shutil
 import subprocess
 import sys
 from functools import partial
-from typing import Annotated
+from types import ModuleType
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -21,6 +22,10 @@ from raftnow.host_ui.watch import invariant_report, line, quietly
 from raftnow.host_ui.watch import watch as show
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
+
+if TYPE_CHECKING:
+    from raftnow.host_ui.model.timeline import Live
+    from raftnow.tools.app.packing import PackedApp
 
 group = typer.Typer()
 QT_PACKAGES = ROOT / "host_ui" / "viewer" / "debian-packages.txt"
@@ -103,7 +108,7 @@ def demo(
     bug: Annotated[
         str, typer.Option(help="For lessons: give node 3 this bug, for example double-vote.")
     ] = "",
-):
+) -> None:
     """Run a cluster of simulated nodes, in the viewer or the terminal."""
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.app.packing import sources
@@ -178,7 +183,7 @@ def demo(
         raise typer.Exit(code)
 
 
-def import_viewer():
+def import_viewer() -> ModuleType | None:
     """Import host_ui.viewer.app, or return None if it cannot run.
 
     Prints the reason, unless there is simply no display.
@@ -207,7 +212,7 @@ def import_viewer():
     return viewer
 
 
-def _window(instead):
+def _window(instead: str) -> ModuleType:
     """Import host_ui.viewer.app, or exit and suggest the command `instead`."""
     window = import_viewer()
     if window is None:
@@ -215,7 +220,7 @@ def _window(instead):
     return window
 
 
-def load(path, is_source):
+def load(path: str, is_source: bool) -> "PackedApp":
     """Load an app file that was dropped on the viewer. Raises ValueError if it is invalid.
 
     See tools.app.packing.load for `is_source`.
@@ -228,7 +233,7 @@ def load(path, is_source):
         raise ValueError(str(error)) from None
 
 
-def run_scenario(name):
+def run_scenario(name: str) -> "Live":
     """Run a scenario for the viewer."""
     from raftnow.tools.sim.scenario import scenario
 
@@ -236,7 +241,7 @@ def run_scenario(name):
 
 
 @group.command()
-def viewer(cluster: ClusterFile = ""):
+def viewer(cluster: ClusterFile = "") -> None:
     """Show your cluster in the graphical viewer."""
     loaded = ClusterConfig.load(cluster)
     raise typer.Exit(_window("watch").run(loaded, run_scenario=run_scenario, load=load))
@@ -254,7 +259,7 @@ def watch(
     as_json: Annotated[
         bool, typer.Option("--json", help="Print each key, then each change, as a line of JSON.")
     ] = False,
-):
+) -> None:
     """Show your cluster in the terminal."""
     if not as_json and not key:
         show(ClusterConfig.load(cluster), seconds, plain, record)
@@ -273,7 +278,7 @@ def replay(
     lines: Annotated[
         bool, typer.Option("--lines", help="Print one line for each event instead.")
     ] = False,
-):
+) -> None:
     """Replay a recording in the viewer, where you can pause and seek."""
     if not lines:
         raise typer.Exit(_window("replay --lines").replay(file, run_scenario=run_scenario))
@@ -286,7 +291,7 @@ def replay(
 
 
 @group.command()
-def check(file: Recording):
+def check(file: Recording) -> None:
     """Check a recording against Raft's safety invariants.
 
     The exit code is 0 if they hold, and 1 if one is violated or nothing was checked.
@@ -305,7 +310,7 @@ def lesson(
     name: Annotated[
         str, typer.Argument(help="A lesson's name, or a file. Omit it to list the lessons.")
     ] = "",
-):
+) -> None:
     """Show a lesson: Raft in slow motion, with a question for a class."""
     from raftnow.host_ui.model.lessons import LESSONS
     from raftnow.tools.sim.scenario.scenario import ScenarioError
@@ -330,7 +335,7 @@ def play(
             help="A lesson's name, or a scenario file. Omit it to list lessons and commands."
         ),
     ] = "",
-):
+) -> None:
     """Play a scenario, and print what happens.
 
     docs/how-to/teaching.md explains scenarios.
@@ -350,7 +355,7 @@ def play(
 
 
 @group.command()
-def export(file: Recording):
+def export(file: Recording) -> None:
     """Print a recording as CSV, with one row per frame."""
     from raftnow.host_ui.model.export import frames_csv
     from raftnow.host_ui.model.recording import Recording as Frames

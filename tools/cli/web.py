@@ -28,7 +28,7 @@ def web(
         ),
     ] = "",
     cluster: ClusterFile = "",
-):
+) -> None:
     """Serve a web UI to view and change the cluster, also on a phone."""
     web_server = import_extra("raftnow.host_ui.web_server", "web")
     password = password or secrets.token_hex(PASSWORD_MIN // 2)
@@ -36,7 +36,7 @@ def web(
         fail("the password is easy to guess: use at least %d characters" % PASSWORD_MIN)
     server = web_server.Server(ClusterConfig.load(cluster), password if others else "")
 
-    def ready():
+    def ready() -> None:
         if others:
             text = "open http://%s:%d with any user name, and the password %s"
             progress(text % (_address(), port, password))
@@ -50,7 +50,7 @@ def web(
         fail("cannot use port %d (%s): choose another with --port" % (port, error.strerror))
 
 
-def _address():
+def _address() -> str:
     """Return this host's address on its local network."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:

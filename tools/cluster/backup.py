@@ -10,8 +10,11 @@ it overwrites an expiring key that the backup has too, which makes it permanent.
 
 import json
 import time
+from collections.abc import Callable
+from os import PathLike
 
 from raftnow.firmware.config import Config
+from raftnow.firmware.interfaces import Value
 from raftnow.firmware.store.encoding import encode_value
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -20,6 +23,7 @@ from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.store_text import (
+    Key,
     change_text,
     ephemeral_owners,
     expiring_keys,
@@ -34,8 +38,10 @@ READS = 3  # attempts; a read fails if its node does
 WRITE_S = 10
 ROUNDS = 5
 
+Values = dict[Key, Value]
 
-def take(link, cluster):
+
+def take(link: Link, cluster: ClusterConfig) -> dict:
     """Return a backup of `cluster` that includes every write acknowledged before the call.
 
     Raises:
@@ -51,7 +57,7 @@ def take(link, cluster):
     }
 
 
-def save(backup, path):
+def save(backup: dict, path: str | PathLike) -> None:
     """Write `backup` to a new file. Raise UserError if `path` exists or cannot be written."""
     text = json.dumps(backup, indent=1, ensure_ascii=False, default=to_json) + "\n"
     try:
@@ -63,7 +69,7 @@ def save(backup, path):
         raise UserError("cannot write %s: %s" % (path, error.strerror)) from None
 
 
-def load(path):
+def load(path: str | PathLike) -> Values:
     """Return {key: value} from a backup file. Raise UserError if it is unreadable or invalid."""
     try:
         values = json.loads(read_text(path))["values"]
@@ -77,15 +83,17 @@ def load(path):
     return values
 
 
-def _from_json(value: object) -> object:
+def _from_json(value: object) -> Value:
     if value is None:
         raise ValueError("null is not a value: remove the key instead")
     if isinstance(value, dict) and value.keys() == {"bytes"}:
         return bytes.fromhex(value["bytes"])
+    if not isinstance(value, Value):
+        raise TypeError("a list or an object is not a value: store it as a string")
     return value
 
 
-def read(link):
+def read(link: Link) -> tuple[int, Values]:
     """Read the store from the leader, and return (applied index, {key: value}).
 
     Ephemeral keys and keys that expire are left out.
@@ -108,12 +116,12 @@ def _read_store(link: Link) -> tuple[int, KeyValueStore]:
     raise UserError("the store could not be read: %s" % why)
 
 
-def _durable_values(store: KeyValueStore) -> dict:
+def _durable_values(store: KeyValueStore) -> Values:
     transient = ephemeral_owners(store).keys() | expiring_keys(store).keys()
     return {key: value for key, value in store.items() if key not in transient}
 
 
-def plan(link: Link, cluster: ClusterConfig, wanted: dict) -> list[str]:
+def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[str]:
     """Try a restore of `wanted` on a copy of the store, and return a description of each change.
 
     Raises:
@@ -144,7 +152,7 @@ def plan(link: Link, cluster: ClusterConfig, wanted: dict) -> list[str]:
     return [description for description, _ in todo]
 
 
-def changes(present, wanted):
+def changes(present: Values, wanted: Values) -> list[tuple[str, bytes]]:
     """Compute the commands that turn the store `present` into `wanted`.
 
     Returns:
@@ -168,13 +176,13 @@ def changes(present, wanted):
     return deletions + [command[1:] for command in sorted(commands)]
 
 
-def restore(link, wanted, on_progress):
+def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> None:
     """Make the store equal to `wanted`, using ordinary writes. Call `plan` first.
 
     Only differences are written, so an interrupted restore can be run again.
 
     Args:
-        link: The Link to the cluster.
+        link: The link to the cluster.
         wanted: The target contents, as {key: value}.
         on_progress: Called without arguments after each successful write.
 

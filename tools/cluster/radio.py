@@ -1,9 +1,13 @@
 """The `raftnow radio` report: link quality between nodes, channel utilization, and advice."""
 
+from collections.abc import Callable, Collection, Iterable, Iterator
+
 from raftnow.firmware.config.values import FARTHEST
 from raftnow.firmware.frame_types import RELAY_REQUEST
 from raftnow.firmware.node.admin import NEIGHBOURS
 from raftnow.firmware.node.airtime import airtime_us
+from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.printing import node_label
 from raftnow.raft.message import STALE
@@ -18,8 +22,12 @@ LOUD_DBM = -70  # above this RSSI, distance does not explain lost frames
 SPARE_DB = 10  # fade margin, because people and doors move
 AIRTIME_HIGH = 0.25  # the cluster's share of airtime; its budget is 30 % (raft.settings)
 
+Quality = tuple[int, int, int, float | None]  # of a link: sender, receiver, RSSI in dBm, loss rate
+Neighbours = dict[int, tuple[int, int, int]]  # {sender: (RSSI in dBm, frames received, and missed)}
+Names = Iterable[tuple[int, str]]  # (node id, name)
 
-def listen(cluster, seconds: float = LISTEN_S):
+
+def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     """Measure the radio links of `cluster` for `seconds`.
 
     Returns:
@@ -34,7 +42,7 @@ def listen(cluster, seconds: float = LISTEN_S):
     used_us = 0
     relays = {}
 
-    def count(received):
+    def count(received: ReceivedFrame) -> None:
         nonlocal used_us
         used_us += airtime_us(len(received.frame), cluster.rate)
         if received.message is not None and received.message.type == RELAY_REQUEST:
@@ -59,25 +67,25 @@ def listen(cluster, seconds: float = LISTEN_S):
     return found | {"advice": list(advice(links, silent, airtime, channel, names, distant))}
 
 
-def _labeller(names):
-    """Return a function that gives a node's label, by `names`, a list of (node, name)."""
+def _labeller(names: Names) -> Callable[[int], str]:
+    """Return a function that gives a node's label."""
     return lambda node: node_label(node, dict(names).get(node))
 
 
-def _table(link, node):
-    return link.read(node, READ_S, STALE, NEIGHBOURS).values
+def _table(link: Link, node: int) -> Neighbours | None:
+    return link.read(node, READ_S, STALE, NEIGHBOURS).values_as(dict)
 
 
-def _links(to, before, after, nodes):
-    """Yield (from, to, dBm, loss) for node `to`, from two readings of its neighbour table."""
+def _links(
+    to: int, before: Neighbours | None, after: Neighbours | None, nodes: list[int]
+) -> Iterator[Quality]:
+    """Yield the quality of each link to node `to`, from two readings of its neighbour table."""
     for sender, (rssi, received, missed) in (after or {}).items():
         if sender not in nodes or not received:  # only copies of its frames have arrived
             continue
         _, received_before, missed_before = (before or {}).get(sender, (0, 0, 0))
-        if received < received_before:
-            received_before = missed_before = (
-                0  # the node has restarted, or its counter has wrapped
-            )
+        if received < received_before:  # the node has restarted, or its counter has wrapped
+            received_before = missed_before = 0
         received -= received_before
         missed = max(0, missed - missed_before)
         if missed and not received:
@@ -86,14 +94,21 @@ def _links(to, before, after, nodes):
         yield sender, to, rssi, loss
 
 
-def allowed_rate(links):
+def allowed_rate(links: list[Quality]) -> str:
     """Return the fastest rate that works on every link, because any node may become leader."""
     weakest = min((rssi for _, _, rssi, _ in links), default=0)
     usable = (rate for rate, mbits in MBITS.items() if weakest - SPARE_DB >= RATES[mbits].dbm)
     return next(usable, FARTHEST)
 
 
-def advice(links, silent, airtime, channel, names=(), distant=()):
+def advice(
+    links: list[Quality],
+    silent: list[int],
+    airtime: float,
+    channel: int | None,
+    names: Names = (),
+    distant: Collection[int] = (),
+) -> Iterator[str]:
     """Yield one line of advice for each problem. Other nodes receive the `distant` ones."""
     label = _labeller(names)
     for node in silent:
@@ -102,7 +117,7 @@ def advice(links, silent, airtime, channel, names=(), distant=()):
         else:
             text = "%s does not answer: switch it on, or move it closer"
         yield text % label(node)
-    bad = [item for item in links if item[3] is not None and item[3] > LOSS_HIGH]
+    bad = [(sender, to, dbm, loss) for sender, to, dbm, loss in links if loss and loss > LOSS_HIGH]
     strong = [item for item in bad if item[2] > LOUD_DBM]
     if len(strong) > len(bad) / 2:
         others = [str(item) for item in (1, 6, 11) if channel is None or abs(item - channel) > 3]
@@ -119,7 +134,7 @@ def advice(links, silent, airtime, channel, names=(), distant=()):
         yield text % (100 * airtime)
 
 
-def lines(found):
+def lines(found: dict) -> Iterator[str]:
     """Format the result of `listen`, with a row per receiver and a column per sender."""
     yield "radio channel %s: the cluster uses %.1f %% of it" % (
         found["channel"] or "-",
@@ -141,7 +156,7 @@ def lines(found):
     yield from found["advice"] or ["all direct links are good" if relays else "all links are good"]
 
 
-def _cell(known, is_itself):
+def _cell(known: tuple[int, float | None] | None, is_itself: bool) -> str:
     if known is None:
         return "" if is_itself else "-"
     rssi, loss = known

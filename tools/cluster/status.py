@@ -1,6 +1,7 @@
 """The `raftnow status` report: the leader, each node's state, and problems with advice."""
 
 import time
+from collections.abc import Iterator
 from datetime import timedelta
 
 from raftnow.firmware.frame_types import HELLO, LOST
@@ -15,6 +16,7 @@ from raftnow.firmware.node.admin import (
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.apps import app_error_texts
 from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.names import MEMBER_NAMES
 from raftnow.host_ui.client.printing import node_label, printable
@@ -48,12 +50,14 @@ DEGRADED = "degraded"
 DOWN = "down"
 EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
 
+Problem = tuple[str, str]  # what is wrong, and what to do
 
-def collect(cluster, seconds=LISTEN_S):
+
+def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     """Collect the status of a cluster.
 
     Args:
-        cluster: Its host_ui.client.cluster_config.ClusterConfig.
+        cluster: Its cluster file.
         seconds: How long to wait for every node to report.
 
     Returns:
@@ -78,7 +82,7 @@ def collect(cluster, seconds=LISTEN_S):
         link.run(link.leader, seconds)
         expected = link.known_members()
 
-        def is_complete():
+        def is_complete() -> bool:
             known = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
             return all(node in known or role == REMOVED for node, role in expected.items())
 
@@ -198,11 +202,11 @@ def _dropped_frames(link: Link, model: Model) -> int:
     return subscription.dropped
 
 
-def _members(link, leader):
+def _members(link: Link, leader: int | None) -> dict[int, int]:
     """Return {id: role} from the leader or, without a leader, from any node that responds."""
     if not leader:
         return link.known_members()
-    members = link.read(leader, READ_S, LINEARIZABLE, MEMBERS).values or ()
+    members = link.read(leader, READ_S, LINEARIZABLE, MEMBERS).values_as(tuple) or ()
     return {member: role for member, _, role, _ in members}
 
 
@@ -216,7 +220,14 @@ def _reaching(link: Link, leader: int, node_ids: list[int]) -> list[int]:
     return [node_id for node_id in node_ids if after.get(node_id) != before.get(node_id)]
 
 
-def build_summary(model, leader, members, counts, now_ms, names=None):  # noqa: C901
+def build_summary(  # noqa: C901
+    model: Model,
+    leader: int | None,
+    members: dict[int, int],
+    counts: dict,
+    now_ms: int,
+    names: dict[int, str] | None = None,
+) -> dict:
     """Build the result of `collect`. `names`, from the cluster file, is for silent nodes."""
     switched_off = counts.get("switched_off", ())
     node_ids = sorted({*model.nodes, *members, *switched_off})
@@ -260,7 +271,7 @@ def build_summary(model, leader, members, counts, now_ms, names=None):  # noqa: 
         if node["id"] in switched_off:
             what = "%s is switched off" % _label(nodes, node["id"])
             problems.append((what, "'raftnow fault start %d' switches it on" % node["id"]))
-        elif node in odd:
+        elif agreed and node in odd:
             problems.append(_other_settings(node, agreed))
         elif node["id"] in distant:
             what = "%s works, but is out of the collector's range" % _label(nodes, node["id"])
@@ -327,7 +338,7 @@ def build_summary(model, leader, members, counts, now_ms, names=None):  # noqa: 
     }
 
 
-def _node(model, members, node_id, now_ms):
+def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> dict:
     node = model.nodes.get(node_id)
     role = members.get(node_id, REMOVED)
     member = MEMBER_NAMES[role] if members else None
@@ -360,23 +371,23 @@ def _node(model, members, node_id, now_ms):
     }
 
 
-def _names(nodes):
+def _names(nodes: list[dict]) -> dict[int, str]:
     return {node["id"]: node["name"] or "" for node in nodes}
 
 
-def _label(nodes, node_id):
+def _label(nodes: list[dict], node_id: int) -> str:
     return node_label(node_id, _names(nodes).get(node_id))
 
 
-def _agreed_settings(nodes, leader):
+def _agreed_settings(nodes: list[dict], leader: int | None) -> dict | None:
     """Return the settings of the leader or else of most nodes, or None if none are known."""
     known = [node for node in nodes if node.get("settings")]
     settings = [node["settings"] for node in [n for n in known if n["id"] == leader] or known]
     return max(settings, key=settings.count, default=None)
 
 
-def _other_settings(node, agreed):
-    """Return (problem, advice) for a node that the others refuse (settings rule)."""
+def _other_settings(node: dict, agreed: dict) -> Problem:
+    """Describe a node that the others refuse (settings rule)."""
     differences = [
         "%s = %d instead of %d" % (name, value, agreed[name])
         for name, value in node["settings"].items()
@@ -389,8 +400,8 @@ def _other_settings(node, agreed):
     )
 
 
-def _diverged(nodes, node_id):
-    """Return (problem, advice) for a node that has failed the corruption check."""
+def _diverged(nodes: list[dict], node_id: int) -> Problem:
+    """Describe a node that has failed the corruption check."""
     what = "the store of %s differs from that of most nodes, so it runs no app"
     advice = "'raftnow get --stale --node %d' shows its data, and 'raftnow cluster repair %d' "
     is_only_voter = [node["id"] for node in nodes if node["member"] == "voter"] == [node_id]
@@ -398,7 +409,7 @@ def _diverged(nodes, node_id):
     return what % _label(nodes, node_id), advice % (node_id, node_id)
 
 
-def _no_leader(voters, reachable, majority):
+def _no_leader(voters: list[dict], reachable: list[dict], majority: int) -> Problem:
     if not voters:
         return "no node answers", "switch the nodes on, and move them closer to the collector"
     what = "no leader: %d of %d voters are reachable, %d are needed"
@@ -408,8 +419,8 @@ def _no_leader(voters, reachable, majority):
     return what, "switch the others on; if they are permanently lost: 'raftnow cluster recover'"
 
 
-def _node_problems(node, leader):
-    """Yield (problem, advice) for one node."""
+def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
+    """Yield the problems of one node."""
     name = node_label(node["id"], node["name"])
     if node["silent"]:
         if node["member"] in ("voter", "learner"):
@@ -443,7 +454,7 @@ def _node_problems(node, leader):
         yield what, "'raftnow radio' shows whether they reach the other nodes"
 
 
-def lines(status):
+def lines(status: dict) -> Iterator[str]:
     """Format the result of `collect` as lines of text."""
     leader = status["leader"]
     text = "%s: %s, term %s, %d of %d voters reachable" % (
@@ -495,7 +506,7 @@ _COLUMNS = {
 }
 
 
-def _row(node, nodes):
+def _row(node: dict, nodes: list[dict]) -> list:
     columns = dict(_COLUMNS)
     if node["name"]:
         columns["node"] = "id", lambda node_id: "%d %s" % (node_id, _label(nodes, node_id))

@@ -22,7 +22,7 @@ class Application:
         end: The first address after that segment, before any `add`.
     """
 
-    def __init__(self, data: bytes):
+    def __init__(self, data: bytes) -> None:
         number = int.from_bytes(data[12:14], "little")
         chip = next((kind.name for kind in KINDS.values() if kind.number == number), "")
         try:
@@ -85,7 +85,7 @@ class Application:
                     yield segment.addr + at
                 at = segment.data.find(data, at + 1)
 
-    def _locate(self, address, size):
+    def _locate(self, address: int, size: int) -> tuple[bytearray, int]:
         for segment in self._image.segments:
             if 0 <= address - segment.addr <= len(segment.data) - size:
                 return segment.data, address - segment.addr

@@ -10,8 +10,9 @@ import re
 import struct
 from array import array
 from collections.abc import Collection, Iterator
+from typing import TypeVar
 
-from raftnow.tools.app.mpy import Module
+from raftnow.tools.app.mpy import Constant, Module
 from raftnow.tools.image import ImageError
 from raftnow.tools.image.application import Application
 
@@ -23,6 +24,8 @@ _STEP = 0x4000  # bytes; read-only data grows in these steps, so small changes m
 _POOL = struct.Struct("<6I")
 _SORTED = 1 << 31  # a flag in the number of strings in earlier pools
 _POOL_CAPACITY = 10  # the capacity field of each pool in the official image
+
+_Found = TypeVar("_Found")
 
 
 def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
@@ -92,7 +95,7 @@ class Interpreter:
         region: The address of the flash entry in ESP-IDF's table of memory regions.
     """
 
-    def __init__(self, application: Application):
+    def __init__(self, application: Application) -> None:
         self._application = application
         self._read = application.read
         self.pool, self.strings = self._find_strings()
@@ -213,7 +216,7 @@ class Tables:
         strings: All interned strings, including the added ones.
     """
 
-    def __init__(self, address: int, strings: list[str], types: dict[str, int]):
+    def __init__(self, address: int, strings: list[str], types: dict[str, int]) -> None:
         self._address = address
         self._types = types
         self._addresses = {}
@@ -257,7 +260,7 @@ class Tables:
         is_generator = bytecode[0] >= 0x80 and bytecode[1] & 0x40 > 0
         return self.add(struct.pack("<2x2B2I", 2, is_generator, address, pointers))
 
-    def _constant(self, value) -> int:
+    def _constant(self, value: Constant) -> int:
         """Encode a constant as an object word: an immediate value or a pointer."""
         if value is None or isinstance(value, bool):
             return {None: 6, False: 14, True: 30}[value]
@@ -267,7 +270,7 @@ class Tables:
             return _string(self._numbers[value])
         return self.add(_words(self._types[type(value).__name__]) + self._content(value))
 
-    def _content(self, value) -> bytes:
+    def _content(self, value: int | float | str | bytes | tuple) -> bytes:
         """Encode the fields of an object that follow its type pointer."""
         if isinstance(value, tuple):
             return _words(len(value), *map(self._constant, value))
@@ -282,7 +285,7 @@ class Tables:
         return _words(_hash(data), len(data), self.add(data + b"\0", 1))
 
 
-def _only(found: Collection, what: str):
+def _only(found: Collection[_Found], what: str) -> _Found:
     if len(found) != 1:
         raise ImageError("we do not know this version of MicroPython, as its %s differ" % what)
     return next(iter(found))

@@ -80,7 +80,7 @@ class Image:
         ImageError: The image is for another chip, is too old, or has an unsupported layout.
     """
 
-    def __init__(self, kind: Kind, data: bytes, source: object = "this file"):
+    def __init__(self, kind: Kind, data: bytes, source: object = "this file") -> None:
         if len(data) < 0x20000 or data[0] != MAGIC:
             raise ImageError("%s is not an image of MicroPython for the ESP32" % source)
         number = struct.unpack_from("<H", data, 12)[0]
@@ -134,7 +134,7 @@ def cache_path(kind: Kind) -> pathlib.Path:
     return CACHE / ("%s-%s.bin" % (kind.release, RELEASE))
 
 
-def _official(kind):
+def _official(kind: Kind) -> bytes:
     path = cache_path(kind)
     if is_cached(kind):
         return path.read_bytes()
@@ -159,5 +159,5 @@ def _official(kind):
     return data
 
 
-def _is_official(kind, data):
+def _is_official(kind: Kind, data: bytes) -> bool:
     return hashlib.sha256(data).hexdigest() == SHA256[kind.name]

@@ -8,6 +8,7 @@ import io
 import json
 import shutil
 import zipfile
+from collections.abc import Callable
 from pathlib import Path
 
 import page  # a JavaScript module, registered by install.js
@@ -19,7 +20,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.time_of_day import host_zone_name
 from raftnow.tools import build
 from raftnow.tools.app.budget import WARNING
-from raftnow.tools.boards import BoardError, flash
+from raftnow.tools.boards import BoardError, flash, writer
 from raftnow.tools.boards.ports import Port
 from raftnow.tools.image import firmware, images
 from raftnow.tools.install import webserial
@@ -27,22 +28,26 @@ from raftnow.tools.install import webserial
 FILE, APP_FILE = Path("cluster.toml"), Path("app.py")
 
 
-class BrowserFlasher(flash.Flasher):
-    """A Flasher that downloads MicroPython and the compiled firmware from the page's web server."""
+class BrowserWriter(writer.ImageWriter):
+    """Downloads MicroPython and the compiled firmware from the page's web server."""
 
-    def firmware(self):
+    def firmware(self) -> dict[str, bytes]:
         with zipfile.ZipFile(io.BytesIO(_download("firmware.zip"))) as archive:
             return {name: archive.read(name) for name in archive.namelist()}
 
-    def members(self, cluster):
-        return set()  # a page cannot reach the collector
-
-    def official(self, kind):
+    def official(self, kind: images.Kind) -> images.Image:
         name = firmware.file_name("official", kind)
         return images.Image(kind, _download(name), name)
 
 
-def _download(name):
+class BrowserFlasher(flash.Flasher):
+    writer_class = BrowserWriter
+
+    def members(self, cluster: ClusterConfig) -> set[int]:
+        return set()  # a page cannot reach the collector
+
+
+def _download(name: str) -> bytes:
     data = run_sync(page.load("images/" + name))
     if not data:
         raise BoardError("cannot download %s: check your connection and try again" % name)
@@ -50,25 +55,25 @@ def _download(name):
 
 
 class BrowserReporter:
-    """The web installer's counterpart of tools.boards.reporter.ConsoleReporter."""
+    """The web installer's Reporter."""
 
     last = ""  # the most recent message
 
-    def info(self, port, text):
+    def info(self, port: str, text: str) -> None:
         self.last = text
         page.info(text)
         if text.startswith(WARNING):  # the next message would replace it
             self.confirm(text + ". Continue?")
 
-    def progress(self, port, done, of):
+    def progress(self, port: str, done: int, of: int) -> None:
         page.progress(done, of)
 
-    def confirm(self, question):
+    def confirm(self, question: str) -> None:
         if not run_sync(page.confirm(question)):
             raise BoardError("nothing was changed")
 
 
-def compiled(name, source, level="-O0"):
+def compiled(name: str, source: bytes, level: str = "-O0") -> bytes:
     """Replace tools.build.compiled, using the page's mpy-cross."""
     file = Path(name).name  # the compiler's file system has no folders
     mpy, output = run_sync(page.compile(file, source.decode(), to_js([level, "-s", name])))
@@ -84,21 +89,23 @@ class Installer:
     user or "" on success.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         build.compiled = compiled
 
-    def begin(self, name):
+    def begin(self, name: str) -> str:
         """Create a cluster called `name`, in the browser's time zone."""
         cluster = flash.new_cluster(name)
         cluster.timezone = host_zone_name(page.timezone)
         return _run_and_report(lambda: _validate_and_save(cluster))
 
-    def open(self, text):
+    def open(self, text: str) -> str:
         """Load a cluster file from its content, `text`."""
         FILE.write_text(text, "utf-8")
         return _run_and_report(lambda: ClusterConfig.load(FILE))
 
-    def install(self, role, gateway, source, name="", sleeps=False):
+    def install(
+        self, role: str, gateway: str, source: str, name: str = "", sleeps: bool = False
+    ) -> str:
         """Flash the board at the selected port, and add it to the cluster.
 
         Args:
@@ -109,7 +116,7 @@ class Installer:
             sleeps: True to set `vote = false`. Otherwise the node keeps its setting.
         """
 
-        def run():
+        def run() -> None:
             cluster = ClusterConfig.load(FILE)
             cluster.gateway = json.loads(gateway)
             _validate_and_save(cluster)
@@ -125,7 +132,7 @@ class Installer:
         return _run_and_report(run)
 
 
-def _validate_and_save(cluster):
+def _validate_and_save(cluster: ClusterConfig) -> None:
     try:
         Config(cluster.node_config(cluster.gateway.get("nodes", [1])[0]))
     except ConfigError as error:
@@ -133,7 +140,7 @@ def _validate_and_save(cluster):
     cluster.save(FILE)
 
 
-def _run_and_report(do):
+def _run_and_report(do: Callable[[], object]) -> str:
     result = {"error": ""}
     try:
         do()
@@ -144,6 +151,6 @@ def _run_and_report(do):
         boards = [vars(board) for board in cluster.boards]
         result |= {"name": cluster.name, "gateway": cluster.gateway, "boards": boards}
         result["file"] = FILE.read_text("utf-8")
-    if Path(flash.SAVED).exists():
-        result["saved"] = shutil.make_archive(flash.SAVED, "zip", flash.SAVED)
+    if Path(writer.SAVED).exists():
+        result["saved"] = shutil.make_archive(writer.SAVED, "zip", writer.SAVED)
     return json.dumps(result)

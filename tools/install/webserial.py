@@ -30,7 +30,7 @@ class Serial(SerialBase):
 
     _last = None  # the most recently opened port, which an exception may have left open
 
-    def open(self):
+    def open(self) -> None:
         """Open the selected port.
 
         Raises:
@@ -47,7 +47,7 @@ class Serial(SerialBase):
             raise Stopped(error.message)
         self._begin()
 
-    def _begin(self):
+    def _begin(self) -> None:
         try:
             run_sync(self._device.open(baudRate=self._baudrate, bufferSize=_BUFFER))
         except JsException as error:
@@ -59,7 +59,7 @@ class Serial(SerialBase):
         Serial._last = self
         self._listening = asyncio.ensure_future(self._listen())
 
-    async def _listen(self):
+    async def _listen(self) -> None:
         """Buffer incoming bytes. A line error closes the stream, so continue with the next one."""
         while self.is_open and self._device.readable:
             self._reader = self._device.readable.getReader()
@@ -71,13 +71,13 @@ class Serial(SerialBase):
             self._reader = None
         self._data_ready.set()
 
-    def close(self):
+    def close(self) -> None:
         """Close the port without changing DTR and RTS."""
         if self.is_open:
             self.is_open = False
             run_sync(self._end())
 
-    async def _end(self):
+    async def _end(self) -> None:
         if self._reader:
             with contextlib.suppress(JsException):  # already closed if the board was unplugged
                 await self._reader.cancel()
@@ -88,19 +88,19 @@ class Serial(SerialBase):
         with contextlib.suppress(JsException):
             await self._device.close()
 
-    def _reconfigure_port(self):
+    def _reconfigure_port(self) -> None:
         if self._baudrate != self._speed:  # the baud rate can only be set when opening
             self.close()
             self._begin()
 
     @property
-    def in_waiting(self):
+    def in_waiting(self) -> int:
         """The number of bytes in the input buffer."""
         if not self._unread and self._listening.done():
             raise SerialException(errno.ENXIO, "the board is disconnected")
         return len(self._unread)
 
-    def read(self, size=1):
+    def read(self, size: int = 1) -> bytes:
         """Read `size` bytes, or fewer if the timeout expires."""
         end = time.monotonic() + (1e9 if self._timeout is None else self._timeout)
         while self.in_waiting < size and (left := end - time.monotonic()) > 0:
@@ -111,7 +111,7 @@ class Serial(SerialBase):
         del self._unread[:size]
         return data
 
-    def write(self, data):
+    def write(self, data: bytes) -> int:
         """Write `data`, and return its length once the browser has accepted it."""
         try:
             run_sync(asyncio.wait_for(self._writer.write(to_js(bytes(data))), self._write_timeout))
@@ -121,15 +121,15 @@ class Serial(SerialBase):
             raise SerialException(errno.ENXIO, error.message)
         return len(data)
 
-    def reset_input_buffer(self):
+    def reset_input_buffer(self) -> None:
         """Discard all received bytes."""
         time.sleep(0)  # let the browser deliver what it has buffered
         self._unread.clear()
 
-    def reset_output_buffer(self):
+    def reset_output_buffer(self) -> None:
         """Do nothing: `write` does not buffer."""
 
-    def set_lines(self, dtr, rts):
+    def set_lines(self, dtr: bool, rts: bool) -> None:
         """Set DTR and RTS in one call. On a board, they control the boot and reset pins."""
         self._dtr_state, self._rts_state = dtr, rts
         try:
@@ -140,13 +140,13 @@ class Serial(SerialBase):
             is_gone = self._listening.done()
             raise SerialException(errno.ENXIO if is_gone else errno.EINVAL, error.message)
 
-    def _update_dtr_state(self):
+    def _update_dtr_state(self) -> None:
         self.set_lines(self._dtr_state, self._rts_state)
 
     _update_rts_state = _update_dtr_state
 
 
-def comports(include_links=False):
+def comports(include_links: bool = False) -> list:
     """List the port with its USB ids, from which esptool chooses the reset sequence."""
     from serial.tools.list_ports_common import ListPortInfo
 

@@ -1,0 +1,168 @@
+"""The step of `raftnow flash` that writes MicroPython to a board, and protects what it had."""
+
+import contextlib
+import pathlib
+import threading
+import time
+from collections.abc import Iterator
+from functools import partial
+
+from raftnow.host_ui.client import files
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.tools import build
+from raftnow.tools.boards import BoardError, Reporter, provision
+from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.ports import Port
+from raftnow.tools.boards.provision import BoardIdentity, Files
+from raftnow.tools.boards.serial import NotRunning, SerialBoard
+from raftnow.tools.image import images
+from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_flash
+
+SAVED = "saved"  # a folder next to the cluster file
+_CONSOLE_S = 5  # a board in a boot loop only repeats its output
+
+
+class ImageWriter:
+    """Builds each image once, and writes it to boards. Each board may have its own thread.
+
+    Args:
+        path: The cluster file, which need not exist.
+        reporter: Shows the progress, and asks before data is erased.
+        file: A MicroPython image file. Defaults to the official image for each chip.
+    """
+
+    def __init__(
+        self, path: pathlib.Path, reporter: Reporter, file: pathlib.Path | None = None
+    ) -> None:
+        self._path = path
+        self._reporter = reporter
+        self._file = file
+        self._images: dict[tuple, images.Image] = {}  # by (chip model, app file)
+        self._written: dict[Port, images.Kind] = {}
+        self._lock = threading.Lock()  # guards the images
+
+    def is_current(self, board: SerialBoard, identity: BoardIdentity, app: Files) -> bool:
+        """Return whether the board already runs the image that we would write."""
+        if not identity.is_ours or identity.kind is None:  # a virtual board is always current
+            return identity.is_ours
+        image = self.image(identity.kind, app)
+        if provision.runs(board, image.application[1]):
+            return True
+        if self._file or identity.machine.encode() in image.data:
+            return False
+        text = "keeps its own MicroPython, %s: use IMAGE=file to update its firmware"
+        self._reporter.info(board.port, text % identity.machine)
+        return True
+
+    def image(self, kind: images.Kind, app: Files) -> images.Image:
+        """Return the image for chip model `kind`, with the firmware and `app` frozen in."""
+        key = kind, *app.values()
+        with self._lock:
+            if key not in self._images:
+                modules = self.firmware() | app_modules(provision.modules_of(app))
+                image = firmware_image(self.official(kind), modules)
+                self._images[key] = with_fast_flash(image) if self._has_fast_flash() else image
+            return self._images[key]
+
+    def _has_fast_flash(self) -> bool:
+        return self._path.exists() and ClusterConfig.load(self._path).fast_flash
+
+    def firmware(self) -> dict[str, bytes]:
+        """Return the compiled modules of the raftnow firmware."""
+        return build.modules()
+
+    def official(self, kind: images.Kind) -> images.Image:
+        """Return the official image, which is restored if a board fails to boot ours."""
+        return images.get(kind, self._file)
+
+    def write(
+        self,
+        port: Port,
+        chip: Chip,
+        is_saved: bool,
+        may_erase: bool = True,
+        app: Files | None = None,
+    ) -> None:
+        """Write the raftnow image, with `app` frozen in.
+
+        The board keeps its data only if it has the raftnow partition table and an intact file
+        system: MicroPython would not boot with stale bytes there.
+        """
+        image = self.image(chip.kind, app or {})
+        has_our_table = chip.holds(*image.table)
+        keep_data = has_our_table and chip.can_mount()
+        if not keep_data and not chip.is_free():
+            if has_our_table:
+                problem = "has a damaged file system"
+            elif chip.has_journal():
+                problem = "has an earlier partition table of raftnow"
+            else:
+                problem = "was used for something else"
+            if not may_erase:
+                raise BoardError(
+                    "the board at %s %s, so it cannot be updated: save the data with 'raftnow"
+                    " backup', then let 'raftnow flash' erase the board" % (port.name, problem)
+                )
+            lost = "" if is_saved else " Its files could not be read: there is no copy of them."
+            self._reporter.confirm(
+                "The board at %s %s.%s Erase all of its data?" % (port.name, problem, lost)
+            )
+        what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
+        self._reporter.info(port.name, "writing MicroPython: " + what)
+        self._written[port] = chip.kind
+        chip.write(image, keep_data, partial(self._reporter.progress, port.name))
+
+    @contextlib.contextmanager
+    def restore_official_on_failure(self, port: Port) -> Iterator[None]:
+        """Restore the official image if a board fails to run the image that was just written."""
+        try:
+            yield
+        except NotRunning as error:
+            if port not in self._written:
+                raise
+            self._reporter.info(port.name, "does not start: restoring the official MicroPython")
+            output = error.output or _console(port)
+            image = self.official(self._written.pop(port))
+            with Chip(port) as chip:
+                chip.write(image, True, partial(self._reporter.progress, port.name))
+            name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
+            folder = self._archive("console", {name: output.encode()})
+            advice = "please attach that to a bug report"
+            if self._has_fast_flash():
+                advice = "remove fast_flash from %s, and run this again" % self._path
+            raise BoardError(
+                "our firmware does not run on the board at %s, which has the official MicroPython"
+                " again. Its console output is in %s: %s" % (port.name, folder, advice)
+            ) from None
+
+    def save(self, board: SerialBoard, identity: BoardIdentity) -> bool:
+        """Back up the files of a board before it is erased. Return False if it lists none."""
+        contents = {path: board.read(path) for path in board.files()}
+        folder = self._archive(identity.chip, contents)
+        self._reporter.info(board.port, "saved its %d files in %s" % (len(contents), folder))
+        return bool(contents)
+
+    def _archive(self, name: str, contents: Files) -> pathlib.Path:
+        """Save files from a board, {path: bytes}, in a new folder, and return the folder."""
+        parent = self._path.absolute().parent / SAVED / name
+        stamp = time.strftime("%Y-%m-%d-%H%M%S")
+        folder, count = parent / stamp, 1
+        while folder.exists():  # a script may run the command twice in a second
+            count += 1
+            folder = parent / ("%s-%d" % (stamp, count))
+        try:
+            for path, data in contents.items():
+                files.save(folder, path, data)
+        except (ValueError, OSError) as error:
+            raise BoardError(
+                "cannot save %r from the board (%s): free some space or, if you do not need its"
+                " files, erase the board with 'esptool erase-flash'" % (path, error)
+            ) from None
+        return folder
+
+
+def _console(port: Port) -> str:
+    """Capture the console output of a board that fails to boot."""
+    with contextlib.suppress(BoardError), SerialBoard(port.name) as board:
+        return "\n".join(board.lines(_CONSOLE_S))
+    return ""
