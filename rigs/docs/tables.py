@@ -11,7 +11,6 @@ from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.tools.app import chips, packing
 from raftnow.tools.build import ROOT
 from raftnow.tools.image import images
-from raftnow.tools.sim import probes, timing
 from raftnow.tools.sim.board.fakes._models import MODELS as SIMULATED_CHIPS
 from raftnow.tools.sim.scenario.scenario import Scenario, found
 from rigs import snippets
@@ -69,19 +68,6 @@ def _links(pages, folder):
     return "".join("- [%s](%s)\n" % link for link in zip(titles, paths, strict=True))
 
 
-def benchmarks_tables():
-    """Return {name: Markdown} for the parts of benchmarks.md that need no benchmark run."""
-    rows = []
-    for name, points in timing.costs().work.items():
-        size, instructions, misses, _ = points[-1 if name in timing.SNAPSHOT_KINDS else 0]
-        what, unit = probes.KINDS[name.split()[0]]
-        times_ms = [timing.duration_us(instructions, misses, mhz) / 1000 for mhz in (160, 240)]
-        counts = unit and "%s: %d" % (unit, size), instructions, misses
-        rows.append(("`%s`" % name, what, *counts, *("%.1f" % each for each in times_ms)))
-    heads = "name", "work", "size", "instructions", "misses", "ms at 160 MHz", "ms at 240 MHz"
-    return {"costs": table(heads, rows)}
-
-
 def first_boards_tables():
     """Return {name: Markdown} for the generated parts of docs/tutorial/first-boards.md."""
     rows = []
@@ -106,7 +92,7 @@ def specification_parts():
     return {
         "searches": table(("search", *heads, "control"), spec.search_rows("quick", "thorough")),
         "simulations": table(("simulation", *heads, "control"), spec.search_rows("simulations")),
-        "guards": table(("without the guard", *heads), spec.guard_rows()),
+        "guards": table(("without the guard", *heads), spec.unneeded_guard_rows()),
         "traces": spec.traces_text(),
     }
 
@@ -255,7 +241,6 @@ DOCUMENTS = {
     _DOCS / "reference" / "testing-api.md": api.testing_parts,
     _DOCS / "reference" / "commands.md": commands.parts,
     _DOCS / "reference" / "cluster-toml.md": settings.parts,
-    BENCHMARKS: benchmarks_tables,
     _DOCS / "design" / "internals.md": lambda: internals_tables() | fuzz_tables(),
     FIRST_BOARDS: first_boards_tables,
     SPECIFICATION: specification_parts,

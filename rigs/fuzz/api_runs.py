@@ -20,6 +20,9 @@ are checked, in addition to those of every run:
                     back, `has_quorum`, `leader` and `online` follow as documented.
     api ephemeral   An ephemeral key is protected from other nodes, and lasts as long as its app
                     runs and has contact.
+
+These apps run without firmware.api.runner. It restarts a node whose task stays in a lost lock,
+which would hide the API's own failure to cancel that task. rigs.fuzz.output_runs tests the runner.
 """
 
 import asyncio

@@ -141,10 +141,12 @@ def search_rows(*parts: str) -> list[tuple]:
     ]
 
 
-def guard_rows() -> list[tuple]:
-    """Return (guard, bounds, states, CPU seconds, result) for each saved search without a guard."""
+def unneeded_guard_rows() -> list[tuple]:
+    """Return (guard, bounds, states, CPU seconds, result) for each guard without which the saved
+    search has found no violation.
+    """
     saved = json.loads(RESULTS.read_text())
-    return [(guard, *_cells(row)) for guard, row in saved["guards"].items()]
+    return [(guard, *_cells(row)) for guard, row in saved["guards"].items() if not row["violated"]]
 
 
 def traces_text() -> str:
