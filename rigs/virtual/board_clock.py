@@ -26,6 +26,7 @@ WAIT = struct.Struct("d?")
 # The time in us; the address of a function to schedule, or 0; its argument; whether to interrupt.
 WAKE = struct.Struct("qQq?")
 _READS_PER_MS = 200
+_LOOP_MS = 20  # after this long without a sleep, the reads are charged ten times as much
 _DT_PLTRELSZ, _DT_PLTGOT = 2, 3  # ELF: tags in the dynamic section
 _RELOCATION_BYTES = 24
 _RESERVED_SLOTS = 3
@@ -68,6 +69,7 @@ class BoardClock:
         self._replace(_libc.read, self._read, c_ssize_t, c_int, c_void_p, c_size_t)
         self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
         self._wake()
+        self._slept_us = self._now_us  # when its last sleep ended
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
         _thread.start_new_thread(self._charge, ())
         self._begin_slice()
@@ -86,8 +88,9 @@ class BoardClock:
     def _ticks_us(self) -> int:
         self._reads += 1
         if self._reads > _READS_PER_MS:
+            is_looping = self._now_us - self._slept_us >= 1000 * _LOOP_MS
             with self._waiting:
-                self._wait(self._now_us + 1000, is_computing=True)
+                self._wait(self._now_us + (10_000 if is_looping else 1000), is_computing=True)
         return self._now_us
 
     def _usleep(self, us: int) -> int:
@@ -130,6 +133,7 @@ class BoardClock:
                 self._wait(due_us, is_computing=False)
                 for file in events or ():
                     self._epoll.unregister(file)
+                self._slept_us = self._now_us
                 self._begin_slice()
             self._is_signalled = False
 

@@ -271,15 +271,10 @@ class VirtualBoards:
         """Hold down the buttons at `pins`, and no others, from the next boot on."""
         self._board(name).options["held"] = pins
 
-    def move_router(self, channel, rejection=0):
+    def move_router(self, channel):
         """Move all routers to another channel.
 
         Connected boards lose the connection, and scan for the router if they are set to reconnect.
-
-        Args:
-            channel: 1..13, or 0 to switch the routers off.
-            rejection: The ESP-IDF reason code (1..255) with which all stations are rejected, or 0
-                to accept them.
         """
         with self._router.open("r+") as file:  # boards read it concurrently, so never truncate it
-            file.write("%02d %03d" % (channel, rejection))
+            file.write("%02d" % channel)

@@ -8,10 +8,8 @@ from functools import partial
 
 import pytest
 
-from raftnow.firmware.node.admin import GATEWAY_STATUS
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.store_text import is_same
-from raftnow.raft.message import STALE
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.gateway import HostStream, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
@@ -30,29 +28,6 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
             broker.send(broker.recv(1))
             wait_until(lambda: stream.read() == b"p")
         stream.close()
-
-
-@pytest.mark.slow
-@pytest.mark.needs("broker")
-def test_gateway_fails_over_when_the_active_one_loses_power(tmp_path):
-    broker = Mosquitto(tmp_path)
-    gateway = broker.settings(lamp={"component": "switch"})
-    try:
-        with (
-            Demo(3, file=tmp_path / "cluster.toml", gateway=gateway) as demo,
-            Link.to(demo.cluster) as link,
-            closing(MqttUser(broker, "demo")) as person,
-        ):
-            person.until(lambda: person.last("store/lamp") == "OFF")
-            active = link.read(
-                link.wait_leader(REAL_WAIT_S), REAL_WAIT_S, STALE, GATEWAY_STATUS
-            ).values[0]
-            demo.world.nodes[active].kill()
-            person.want("lamp", "ON")
-            person.until(lambda: person.last("store/lamp") == "ON")
-            assert "offline" not in person.told["online"]
-    finally:
-        broker.kill()
 
 
 @pytest.mark.slow

@@ -251,3 +251,13 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         for node in sim.nodes:
             sim.restart(node)
         sim.run_until(lambda: lit() and lit().get("count", 0) > count)
+
+
+def test_all_nodes_blink_in_sync_including_a_restarted_one():
+    with started("blink") as sim:
+        sim.restart(next(node for node in sim.nodes if node != sim.leader))
+        sim.run(2.2)
+        for level in (0, 1, 0):
+            sim.run_until(lambda level=level: levels(sim)[0] == level, timeout=1)
+            sim.run(0.1)
+            assert levels(sim) == 3 * [level]

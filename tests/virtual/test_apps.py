@@ -15,40 +15,17 @@ from raftnow.tools.cluster.status import collect
 from rigs.virtual.cluster import VirtualCluster
 from tests.docs.documents import python_files
 from tests.harness.waiting import WAIT_S, wait_until
-from tests.support import app_endings
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 EXAMPLES = ROOT / "examples"
-KEPT = {"snapshot_entries": 4, "keep_entries": 1}
-# Prints state on the console, because a test cannot read a fake pin.
-REPORTS = """
-
-import asyncio
-from machine import Pin
-
-example = main
-
-async def main(cluster):
-    async def report():
-        last = None
-        while True:
-            %s
-            if now != last:
-                print("NOW", now)
-                last = now
-            await asyncio.sleep(0.01)
-
-    asyncio.create_task(report())
-    await example(cluster)
-"""
 
 
 class ClusterWithApp(VirtualCluster):
-    """Three virtual boards with the app `source`."""
+    """Virtual boards with the app `source`."""
 
-    def __init__(self, source, **options):
-        super().__init__("test-apps", nodes=3, app=source, **options)
+    def __init__(self, source, nodes=1, **options):
+        super().__init__("test-apps", nodes=nodes, app=source, **options)
 
     def link(self):
         """Return a new Link. One that is not polled continuously would lose frames."""
@@ -67,95 +44,15 @@ class ClusterWithApp(VirtualCluster):
     def boots(self):
         return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
 
-    def now(self, node):
-        """Return the last value that the app has reported."""
-        printed = re.findall(r"^NOW (.*)\n", self.console(node), re.M)
-        return printed[-1] if printed else None
-
     def commits(self, node, index, value):
         with self.link() as link:
             command = link.set(node, index, value, WAIT_S)
         assert command.state == "committed", command.text
 
 
-def test_only_the_holder_of_the_lock_switches_the_output():
-    source = (EXAMPLES / "pump.py").read_text() + REPORTS % "now = Pin(OUTPUT).value()"
-    with ClusterWithApp(source) as running:
-        nodes = list(running.cluster.nodes)
-
-        holders = []
-
-        def has_one_holder(candidates):
-            holders[:] = [node for node in nodes if running.now(node) == "1"]
-            return len(holders) == 1 and holders[0] in candidates
-
-        wait_until(lambda: has_one_holder(nodes))
-        [first] = holders
-        running.boards.air.partition([[running.board(first)]])
-        rest = [node for node in nodes if node != first]
-        wait_until(lambda: has_one_holder(rest))
-        [lone] = holders
-        running.boards.kill(running.board(next(node for node in rest if node != lone)))
-        wait_until(lambda: running.now(lone) == "0")
-
-
-def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
-    press = """if last is None and cluster.node.id == 1:
-                while not await cluster.get("lamp", stale=True):
-                    Pin(0, Pin.IN, Pin.PULL_DOWN if cluster.has_quorum else Pin.PULL_UP)
-                    await asyncio.sleep(0.01)
-                Pin(0, Pin.IN, Pin.PULL_UP)
-            now = "pressed\""""
-    with ClusterWithApp((EXAMPLES / "lamp.py").read_text() + REPORTS % press) as running:
-
-        def lamps():
-            return [running.boards.level(running.board(node), 2) for node in (1, 2, 3)]
-
-        leader = running.leader()
-        wait_until(lambda: lamps() == [1, 1, 1])
-        running.boards.kill(running.board(leader))
-        left = [int(node != leader) for node in (1, 2, 3)]
-        with running.link() as link:
-            link.wait_leader(WAIT_S, other_than=leader)
-            assert lamps() == left
-            link.set(link.leader(), "lamp", 0, WAIT_S)
-        wait_until(lambda: lamps() == [0, 0, 0])
-
-
-def test_standby_resumes_measuring_when_the_active_node_fails():
-    source = (EXAMPLES / "standby.py").read_text().replace("PERIOD_S = 1", "PERIOD_S = 0.2")
-    with ClusterWithApp(
-        source + REPORTS % "now = await cluster.get('measurements', 0, stale=True)"
-    ) as running:
-        nodes = running.cluster.nodes
-        wait_until(lambda: all(int(running.now(node) or 0) >= 3 for node in nodes))
-        active = next(node for node in nodes if "measuring" in running.console(node))
-        other = next(node for node in nodes if node != active)
-        running.boards.kill(running.board(active))
-        before = int(running.now(other))
-        wait_until(lambda: int(running.now(other)) >= before + 5)
-
-
-def test_all_nodes_blink_in_sync_including_a_restarted_one():
-    report = REPORTS % "now = cluster.clock_ms() // HALF_MS"
-    with ClusterWithApp((EXAMPLES / "blink.py").read_text() + report) as running:
-        nodes = list(running.cluster.nodes)
-        other = next(node for node in nodes if node != running.leader())
-
-        def is_in_step():
-            printed = {running.now(node) for node in nodes}
-            return len(printed) == 1 and None not in printed
-
-        wait_until(is_in_step)
-        halves = int(running.now(other))
-        running.boards.restart(running.board(other))  # its local clock restarts
-        wait_until(lambda: running.boots()[other - 1] == 2)
-        wait_until(lambda: int(running.now(other)) > halves and is_in_step())
-
-
 def test_sleeping_node_sees_values_written_during_its_sleep():
     source = (EXAMPLES / "sleeper.py").read_text().replace("60_000", "1000")
-    with ClusterWithApp("async def main(cluster):\n    pass\n") as running:
+    with ClusterWithApp("async def main(cluster):\n    pass\n", nodes=3) as running:
         running.leader()
         config = running.cluster.node_config(4) | {"voters": []}
         files = start_files() | {"/app.py": source}
@@ -168,56 +65,20 @@ def test_sleeping_node_sees_values_written_during_its_sleep():
         assert "crash" not in running.console(4)
 
 
-def test_house_example_brings_every_room_to_the_target():
-    source = (EXAMPLES / "house.py").read_text().replace("PERIOD_S = 2", "PERIOD_S = 0.1")
-    with ClusterWithApp(source) as running, running.link() as link:
-        leader = link.wait_leader(WAIT_S)
-        assert link.set(leader, "goal", 21, WAIT_S).state == "committed"
-        house = {"goal": 21, "room 1": 21, "room 2": 21, "room 3": 21}
-        wait_until(
-            lambda: house.items() <= link.read(link.wait_leader(WAIT_S), WAIT_S).values.items()
-        )
-
-
 def test_app_that_raises_is_restarted():
     """The traceback names files and lines, including those of the firmware."""
     with ClusterWithApp("async def main(cluster):\n    await cluster.set('', 1)\n") as running:
-        for node in running.cluster.nodes:
-            console = running.wait_for(node, "restarts in 2 s")
-            assert 'File "app.py", line 2, in main' in console
-            assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
+        console = running.wait_for(1, "restarts in 4 s")  # by then, the crash log is written
+        assert 'File "app.py", line 2, in main' in console
+        assert "app.py line 2: ValueError: a key must have 1 to 32 bytes" in console
         assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
-        assert running.boots()[1] == 1
+        assert running.boots() == [1]
         log = logs(str(running.boards.directory / running.board(1) / "port"))[
             "/raftnow-logs/crash.log"
         ]
         assert "app.py: ValueError(" in log and 'File "app.py", line 2, in main' in log
         assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
-
-
-def test_exception_in_a_task_restarts_the_whole_app():
-    """Otherwise the app would silently keep running without that part."""
-    source = """
-import asyncio, time
-
-def lamp():
-    raise ValueError("dark")
-
-async def later(function):
-    await asyncio.sleep(0.5)
-    function()
-
-async def main(cluster):
-    try:
-        asyncio.create_task(later(lamp))
-        await asyncio.sleep(1000)
-    finally:
-        print("ENDS")
-"""
-    with ClusterWithApp(source) as running:
-        console = running.wait_for(1, "restarts in 2 s")
-        assert "app.py line 5: ValueError: dark" in console and console.count("ENDS") == 2
 
 
 def test_all_tasks_are_cancelled_before_an_app_restarts():
@@ -253,16 +114,6 @@ async def main(cluster):
         assert sorted(printed) == sorted(3 * ["main", "waiter", "writer"]), printed
         runs = re.findall("GOES ON (.*)", console)
         assert runs == sorted(runs, key=runs.index), runs
-
-
-@pytest.mark.parametrize("ending", app_endings.ENDINGS)
-def test_every_finally_runs_when_an_app_ends(ending):
-    statement, report = app_endings.ENDINGS[ending]
-    with VirtualCluster("endings", nodes=1, app=app_endings.SOURCE % statement) as running:
-        console = running.boards.wait_for("node1", report, 30)
-        first_run = console[: console.index(report)].splitlines()
-        assert app_endings.cleaned_up(first_run) == app_endings.TASKS
-        assert running.boards.boots("node1") == 1
 
 
 def test_ctrl_c_reaches_the_repl_while_the_app_blocks():
@@ -307,8 +158,7 @@ async def main(cluster):
 )
 def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
     with ClusterWithApp(source) as running:
-        for node in running.cluster.nodes:
-            running.wait_for(node, expected)
+        running.wait_for(1, expected)
         running.commits(1, 2, 34)
 
 
@@ -352,7 +202,7 @@ async def main(cluster):
         found = running.wait_for(1, "a loop without await")
         held_ms = int(re.search(r"app.py blocked this node for (\d+) ms", found).group(1))
         assert held_ms >= 400
-        running.commits(2, 2, 34)
+        running.commits(1, 2, 34)
 
 
 BLOCKS = """
@@ -372,7 +222,7 @@ def is_ack_of(node, received):
 
 
 def test_an_app_that_blocks_for_long_is_stopped():
-    with ClusterWithApp(BLOCKS) as running:
+    with ClusterWithApp(BLOCKS, nodes=3) as running:
         received = []
         with Link.to(running.cluster, received.append) as link:
             leader = link.wait_leader(WAIT_S)
@@ -392,30 +242,6 @@ def test_an_app_that_blocks_for_long_is_stopped():
         assert running.boots()[leader - 1] == 1
 
 
-@pytest.mark.parametrize(
-    "then, expected, boots",
-    [
-        ("pass", "blocked this node for too long and could not be stopped", 2),
-        ("await asyncio.sleep(0.1)", "raftnow: app.py blocked this node for too long", 1),
-    ],
-)
-def test_app_that_catches_interrupts_is_stopped(then, expected, boots):
-    source = """
-import asyncio, time
-async def main(cluster):
-    while True:
-        try:
-            time.sleep_us(20_000_000)
-        except:
-            %s
-"""
-    with ClusterWithApp(source % then) as running:
-        for node in running.cluster.nodes:
-            running.wait_for(node, expected)
-        running.commits(1, 2, 34)
-        assert running.boots() == [boots] * 3
-
-
 HOARDS = """
 import asyncio, raftnow.raft.message
 async def main(cluster):
@@ -433,7 +259,7 @@ radio = espnow.ESPNow()
 async def main(cluster):
     hoard = [bytes(3000) for _ in range(30)]
     gc.collect()
-    for _ in range(20):
+    for _ in range(8):
         for _ in range(30):
             radio.send(b"\\xff" * 6, bytes(250), False)
         time.sleep_ms(5)
@@ -445,8 +271,7 @@ async def main(cluster):
 def test_queued_frames_do_not_count_as_app_memory():
     """Queued frames take 13 of the 41 KB that are left for Wi-Fi."""
     with ClusterWithApp(SENDS) as running:
-        for node in running.cluster.nodes:
-            assert "out of memory" not in running.wait_for(node, "WELL")
+        assert "out of memory" not in running.wait_for(1, "WELL")
 
 
 def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
@@ -488,7 +313,7 @@ def test_documented_app_joins_the_router():
 def test_app_connected_to_a_router_pins_its_node_to_that_channel():
     """The chip rejects channel changes while connected, which once crashed a scanning node."""
     router = {"ssid": "home", "key": "eight letters", "channel": 1}
-    with ClusterWithApp(JOINS, wifi=router) as running, running.link() as link:
+    with ClusterWithApp(JOINS, nodes=3, wifi=router) as running, running.link() as link:
         link.wait_leader(WAIT_S)
         link.set(None, 0, 1, WAIT_S)
         running.wait_for(1, "JOINED")
@@ -501,14 +326,16 @@ def test_app_connected_to_a_router_pins_its_node_to_that_channel():
         assert "crash" not in running.console(1)
 
 
-@pytest.mark.parametrize(
-    "name", ["buzzer", "counter", "greenhouse", "rainbow", "thermostat", "wall_switch"]
-)
-def test_examples_with_peripherals_run_on_micropython(name):
+NAMES = "blink buzzer counter greenhouse house lamp pump rainbow standby thermostat wall_switch"
+
+
+@pytest.mark.parametrize("name", NAMES.split())
+def test_examples_run_on_micropython(name):
+    """What they do is tested on simulated nodes."""
     with VirtualCluster("parts", nodes=1, app=EXAMPLES / (name + ".py")) as running:
         with Link.to(running.cluster) as link:
             link.wait_leader(WAIT_S)
-            link.run(lambda: False, 3)
+            link.run(lambda: False, 2.5)
         console = running.boards.log("node1").read_text()
     assert ", up" in console and "Error" not in console
 

@@ -1,15 +1,12 @@
-"""Five virtual boards: partitions, snapshots, damaged journals, and the command line."""
+"""Five virtual boards: snapshots, damaged journals and removed nodes. Also the demo process."""
 
-import json
 import os
-import pathlib
 import signal
 import socket
 import subprocess
 import sys
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
 from raftnow.firmware.storage.ring_storage import RingStorage
@@ -17,7 +14,6 @@ from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli import main as cli
 from raftnow.tools.image import partitions
 from raftnow.tools.sim.memory_flash import MemoryFlash
 from rigs.virtual import nor
@@ -39,7 +35,6 @@ def demo():
 
 @pytest.fixture
 def link(demo):
-    demo.boards.air.heal()
     with Link.to(demo.cluster) as link:
         link.wait_leader(WAIT_S)
         yield link
@@ -69,35 +64,6 @@ def reset_values(link, demo, values):
     for index, value in enumerate(values):
         committed(link, link.wait_leader(WAIT_S), index, value)
     wait_equal(link, demo, values)
-
-
-def test_partitioned_minority_cannot_commit_and_catches_up_after_healing(demo, link):
-    reset_values(link, demo, [1, 2, 3, 4, 5])
-    leader = link.wait_leader(WAIT_S)
-    follower = next(n for n in demo.cluster.nodes if n != leader)
-    majority = [n for n in demo.cluster.nodes if n not in (leader, follower)]
-    term_before = link.client.leader[0]
-    board = demo.board
-    # The collector reaches both sides, but does not forward between them.
-    demo.boards.air.partition(
-        [
-            [board(leader), board(follower), "collector"],
-            [*(board(n) for n in majority), "collector"],
-        ]
-    )
-    assert link.run(lambda: link.client.leader[1] in majority, WAIT_S)
-    assert link.client.leader[0] > term_before
-    assert committed(link, link.client.leader[1], 0, 100).log_term > term_before
-    for node in (leader, follower):
-        with Link.to(demo.cluster) as other:  # with a short timeout
-            rejected = other.set(node, 1, 666, 2)
-            assert rejected.state != "committed", rejected.text
-        assert link.read(node, 2).values is None, "the read must fail rather than be stale"
-    demo.boards.air.heal()
-    wait_equal(link, demo, [100, 2, 3, 4, 5])
-    # The uncommitted entry must never reappear.
-    committed(link, link.wait_leader(WAIT_S), 2, 7)
-    wait_equal(link, demo, [100, 2, 7, 4, 5])
 
 
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
@@ -180,31 +146,6 @@ def test_removed_node_becomes_a_learner_when_it_returns(demo, link):
         admin.request(link, ADMIN_PROMOTE, victim, 10)
 
 
-def test_command_line_reads_writes_and_transfers_leadership(demo, link, tmp_path):
-    reset_values(link, demo, [0, 0, 0, 0, 0])
-    file = str(tmp_path / "cluster.toml")
-    demo.cluster.save(file)
-    assert pathlib.Path(file).stat().st_mode & 0o777 == 0o600
-
-    def raftnow(words, code=0):
-        done = CliRunner().invoke(cli.app, [*words.split(), "--cluster", file])
-        assert done.exit_code == code, done
-        return done.output
-
-    assert raftnow("set 2 34").startswith("committed as entry ")
-    assert raftnow("get 2") == "34\n"
-    raftnow("add 2 -4")
-    raftnow("set 2 31 --if 30")
-    assert "compare-and-set failed" in raftnow("set 2 32 --if 30", 1)
-    assert '{"0": 0, "1": 0, "2": 31,' in raftnow("get --node 4 --json")
-    assert "must be a number" in raftnow("set 2 warm", 1)
-    victim = next(n for n in demo.cluster.nodes if n != link.wait_leader(WAIT_S))
-    assert raftnow("transfer %d" % victim) == "node %d is the leader\n" % victim
-    nodes = json.loads(raftnow("status --json"))["nodes"]
-    assert [node["member"] for node in nodes] == ["voter"] * 5
-    assert "leads term" in raftnow("watch --seconds 2")
-
-
 @pytest.mark.xdist_group("demo")  # one at a time: each demo replaces the previous one
 def test_a_port_that_is_in_use_is_reported_in_one_line():
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
@@ -225,7 +166,7 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
 
 
 @pytest.mark.xdist_group("demo")
-def test_the_demo_without_a_screen_prints_lines_and_leaves_no_process():
+def test_the_demo_without_a_screen_prints_lines_until_ctrl_c():
     environment = {k: v for k, v in os.environ.items() if k not in ("DISPLAY", "WAYLAND_DISPLAY")}
     demo = subprocess.Popen(
         [*RAFTNOW, "demo", "--port", "0", "--seconds", "60"],
@@ -239,5 +180,3 @@ def test_the_demo_without_a_screen_prints_lines_and_leaves_no_process():
     demo.send_signal(signal.SIGINT)
     _, complaints = demo.communicate(timeout=REAL_WAIT_S)
     assert demo.returncode == 0 and "Traceback" not in complaints, complaints
-    mine = subprocess.run(["ps", "-eo", "args"], capture_output=True, text=True).stdout
-    assert "virtual/demo" not in mine

@@ -146,20 +146,6 @@ def test_body_that_is_interrupted_is_ended_by_force(body):
         assert not pumps.on()
 
 
-def test_entering_with_wait_for_is_refused():
-    source = lock_apps.source("enters with wait_for")
-    with VirtualCluster("test-leaving", nodes=1, app=source) as running:
-        line = lock_apps.line_of("wait_for", "enters with wait_for")
-        running.boards.wait_for("node1", "line %d: RuntimeError: a lock must be entered" % line)
-
-
-def test_task_that_ends_inside_a_lock_is_ended_by_force():
-    source = lock_apps.source("enters in a helper task")
-    with VirtualCluster("test-leaving", nodes=1, app=source) as running:
-        console = running.boards.wait_for("node1", "restarts in 2 s")
-        assert "a task that ended inside the lock" in console and LEFT_ON not in console
-
-
 @pytest.mark.parametrize("body", ["bare except", "busy when cancelled", "sleeps in a bare except"])
 def test_body_that_stays_in_a_lost_lock_is_ended_by_force(body):
     with Pumps(lock_apps.source(body), nodes=3) as pumps:

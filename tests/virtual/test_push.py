@@ -55,6 +55,7 @@ async def main(cluster):
             print("FULL")
             if cluster.node.id == 1:
                 raise
+            await asyncio.sleep(1)
         await asyncio.sleep(0)
 """
 BLOCKS_ON_ONE = {
@@ -146,7 +147,10 @@ def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
 
 def test_app_that_blocks_on_shutdown_is_not_blamed_on_its_successor(site):
     """Otherwise the nodes would roll back to the app that blocks."""
-    assert site.push(FIRST.replace('print("ENDS")', "while True: pass"))[0] == 0
+    assert (
+        site.push(FIRST.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))[0]
+        == 0
+    )
     code, output = site.push(FIRST)
     assert code == 0, output
 
@@ -176,36 +180,29 @@ def test_no_app_disables_a_node_permanently(site):
     assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [5, 5, 5]
 
 
-def test_push_succeeds_after_the_client_or_collector_died_in_an_earlier_one(site, monkeypatch):
-    """The failure is injected at several points of the push."""
+@pytest.mark.parametrize("dies", ["client", "collector"])
+def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies):
+    """It dies in the middle of the transfer, and then when it activates the app."""
     monkeypatch.setattr(apps, "FAILS_S", 0.2)
-    send = Client._send
+    send, left = Client._send, []
 
-    def killed(patch):
-        patch.setattr(Link, "close", lambda link: link._socket.close())  # without unsubscribing
-        raise SystemExit(9)
+    def send_and_die(client, message, now_ms):
+        length = send(client, message, now_ms)
+        if message.type in left:
+            left.pop()
+            if not left and dies == "client":
+                patch.setattr(Link, "close", lambda link: link._socket.close())  # still subscribed
+                raise SystemExit(9)
+            if not left:
+                site.boards.kill(COLLECTOR)
+                call_later(2, site.boards.start, COLLECTOR)
+        return length
 
-    def switched_off(patch):
-        site.boards.kill(COLLECTOR)
-        call_later(2, site.boards.start, COLLECTOR)
-
-    moments = [(APP_CHUNK, 1), (APP_CHUNK, 5), (APP_CHUNK, 7), (ADMIN_REQUEST, 1)]
-    for number, (kind, count) in enumerate(moments):
-        for end in (killed, switched_off):
-            with monkeypatch.context() as patch:
-                left = [kind] * count
-
-                def until(client, message, now_ms, left=left, end=end, patch=patch):
-                    length = send(client, message, now_ms)
-                    if message.type in left:
-                        left.pop()
-                        if not left:
-                            end(patch)
-                    return length
-
-                patch.setattr(Client, "_send", until)
-                data = bytes([65 + number]) * 1300
-                code, output = site.push("%s = %r\n" % (end.__name__, data) + FIRST)
-            assert not left and code == (9 if end == killed else 0), output
-            code, output = site.push("NUMBER = %d\n" % number + FIRST)
-            assert code == 0 and output.count("example.py  for") == 3, output
+    for kind, count in (APP_CHUNK, 5), (ADMIN_REQUEST, 1):
+        left[:] = [kind] * count
+        with monkeypatch.context() as patch:
+            patch.setattr(Client, "_send", send_and_die)
+            code, output = site.push("DATA = %r\n" % (bytes([65 + count]) * 1300) + FIRST)
+        assert not left and code == (9 if dies == "client" else 0), output
+        code, output = site.push("NUMBER = %d\n" % count + FIRST)
+        assert code == 0 and output.count("example.py  for") == 3, output

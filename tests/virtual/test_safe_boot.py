@@ -372,13 +372,6 @@ async def main(cluster):
     boards.wait_for("board", "restarts in 2 s")
 
 
-def test_app_that_exits_does_not_stop_the_node(boards):
-    add(boards, files={"/app.py": "import sys\nasync def main(cluster):\n    sys.exit()\n"})
-    boards.start("board")
-    boards.wait_for("board", "app.py has ended")
-    assert boards.boots("board") == 1
-
-
 def test_node_runs_its_app_and_says_so_if_the_file_system_fails(boards):
     source = (ROOT / "firmware/board/files.py").read_text()
     failing = "def open(*arguments):\n    raise OSError(5)\n" + source

@@ -64,14 +64,14 @@ def test_new_wifi_password_and_unit_take_effect(tmp_path, request):
 
 
 def test_names_change_and_an_led_that_the_chip_lacks_rolls_back():
-    with VirtualCluster("test-settings", 3, app=APP) as running, Link.to(running.cluster) as link:
+    with VirtualCluster("test-settings", 2, app=APP) as running, Link.to(running.cluster) as link:
 
         def names():
             return link.read(link.wait_leader(WAIT_S), WAIT_S, LINEARIZABLE).values
 
         code, output = push(running, 'name = ""', 'name = "shed"')
         assert code == 0, output
-        named = {"node/1": "shed", "node/2": "node2", "node/3": "node3"}
+        named = {"node/1": "shed", "node/2": "node2"}
         wait_until(lambda: names() == named)
         code, output = push(running, 'name = "shed"', 'name = "barn"\nled = 48')
         assert code == 1 and "failed on barn" in output, output

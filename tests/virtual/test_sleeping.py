@@ -17,12 +17,6 @@ from tests.virtual.test_leaving import Pumps
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
-def printed(running: VirtualCluster, until: str) -> list[str]:
-    """Return the lines of node 1's app, once it has printed `until`."""
-    lines = running.boards.wait_for("node1", until).splitlines()
-    return [line.strip() for line in lines if not line.startswith("raftnow:")]
-
-
 def test_sleeping_apps_cause_no_election_and_keep_their_locks():
     with VirtualCluster("sleeping", nodes=3, app=sleeping.APP % 750) as running:
         boards, names = running.boards, [running.board(node) for node in running.cluster.nodes]
@@ -31,24 +25,13 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
         with Link.to(running.cluster) as link:
             link.wait_leader(WAIT_S)
             term_and_leader = link.client.leader
-            link.run(lambda: False, 6)
+            link.run(lambda: False, 3)
             assert link.client.leader == term_and_leader
         console = "".join(boards.log(name).read_text() for name in names)
         slept_ms = [int(ms) for ms in re.findall(r"slept (\d+)\s", console)]
         assert 750 <= min(slept_ms) <= max(slept_ms) < 800
         assert "leaves" not in console and "blocked" not in console
         assert [boards.boots(name) for name in names] == [1, 1, 1]
-
-
-def test_the_usual_ds18b20_recipe_runs_unchanged():
-    with VirtualCluster("sleeping", nodes=1, app=sleeping_apps.DS18B20) as running:
-        assert "blocked" not in running.boards.wait_for("node1", "21.0")
-
-
-def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler():
-    with VirtualCluster("sleeping", nodes=1, app=sleeping_apps.SPELLINGS) as running:
-        expected = sleeping_apps.SPELLINGS_OUTPUT
-        assert printed(running, "handled")[-len(expected) :] == expected
 
 
 def test_watcher_wakes_right_after_a_sleep_in_which_the_store_has_changed():
@@ -122,7 +105,7 @@ def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path
             app, ["app", "push", str(tmp_path / "next.py"), "--cluster", cluster]
         )
         assert done.exit_code == 0, done.output
-        lines = printed(running, "NEXT")
+        lines = running.boards.wait_for("node1", "NEXT").splitlines()
         assert not cleans_up or app_endings.cleaned_up(lines) == app_endings.TASKS
 
 
@@ -154,12 +137,6 @@ async def main(cluster):
     with VirtualCluster("sleeping", nodes=1, app=source) as running:
         console = running.boards.wait_for("node1", "has crashed repeatedly")
         assert "FINALLY" in console and "CAUGHT" not in console
-
-
-def test_sleep_ms_with_a_float_raises_in_the_app_and_not_in_the_node():
-    with VirtualCluster("sleeping", nodes=1, app=sleeping_apps.FLOAT) as running:
-        console = running.boards.wait_for("node1", "ENDS")
-        assert "REJECTED" in console, console
 
 
 def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():

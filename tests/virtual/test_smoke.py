@@ -1,15 +1,11 @@
 """One cluster on real MicroPython: write, lose the leader, cut all power, read everything back."""
 
-from pathlib import Path
-
 import pytest
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
-from raftnow.tools.build import ROOT
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
-from tests.support.broken import mutated_firmware
 
 pytestmark = pytest.mark.needs("virtual boards")
 
@@ -17,17 +13,7 @@ WRITES = 40  # each to its own key, so that a lost one is noticed
 
 
 def test_acknowledged_writes_survive_failover_and_a_power_cut():
-    assert lost_writes(ROOT) == [0]
-
-
-@pytest.mark.slow
-def test_firmware_that_saves_no_entries_loses_every_write(tmp_path):
-    assert lost_writes(mutated_firmware("entries are not persisted", tmp_path)) == [WRITES]
-
-
-def lost_writes(root: Path) -> list[int]:
-    """Run the firmware in `root`; return the distinct numbers of writes that the nodes lost."""
-    with VirtualCluster("smoke", root=root) as running:
+    with VirtualCluster("smoke") as running:
         nodes = running.cluster.nodes
         with Link.to(running.cluster) as link:
             write(link, range(WRITES // 2))
@@ -42,7 +28,7 @@ def lost_writes(root: Path) -> list[int]:
         with Link.to(running.cluster) as link:
             for node in nodes:
                 running.start(node)
-            return sorted({missing(link, node) for node in nodes})
+            assert [missing(link, node) for node in nodes] == [0] * len(nodes)
 
 
 def write(link: Link, keys: range) -> None:

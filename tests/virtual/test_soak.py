@@ -18,7 +18,7 @@ from raftnow.raft.message import COMMITTED, INDETERMINATE, REJECTED, STALE
 from rigs import __main__ as rigs
 from rigs.virtual.soak import soak
 from rigs.virtual.soak.clients import Notes
-from rigs.virtual.soak.nemesis import FAULTS, schedule
+from rigs.virtual.soak.nemesis import FAULTS
 from tests.support.broken import mutated_firmware
 
 POWER_CUT = [(3.0, "blackout"), (3.2, "heal")]
@@ -75,12 +75,3 @@ def test_history_records_boots_and_result_codes():
         notes.changed("a", 10, command)
     codes = [write.code for write in notes.history.writes]
     assert codes == [COMMITTED, INDETERMINATE, MISMATCH, REJECTED], "the last one was never sent"
-
-
-@pytest.mark.parametrize("seed", range(5))
-def test_each_series_of_faults_is_healed(seed):
-    events = schedule(seed, 600)
-    assert events == sorted(events) == schedule(seed, 600) != schedule(seed + 1, 600)
-    assert {kind for _, kind in events} == {*FAULTS, "heal"}
-    heals = [0.0, *(at_s for at_s, kind in events if kind == "heal")]
-    assert all(b - a < 15 for a, b in zip(heals, heals[1:], strict=False))

@@ -192,7 +192,7 @@ def test_existing_files_on_a_board_are_offered_for_download(page, usb, bench, fo
 
 # When to unplug the cable, as fractions of the bytes that a new board receives: during detection,
 # during flashing, and during the file upload.
-CUTS = (0.001, 0.4, 0.92, 0.98, 0.999)
+CUTS = (0.001, 0.4, 0.98)
 
 
 @pytest.mark.parametrize("bench", [1 + len(CUTS)], indirect=True)

@@ -1,4 +1,4 @@
-"""The fake `navigator.serial` behaves like a browser's, and connects to virtual boards."""
+"""The fake `navigator.serial` behaves like a browser's. test_install.py uses it on boards."""
 
 import pytest
 
@@ -44,27 +44,13 @@ def usb(request, page, boards, tmp_path, small):
 
 
 _PAGE = """
-async function talk(port, bytes, end) {
-  const writer = port.writable.getWriter(), reader = port.readable.getReader();
-  await writer.write(new Uint8Array(bytes));
-  let text = "";
-  while (!text.includes(end)) text += String.fromCharCode(...(await reader.read()).value);
-  writer.releaseLock();
-  reader.releaseLock();
-  return text;
-}
 ask.onclick = async () => self.port = await navigator.serial.requestPort().catch(String);
 const said = (promise) => promise.then(() => "done", String);
 const early = said(navigator.serial.requestPort()); // before a click
 const events = [];
 for (const type of ["connect", "disconnect"])
   navigator.serial.addEventListener(type, ({ target }) => events.push([type, target === port]));
-async function reset(port, dtr) {
-  await port.setSignals({ dataTerminalReady: false, requestToSend: true });
-  await port.setSignals({ dataTerminalReady: dtr, requestToSend: false });
-}
 """
-_PROMPT = "talk(port, [13, 3, 3, 1], 'raw REPL')"
 _LOST = "NetworkError: The device has been lost."
 
 
@@ -75,32 +61,13 @@ def _ask(page, usb, choice):
     page.wait_for_function("port")
 
 
-def test_browser_reaches_the_repl_and_bootloader_of_a_board(page, usb, boards):
-    assert "SecurityError" in page.evaluate("early")
-    _ask(page, usb, None)
-    assert page.evaluate("port") == "NotFoundError: No port selected by the user."
-    _ask(page, usb, "board1")
-    assert page.evaluate("port.getInfo()") == {"usbVendorId": 0x10C4, "usbProductId": 0xEA60}
-    boards.start("board1")
-    boards.wait_for("board1", ">>>")
-    page.evaluate("port.open({baudRate: 115200})")
-    assert "CTRL-B to exit" in page.evaluate(_PROMPT)
-    # DTR and RTS reset it into the bootloader, which answers a SYNC, and then back into the
-    # firmware.
-    page.evaluate("reset(port, true)")
-    assert "waiting for download" in page.evaluate("talk(port, [], 'download')")
-    assert boards.state("board1") == "off"
-    sync = [0xC0, 0, 8, 36, 0, 0, 0, 0, 0, 7, 7, 18, 32, *[0x55] * 32, 0xC0]
-    assert page.evaluate("(bytes) => talk(port, bytes, '\\xc0\\x01\\x08')", sync)
-    page.evaluate("reset(port, false)")
-    assert "SPI_FAST_FLASH_BOOT" in page.evaluate("talk(port, [], '>>>')")
-    assert boards.state("board1") == "on"
-
-
 def test_a_port_has_the_limits_of_a_real_one(page, usb, boards):
     def said(code):
         return page.evaluate("said(%s)" % code)
 
+    assert "SecurityError" in page.evaluate("early")
+    _ask(page, usb, None)
+    assert page.evaluate("port") == "NotFoundError: No port selected by the user."
     _ask(page, usb, "board1")
     boards.start("board1")
     assert said("port.open({})").startswith("TypeError")

@@ -2,7 +2,7 @@
 
 Both interfaces share one station, with the MAC of the STA interface. `wifi` in the board's settings
 ({"ssid", "key", "channel"}) provides a router to connect to. Sockets always work, because they are
-the host's. The board loses its connection when the router changes channel or rejects it
+the host's. The board loses its connection when the router changes channel
 (VirtualBoards.move_router).
 
 A board scans for its router one channel at a time, by default indefinitely, and meanwhile misses
@@ -68,8 +68,7 @@ def _router():
     if router is None:
         return None
     _chip.router.seek(0)
-    channel, rejection = (_chip.router.read() or "%d 0" % router["channel"]).split()
-    return dict(router, channel=int(channel), rejection=int(rejection)) if int(channel) else None
+    return dict(router, channel=int(_chip.router.read() or router["channel"]))
 
 
 class WLAN:
@@ -172,7 +171,7 @@ class WLAN:
         """Catch up with the driver's background work since the last call."""
         router = _router()
         if self._status == STAT_GOT_IP:
-            if not router or router["rejection"] or router["channel"] != driver.channel:
+            if not router or router["channel"] != driver.channel:
                 self._fail(STAT_NO_AP_FOUND)
         if self._status != STAT_CONNECTING:
             return
@@ -180,13 +179,11 @@ class WLAN:
         channel = 1 + passed_ms // _SCAN_MS
         if router and router["ssid"] == self._wanted[0] and channel > router["channel"]:
             driver.tune(router["channel"])
-            rejection = (
-                router["rejection"] or router["key"] != self._wanted[1] and STAT_WRONG_PASSWORD
-            )
+            is_rejected = router["key"] != self._wanted[1]
             passed_ms -= router["channel"] * _SCAN_MS
-            if rejection and passed_ms >= _HANDSHAKE_TIMEOUT_MS:
-                self._fail(rejection)
-            elif not rejection and passed_ms >= _JOIN_MS:
+            if is_rejected and passed_ms >= _HANDSHAKE_TIMEOUT_MS:
+                self._fail(STAT_WRONG_PASSWORD)
+            elif not is_rejected and passed_ms >= _JOIN_MS:
                 self._status = STAT_GOT_IP
         elif channel > 13:
             self._fail(STAT_NO_AP_FOUND)

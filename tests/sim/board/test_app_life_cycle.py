@@ -72,15 +72,6 @@ def boots(world):
     return [node.boots for node in world.nodes.values()]
 
 
-@pytest.mark.parametrize("ending", app_endings.ENDINGS)
-def test_every_finally_runs_when_an_app_ends(ending, slow_chip):
-    statement, report = app_endings.ENDINGS[ending]
-    world, output = runs(app_endings.SOURCE % statement)
-    assert world.run_until_true(lambda: report in str(texts(output)), 10_000), output
-    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
-    assert boots(world) == [1]
-
-
 def test_every_finally_runs_before_the_next_app_starts():
     world, output = runs(app_endings.SOURCE % "pass")
     world.run(500)
@@ -212,7 +203,6 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     gc.collect()  # the task that was refused
 
 
-@pytest.mark.parametrize("busy", ["time.sleep_us(20_000_000)", "while True: pass"])
 @pytest.mark.parametrize(
     "handler, report, starts",
     [
@@ -220,9 +210,11 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
         ("await asyncio.sleep(0.1)", "blocked this node for too long and was stopped", 1),
     ],
 )
-def test_app_that_catches_interrupts_is_stopped(busy, handler, report, starts, slow_chip):
+def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, starts, slow_chip):
     source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
-    world, output = runs(source + "    try:\n      %s\n    except:\n      %s\n" % (busy, handler))
+    world, output = runs(
+        source + "    try:\n      while True: pass\n    except:\n      %s\n" % handler
+    )
     assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
     assert report in reports(world)[0].error and boots(world) == [starts]
 

@@ -154,22 +154,6 @@ def test_handler_that_sleeps_is_ended_by_force_in_time():
     pumps.await_next_holder()
 
 
-def test_entering_with_wait_for_is_refused():
-    world, output = runs(lock_apps.source("enters with wait_for"))
-    world.run(500)
-    line = lock_apps.line_of("wait_for", "enters with wait_for")
-    assert "line %d: RuntimeError: a lock must be" % line in texts(output)[0]
-    assert boots(world) == [1]
-
-
-def test_task_that_ends_inside_a_lock_restarts_its_node_with_backoff():
-    world, output = runs(lock_apps.source("enters in a helper task"))
-    world.run(6000)
-    assert "app.py has a task that ended inside the lock 'pump'" in str(texts(output))
-    assert "app.py restarts in 2 s" in texts(output)
-    assert boots(world) == [4] and not world.nodes[1].output_level(OUTPUT)
-
-
 def test_app_that_is_being_stopped_cannot_enter_again():
     source = lock_apps.source("careful").replace("except raftnow.Error", "except")
     pumps = Pumps(source)

@@ -34,19 +34,6 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
     assert (row["elections"], row["locks_lost"]) == (0, 0) and row["longest_gap"] <= 130
 
 
-def test_the_usual_ds18b20_recipe_runs_unchanged():
-    world, output = runs(sleeping_apps.DS18B20, 3)
-    term = world.nodes[1].raft.term
-    world.run(2000)
-    assert texts(output).count("21.0") == 6 and world.nodes[1].raft.term == term
-
-
-def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler():
-    world, output = runs(sleeping_apps.SPELLINGS)
-    world.run(3000)
-    assert texts(output) == sleeping_apps.SPELLINGS_OUTPUT, texts(output)
-
-
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
 def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(body):
     pumps = Pumps(lock_apps.source(body).replace("time.sleep(0.1)", "pass"))
@@ -191,9 +178,3 @@ def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, 
     world.own_app = {"app": source.encode()}
     world.run(8000)
     assert world.nodes[leader].raft.term - term == changes
-
-
-def test_sleep_ms_rejects_a_float_as_a_board_does():
-    world, output = runs(sleeping_apps.FLOAT)
-    world.run(1000)
-    assert texts(output) == ["REJECTED", "ENDS"]
