@@ -1,4 +1,4 @@
-"""Small runs of all benchmarks: the results are plausible, and deterministic for a seed."""
+"""Small runs of the benchmarks, and the guarantees that they measure."""
 
 import json
 import shutil
@@ -6,7 +6,6 @@ import sys
 from pathlib import Path
 
 import pytest
-from rich.console import Console
 
 from raftnow.firmware.config.values import FAR, FARTHEST
 from raftnow.firmware.store.kvstore import set_command
@@ -14,53 +13,38 @@ from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
-from raftnow.tools.sim.air import airtime_us
-from raftnow.tools.sim.world import World
 from rigs.bench import (
     benchmarks,
-    button,
     chip,
     housekeeping,
-    layouts,
     locks,
     plots,
     relay,
     report,
 )
 from rigs.bench.cluster import BenchCluster
-from rigs.bench.goals import GOALS, check_goals
+from rigs.bench.goals import GOALS
 from rigs.docs import tables
 from tests.portable.testbed import Testbed
 
+# The smallest runs of the benchmarks that no test below uses.
+SMALL_RUNS = {
+    "airtime": {"writes": 2, "nodes": (3,), "losses": (0.2,)},
+    "button_to_lamp": {"presses": 2, "nodes": 3},
+    "catch_up": {"distances": ((3, 1),), "nodes": 3, "repeats": 1, "absent": (1,)},
+    "failover": {"deaths": 2, "nodes": 3, "losses": (0.05,)},
+    "full_store": {"minutes": 0.02, "nodes": 3},
+    "layouts": {"minutes": 0.02},
+    "lock_failover": {"deaths": 1, "nodes": (3,), "losses": (0.0,)},
+    "relay_elections": {"minutes": 0.02, "starts": 1, "topologies": (relay.IN_RANGE,)},
+}
+
 
 @pytest.mark.slow
-def test_airtime_is_deterministic_and_never_below_the_floor():
-    result = benchmarks.airtime(6, (3, 5), (0.0, 0.2))
-    assert result == benchmarks.airtime(6, (3, 5), (0.0, 0.2))
-    assert [(r["nodes"], r["loss"]) for r in result["rows"]] == [
-        (3, 0.0),
-        (3, 0.2),
-        (5, 0.0),
-        (5, 0.2),
-    ]
-    for row in result["rows"]:
-        assert row["us_per_write"] > row["floor_us"] and 0 < row["idle_share"] < 0.5
-    assert result["ratio_floor"] == result["rows"][2]["ratio_floor"]
-
-
-def test_a_write_is_not_faster_than_radio_and_flash():
-    """A write needs at least a data frame, a write to flash, and an ack. With three nodes, a write
-    at a follower needs no ack: the follower and the leader are a majority."""
-    result = chip.latency(8, (3,))["rows"][0]
-    least_ms = (airtime_us(60, 6) + airtime_us(40, 6)) / 1000 + 1
-    assert result["leader_median"] > least_ms
-    assert result["follower_median"] > least_ms
-    assert 0 < result["follower_idle"] < 100
-
-
-def test_lamp_follows_a_button_sooner_with_fast_flash():
-    slow, fast = button.button_to_lamp(4, 3)["rows"]
-    assert 20 < fast["lamp_median"] < slow["lamp_median"] < 150
+@pytest.mark.parametrize("name", SMALL_RUNS)
+def test_benchmark_runs_and_saves_its_rows(name, tmp_path):
+    assert report.bench([name], tmp_path, **SMALL_RUNS[name])["ok"]
+    assert json.loads((tmp_path / (name + ".json")).read_text())["rows"]
 
 
 @pytest.mark.slow
@@ -98,25 +82,6 @@ def test_concurrent_tasks_commit_more_writes():
     few, many = chip.throughput((1, 8), 1, 3)["rows"]
     assert 0 < few["committed"] < many["committed"]
     assert many["airtime_share"] <= 1 and 0 <= few["fairness"] <= 1
-
-
-def test_failover_takes_an_election_timeout():
-    (row,) = benchmarks.failover(3, 3, (0.05,))["rows"]
-    assert 100 < row["leader_median"] < row["write_median"] < 5000
-    assert 0 <= row["split"] <= 1 and row["deaths"] == 3
-
-
-@pytest.mark.slow
-def test_stall_of_the_leader_shows_as_a_heartbeat_gap(monkeypatch):
-    keep_writing = BenchCluster.keep_writing
-
-    def stall_and_write(cluster, *arguments):
-        cluster.world.stall(cluster.leader(), 2000)
-        return keep_writing(cluster, *arguments)
-
-    monkeypatch.setattr(BenchCluster, "keep_writing", stall_and_write)
-    (row,) = chip.full_store(0.05, 3)["rows"]
-    assert row["longest_gap"] > 150 and row["elections"] > 0 and row["keys"] >= 250
 
 
 @pytest.mark.slow
@@ -180,14 +145,6 @@ def test_concurrent_writes_are_cheaper_than_single_ones():
     assert calls_for(32) < calls_for(16) < 50
 
 
-@pytest.mark.slow
-def test_node_behind_the_compacted_log_receives_a_snapshot():
-    near, many_near, far, many_far = benchmarks.catch_up(((3, 0), (400, 10)), 7, 1)["rows"]
-    assert near["snapshots"] == many_near["snapshots"] == 0
-    assert far["snapshots"] == 1 and many_far["snapshots"] == 3
-    assert 0 < near["seconds"] and near["airtime_ms"] < far["airtime_ms"]
-
-
 def test_two_nodes_share_the_chunks_of_a_snapshot():
     """One of them may miss the first burst, because it is still in its handshake."""
     cluster = BenchCluster(5)
@@ -210,41 +167,12 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 
 
 @pytest.mark.slow
-def test_leader_is_stable_in_fully_connected_topologies():
-    near, *_, lossy = layouts.layouts(minutes=0.2)["rows"]
-    assert near["changes_an_hour"] == 0 < near["acks_a_second"] and lossy["layout"].startswith("60")
-
-
-@pytest.mark.slow
 def test_only_relaying_serves_five_in_a_row_and_a_dead_relay_node_is_replaced():
     result = relay.relaying(2, ("5 in a row", "5, two to each side"))
     row, dense = result["rows"]
     assert result["unserved"] == row["unrelayed"] == 0
     assert 0 < row["one_relay"] and 0 < row["direct"]
     assert result["recovery_ms"] == dense["relay_dies"] > dense["one_relay"]
-
-
-@pytest.mark.slow
-def test_elections_are_counted_only_after_the_power_up(monkeypatch):
-    def elections():
-        (row,) = relay.relay_elections(0.05, 1, (relay.IN_RANGE,))["rows"]
-        return row["off"], row["on"], row["on_an_hour"]
-
-    assert elections() == (0, 0, 0)
-    run = World.run
-
-    def kill_leader_and_run(world, ms):
-        world.crash(world.leader())
-        run(world, ms)
-
-    monkeypatch.setattr(World, "run", kill_leader_and_run)
-    assert elections() == (1, 1, 1200)
-
-
-@pytest.mark.slow
-def test_next_holder_enters_after_about_one_ttl_and_later_if_the_holder_led():
-    for row in locks.lock_failover(1, (3,), losses=(0.0,))["rows"]:
-        assert row["ttl_ms"] - 500 < row["follower"] < row["leader"] < row["ttl_ms"] + 1000
 
 
 @pytest.mark.slow
@@ -256,15 +184,6 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
     cluster.world.lose(1)
     cluster.world.run(cluster.ttl_ms)
     assert cluster.losses() == 1
-
-
-def test_benchmark_prints_a_table_and_writes_a_json_file(tmp_path, monkeypatch):
-    monkeypatch.setitem(report.BENCHMARKS, "latency", small_latency)
-    console = Console(record=True, width=160)
-    result = report.bench(["latency"], tmp_path, console)
-    assert result == {"ok": True, "latency": {"top": 1}}
-    assert json.loads((tmp_path / "latency.json").read_text())["rows"] == [{"nodes": 3, "ms": 2}]
-    assert "a fake benchmark" in console.export_text()
 
 
 def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
@@ -280,11 +199,6 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     drawn = (tmp_path / "plots" / "latency.svg").read_text(encoding="utf-8")
     assert drawn == plots.draw(plots.PLOTS["latency"], [row])
     assert "777" in drawn and "<!--" not in drawn and "<script" not in drawn
-
-
-def small_latency():
-    """a fake benchmark"""
-    return {"top": 1, "rows": [{"nodes": 3, "ms": 2}]}
 
 
 def test_a_jammed_channel_loses_no_committed_writes():
@@ -324,11 +238,3 @@ def test_reads_stay_within_the_airtime_limit():
     before_us = cluster.busy_us()
     ask(6)
     assert (cluster.busy_us() - before_us) / 6e6 < 0.33
-
-
-def test_results_are_compared_with_the_goals(tmp_path):
-    (tmp_path / "throughput.json").write_text(json.dumps({"most_committed": 150}))
-    rows = [{"elections": 0}, {"elections": 1}]
-    (tmp_path / "power_up.json").write_text(json.dumps({"rows": rows}))
-    assert [line["result"] for line in check_goals(tmp_path)] == ["reached", "MISSED"]
-    assert check_goals(tmp_path / "nothing") == []

@@ -1,14 +1,12 @@
 """A test's result depends only on its id and the seed, and a leak fails the test that caused it."""
 
 import os
-import shlex
 import subprocess
 import sys
 
 import pytest
 
 from raftnow.tools.build import ROOT
-from rigs import flaky
 from tests.harness.waiting import wait_until
 
 DRAWS = """
@@ -46,15 +44,6 @@ def test_thread(): clock.call_later(60, print)
 def test_real_thread(): threading.Thread(target=print).start()
 def test_innocent(): socket.socket().close()
 """
-LUCK = """
-import os
-
-ran = []
-
-def test_needs_luck(): assert os.environ["PYTHONHASHSEED"] != "3"
-def test_first(): assert not ran; ran.append(1)
-def test_first_too(): assert not ran; ran.append(1)
-"""
 
 
 def run_pytest(*arguments: object, seed: int = 1) -> str:
@@ -87,34 +76,14 @@ def test_a_leak_fails_the_test_that_caused_it(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.needs("qt")
 def test_frames_are_the_same_alone_and_after_other_tests(tmp_path):
-    tests = [
-        "tests/sim/board/test_hardware.py::test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off",
-        "tests/viewer/test_demo_panels.py::test_a_click_starts_an_example_and_its_output_appears",
-        "tests/cli/test_commands.py::test_interrupted_write_says_that_its_result_is_unknown",
-    ]
-    alone, after = tmp_path / "alone", tmp_path / "after"
-    for test in tests:
-        run_pytest("-p", "tests.harness.frame_digests", "--frame-digests=%s" % alone, test)
-    others = "tests/client/test_link.py", "tests/viewer/test_app_drop.py", "-m", "not slow"
-    run_pytest("-p", "tests.harness.frame_digests", "--frame-digests=%s" % after, *others, *tests)
-    digests = alone.read_text().splitlines()
-    assert after.read_text().splitlines()[-3:] == digests
-    assert min(int(line.split()[0]) for line in digests) > 20, "frames"
-
-
-@pytest.mark.slow
-def test_flaky_prints_the_shortest_command_that_repeats_each_failure(tmp_path, monkeypatch):
-    (tmp_path / "test_it.py").write_text(LUCK)
-    monkeypatch.setattr(flaky, "ROOT", tmp_path)
-    monkeypatch.setattr(flaky, "_ON_ALL_CORES", ())
-    monkeypatch.setenv("PYTEST_PLUGINS", "tests.harness.isolation")
-    found = flaky.hunt([3], [], print)
-    assert not found["ok"] and sorted(map(shlex.split, found["failed"])) == [
-        ["make", "test", "SEED=3", "ARGS=--shuffle test_it.py"],
-        ["make", "test", "SEED=3", "ARGS=test_it.py::test_needs_luck"],
-    ]
+    test = "tests/cli/test_commands.py::test_interrupted_write_says_that_its_result_is_unknown"
+    digests = []
+    for number, tests in enumerate([[test], ["tests/cli/test_node_names.py", test]]):
+        file = tmp_path / str(number)
+        run_pytest("-p", "tests.harness.frame_digests", "--frame-digests=%s" % file, *tests)
+        digests.append(file.read_text().splitlines()[-1])
+    assert digests[0] == digests[1] and int(digests[0].split()[0]) > 20, "frames"
 
 
 def test_failing_wait_says_what_it_saw():

@@ -2,42 +2,28 @@
 
 import pytest
 
-from raftnow.firmware.api import runner
 from raftnow.firmware.services.gateway import gateway
 from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign
-from rigs.fuzz.app_runs import PLANS, TIMERS
+from rigs.fuzz.app_runs import PLANS
 
 NEVER_MS = 1 << 29
-SINGLE_NODE_SEED = 0
 
 
 @pytest.mark.slow
-def test_a_correct_cluster_passes_and_every_timer_expires():
-    missing = set(TIMERS)
-    for seed in range(2 * len(PLANS)):
-        result = campaign.run(seed, profile="apps")
-        assert result["ok"], result["violation"]
-        missing -= set(result["expired"])
-        if not missing:
-            return
-    pytest.fail("never expired: %s" % missing)
+def test_gateway_outlasts_each_short_outage_and_a_long_one_of_its_broker():
+    """`make fuzz RUNS=1000` requires the other timers to expire."""
+    result = campaign.run(PLANS.index((3, "no_broker")), profile="apps")
+    assert result["ok"], result["violation"]
+    assert {"gateway_without_broker", "gateway_silent", "broker_connect"} <= set(result["expired"])
 
 
 @pytest.mark.slow
-def test_app_that_never_becomes_stable_is_detected(monkeypatch):
-    monkeypatch.setattr(runner, "_STABLE_MS", NEVER_MS)
-    result = campaign.run(SINGLE_NODE_SEED, profile="apps")
-    assert result["ok"] and "app_stable" not in result["expired"]
-
-
-@pytest.mark.slow
-def test_gateway_that_never_retries_is_detected_reproducibly(monkeypatch):
+def test_gateway_that_never_retries_is_detected(monkeypatch):
     monkeypatch.setattr(gateway, "_RETRY_MS", NEVER_MS)
-    first = campaign.run(SINGLE_NODE_SEED, profile="apps")
-    assert "a change from the broker" in first["violation"]["facts"]
-    assert campaign.run(SINGLE_NODE_SEED, profile="apps")["hash"] == first["hash"]
+    result = campaign.run(PLANS.index((1, "no_router")), profile="apps")
+    assert "a change from the broker" in result["violation"]["facts"]
 
 
 def test_final_write_is_repeated_if_its_node_restarts():

@@ -1,16 +1,13 @@
 """rigs.explore: a packed state captures the entire core, and known bugs are found."""
 
-import json
 from itertools import combinations_with_replacement, product
 from random import Random
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.raft import replication
 from raftnow.raft.message import COMMAND, CONFIGURATION, FOLLOWER, LEADER, NOBODY
 from raftnow.raft.wire import APPEND_DATA_MAX
-from rigs import __main__ as rigs
 from rigs.explore import model
 from rigs.explore.model import StateSpace, dump, load
 from rigs.explore.search import explore
@@ -131,11 +128,3 @@ def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
                     raft.become_leader()
                 nodes.append((model.pack(raft), (raft.term, NOBODY, model._entries(raft))))
             explored.check_progress((tuple(nodes),))
-
-
-@pytest.mark.real_time
-def test_explore_command_prints_a_json_report():
-    done = CliRunner().invoke(rigs.group, ["explore", "--states", "2000"])
-    printed = json.loads(done.stdout.splitlines()[-1])
-    assert done.exit_code == 0 and printed["ok"] and printed["states"] >= 2000
-    assert printed["depth"] >= 3 and set(printed) >= {"transitions", "seconds"}

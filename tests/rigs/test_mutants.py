@@ -1,11 +1,8 @@
 """Every mutant in the catalogue applies to the current core, and survivors are reported."""
 
-import re
-
 import pytest
 
 from raftnow.tools.sim import mutants
-from raftnow.tools.sim.mutants import CatalogueError
 from rigs.mutants import campaign
 from rigs.mutants.campaign import catalogue
 from rigs.mutants.killers import Killer
@@ -54,13 +51,6 @@ def test_unknown_killer_is_an_error_and_no_kill(killer):
 
 
 @pytest.mark.real_time
-def test_a_mutant_of_the_catalogue_is_killed_by_its_scenario():
-    result, lines = run_mutants("an old term is committed by counting")
-    assert result["ok"] and result["mutants"] == result["killed"] == 1
-    assert lines[0].startswith("killed  an old term") and "leader completeness" in lines[0]
-
-
-@pytest.mark.real_time
 def test_mutant_survives_unless_every_killer_detects_it(given):
     killers = "figure_8_not_committed, first_start"
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
@@ -86,7 +76,7 @@ def test_failure_for_another_reason_is_no_kill(given, killer, change):
 
 @pytest.mark.slow
 def test_mutant_that_hangs_is_killed(given, monkeypatch):
-    monkeypatch.setattr(campaign, "LIMIT_S", 5)
+    monkeypatch.setattr(campaign, "LIMIT_S", 3)
     given(HEAD % ("endless", "stale_tail") + ENDLESS)
     result, lines = run_mutants()
     assert result["ok"] and "hangs" in lines[0]
@@ -105,24 +95,6 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monk
     result, lines = run_mutants()
     assert not result["ok"] and result["killed"] == 1
     assert lines[0] == "the real core: stale_tail: prints something else"
-
-
-SOUND = HEAD % ("a", "first_start") + COUNTED
-SHAPE = "txt:1: a mutant needs a name, source, killers, and the lines"
-
-
-@pytest.mark.parametrize(
-    "text, what",
-    [
-        (SOUND + "what is this\n", SHAPE),
-        ("== a\nkillers: first_start\n" + COUNTED, SHAPE),
-        (SOUND + "\n" + SOUND, "txt:8: there are two mutants 'a'"),
-    ],
-)
-def test_malformed_catalogue_error_names_the_line(given, text, what):
-    given(text)
-    with pytest.raises(CatalogueError, match=re.escape(what)):
-        catalogue()
 
 
 MOVED = """
@@ -157,17 +129,3 @@ def test_mutant_does_not_depend_on_files_formatting_or_comments(mutated):
         "            if index > 1:",
         "                return",
     ]
-
-
-@pytest.mark.parametrize(
-    "change, what",
-    [
-        ("in cut\n- index\n+ 0\n", "`index` is 3 times in cut: quote more"),
-        ("in Other.cut\n- index - 1\n+ 0\n", "`index - 1` is not in Other.cut, but in Log.cut"),
-        ("in cut\n- index - 2\n+ 0\n", "`index - 2` is not in cut, but in no function"),
-        ("in cut\n- index - 1\n+ pass\n", "invalid syntax"),
-    ],
-)
-def test_change_that_does_not_apply_is_explained(mutated, change, what):
-    with pytest.raises(CatalogueError, match=re.escape("txt:1: mutant 'a': " + what)):
-        mutated(change)

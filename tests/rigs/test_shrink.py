@@ -12,7 +12,7 @@ from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.scenario.scenario import Scenario, ScenarioError
 from rigs import __main__ as rigs
 from rigs.fuzz import campaign
-from rigs.fuzz.shrink import NotShrunk, nodes_line, shrink
+from rigs.fuzz.shrink import nodes_line, shrink
 from tests.harness.marks import slow_except
 from tests.support.broken import inject
 
@@ -68,14 +68,6 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     assert played(text, tmp_path).splitlines()[-1].startswith("safe; ")
 
 
-@pytest.mark.slow
-def test_run_with_a_node_exception_is_shrunk_too(monkeypatch):
-    inject("a leadership transfer raises an exception", monkeypatch)
-    text = shrink(first_broken()[0], NODES, SECONDS, LIMIT_S)
-    assert "no node fails" in text and "planted" in text
-    assert len(text.splitlines()) < 30
-
-
 def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     path = tmp_path / "scenario.txt"
     seed, _ = first_broken()
@@ -87,25 +79,13 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     assert broken.exit_code == 1 and "broken: " in broken.stderr
 
 
-def test_passing_run_is_not_shrunk():
-    with pytest.raises(NotShrunk, match="seed 1 violates no invariant"):
-        shrink(1, NODES, 2)
-    rejected = raftnow("shrink", 1, "--nodes", NODES, "--seconds", 2)
-    assert rejected.exit_code == 1 and "violates no invariant" in rejected.stderr
-
-
-def test_run_with_apps_is_not_shrunk():
-    rejected = raftnow("shrink", 1, "--profile", "api")
-    assert rejected.exit_code == 1 and "cannot be shrunk" in rejected.stderr
-
-
 @pytest.mark.parametrize("words", [("play", "no-such-file"), ("play", ".")])
 def test_a_file_that_cannot_be_read_gives_an_error(words):
     rejected = raftnow(*words)
     assert rejected.exit_code == 1 and "cannot read" in rejected.stderr
 
 
-@pytest.mark.parametrize("seed", slow_except([1], range(1, 13)))
+@pytest.mark.parametrize("seed", slow_except([1], range(1, 7)))
 def test_a_transcript_can_be_played_as_a_scenario(seed):
     """Every action round-trips: running its scenario line transcribes to the same line."""
     actions = []

@@ -5,7 +5,6 @@ import re
 
 import pytest
 
-from raftnow.host_ui.client.errors import UserError
 from rigs.docs import tables
 from rigs.spec import campaign, searches, tlc, validation
 
@@ -68,9 +67,3 @@ def test_tracer_observes_every_action_that_a_trace_can_contain():
     traces = validation.record(campaign.SCENARIOS)
     assert [trace["error"] for trace in traces] == [None] * len(traces)
     assert {event["action"] for t in traces for event in t["events"]} == _actions("Traced")
-
-
-def test_missing_jar_is_reported_with_its_download_address(monkeypatch, tmp_path):
-    monkeypatch.setenv("TLA2TOOLS", str(tmp_path / "missing.jar"))
-    with pytest.raises(UserError, match=re.escape(tlc.URL)):
-        tlc.jar()

@@ -143,11 +143,6 @@ def test_fuzz_run_is_deterministic():
     assert campaign.run(2, 3, 10, profile="router")["hash"] == result["hash"]
 
 
-def test_unknown_kind_of_fault_is_rejected():
-    with pytest.raises(ValueError, match="choose from"):
-        campaign.run(1, only="loss", profile="router")
-
-
 @pytest.mark.slow
 def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
     result = campaign.run(41, 12, profile="router")

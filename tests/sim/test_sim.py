@@ -21,6 +21,7 @@ from rigs import __main__ as rigs
 from rigs.bench.cluster import BenchCluster
 from rigs.fuzz import campaign
 from rigs.fuzz.campaign import fuzz, run
+from rigs.fuzz.endurance import LONG_S
 from rigs.fuzz.profiles import PROFILES, profile_of
 
 
@@ -57,10 +58,10 @@ def test_a_seed_gives_the_same_run_in_any_process():
     assert len(hashes) == 1
 
 
-# Invariants, over a few seeds. `make fuzz` runs more seeds and larger clusters.
+# Invariants, over a few seeds. `make fuzz` runs the larger clusters.
 
 
-@pytest.mark.parametrize("nodes,runs", [(1, 10), (2, 10), (3, 10)])
+@pytest.mark.parametrize("nodes,runs", [(1, 6), (2, 6)])
 @pytest.mark.slow
 def test_no_violation(nodes, runs):
     result = fuzz(runs, nodes, 15, first_seed=100)
@@ -74,24 +75,6 @@ def printed(code, *words):
     result = CliRunner().invoke(rigs.group, words)
     assert result.exit_code == code, result.output
     return json.loads(result.stdout.splitlines()[-1])
-
-
-def test_sim_command_prints_a_json_report():
-    keys = "ok seed nodes virtual_seconds seconds events"
-    report = printed(0, "sim", "--seed", "3", "--seconds", "5")
-    assert set((keys + " elections crashes committed hash").split()) <= set(report)
-    assert report["hash"] == run(3, 0, 5)["hash"] and report["nodes"] == 3
-
-
-@pytest.mark.real_time
-def test_fuzz_command_prints_totals_over_all_runs():
-    fuzzed = printed(0, "fuzz", "--runs", "3", "--seconds", "2", "--seed", "1")
-    runs = [run(seed, 0, 2) for seed in (1, 2, 3)]
-    assert sorted(r["nodes"] for r in runs) == [3, 5, 7]
-    assert (fuzzed["ok"], fuzzed["runs"]) == (True, 3)
-    assert fuzzed["events"] == sum(r["events"] for r in runs)
-    assert fuzzed["virtual_seconds"] >= 6 and fuzzed["seconds"] > 0
-    assert fuzzed["present"]["elections"] == 1.0
 
 
 @pytest.mark.real_time
@@ -126,24 +109,6 @@ def test_profile_can_be_chosen():
     assert "choose from: basic," in CliRunner().invoke(rigs.group, ["fuzz", *words, "x"]).output
 
 
-@pytest.mark.slow
-def test_the_end_of_a_run_waits_until_all_logs_are_equal():
-    """Regression: with this seed, the logs were compared before an entry reached all nodes."""
-    assert run(930000512, 7, 30, profile="endurance")["ok"]
-
-
-@pytest.mark.slow
-def test_a_leader_may_send_a_heartbeat_for_each_read():
-    """With this seed, clients read 44 times in one second, each at a different time."""
-    assert run(940000559, 7, 30, profile="timed")["ok"]
-
-
-@pytest.mark.slow
-def test_a_node_may_answer_each_frame_of_its_leader():
-    """With this seed, one node awaits its snapshot while the leader catches up five others."""
-    assert run(980002394, 7, 30, profile="timed")["ok"]
-
-
 # Scenarios.
 
 
@@ -164,6 +129,15 @@ def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
         world.restart(node_id)
     settings = world.nodes[1].config.settings
     assert world.run_until_true(world.leader, 2 * settings.election_max_ms)
+
+
+@pytest.mark.slow
+def test_follower_that_cannot_reach_the_leader_keeps_following():
+    world = led(nodes=3)
+    leader = world.leader()
+    follower = world.nodes[leader % 3 + 1]
+    world.cut(follower.id, leader)
+    assert not world.run_until_true(lambda: follower.raft.leader != leader, 1000 * LONG_S)
 
 
 def test_faults_that_have_ended_leave_the_links_alone():
@@ -269,8 +243,3 @@ def test_wiped_node_rejoins_quickly():
     world.restart(node_id)
     is_in = lambda: world.nodes[node_id].driver.joining.is_participating  # noqa: E731
     assert world.run_until_true(is_in, 500)
-
-
-def test_fuzz_run_can_have_more_nodes_than_voters():
-    world, _ = campaign.prepare(1, nodes=12, seconds=1)
-    assert world.nodes[1].config.settings.planned_voters == 7

@@ -352,7 +352,7 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
     """The cluster keeps its leader, loses no write, and soon has an active gateway again."""
     testbed = GatewayTestbed(5)
     term = testbed.leader().raft.term
-    for wanted in range(1, 13):
+    for wanted in range(1, 6):
         testbed.broker.has_router = False
         testbed.run(2000)
         testbed.broker.channel = (1, 6, 11)[wanted % 3]

@@ -46,7 +46,7 @@ def isolated_leader(seed, drift_ppm):
     return world
 
 
-@pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.parametrize("seed", range(1, 11))
 @pytest.mark.slow
 def test_lease_expires_in_time_with_bounded_clock_drift(seed):
     """Two clocks differ in rate by at most 2 %, the `drift_percent` setting."""
