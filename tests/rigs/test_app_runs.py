@@ -1,4 +1,4 @@
-"""Fuzz runs with apps and the gateway reach their timers, and detect a broken one."""
+"""Fuzz runs with apps and the gateway detect a broken timer. `make fuzz` has the passing ones."""
 
 import pytest
 
@@ -9,14 +9,6 @@ from rigs.fuzz import campaign
 from rigs.fuzz.app_runs import PLANS
 
 NEVER_MS = 1 << 29
-
-
-@pytest.mark.slow
-def test_gateway_outlasts_each_short_outage_and_a_long_one_of_its_broker():
-    """`make fuzz RUNS=1000` requires the other timers to expire."""
-    result = campaign.run(PLANS.index((3, "no_broker")), profile="apps")
-    assert result["ok"], result["violation"]
-    assert {"gateway_without_broker", "gateway_silent", "broker_connect"} <= set(result["expired"])
 
 
 @pytest.mark.slow

@@ -300,6 +300,17 @@ def test_stalled_gateway_is_replaced():
     assert testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online()) < 7000
 
 
+def test_appointee_that_never_reports_is_replaced_after_ten_seconds():
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    for node in testbed.on():
+        if node is not testbed.leader():
+            node.driver.replica.find(Gateway).tick = lambda now_ms: now_ms + 1000
+    testbed.until(lambda: testbed.gateway_id() not in (first, 0))
+    second = testbed.gateway_id()
+    assert 9000 < testbed.until(lambda: testbed.gateway_id() != second) < 11_000
+
+
 def test_router_scans_back_off_while_there_is_no_router():
     testbed = GatewayTestbed()
     testbed.broker.has_router = False
@@ -313,7 +324,7 @@ def test_router_scans_back_off_while_there_is_no_router():
     testbed.until(testbed.is_online, 70_000)
 
 
-def test_gateway_reconnects_after_temporary_broker_rejection():
+def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
     testbed.broker.reason = 0x86
@@ -323,6 +334,9 @@ def test_gateway_reconnects_after_temporary_broker_rejection():
     testbed.broker.reason = 0
     assert testbed.until(testbed.is_online) < 3000
     assert testbed.gateway_id() == first, "others would be rejected, too"
+    testbed.broker.reason = 0x86
+    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    testbed.until(lambda: testbed.gateway_id() != first, 45_000)
 
 
 def test_gateway_retries_busy_reads_without_blocking():
