@@ -81,7 +81,7 @@ def _classes(value: object) -> tuple[type, ...]:
 
 def _owner(kind: type) -> str:
     """Return the name under which the table may have the class `kind`."""
-    module = "machine" if kind.__module__ == "_buses" else kind.__module__
+    module = "machine" if kind.__module__ in ("_buses", "_pin") else kind.__module__
     return subset.HOST_TYPES.get(kind, "%s.%s" % (module, kind.__name__))
 
 

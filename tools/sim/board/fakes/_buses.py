@@ -8,8 +8,8 @@ import errno
 import time
 
 import _chip
+from _pin import _MODEL, Pin
 from _ssd1306 import SSD1306
-from machine import _MODEL, Pin
 
 _DISPLAY_ADDRESS = 0x3C
 _SCANNED = range(0x08, 0x78)

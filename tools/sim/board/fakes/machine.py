@@ -19,7 +19,7 @@ from _models import (  # noqa: F401
     ULP_WAKE,
     WDT_RESET,
 )
-from _models import MODELS as _MODELS
+from _pin import _MODEL, DEEPSLEEP, Pin, _pin_error  # noqa: F401
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
@@ -28,10 +28,7 @@ if TYPE_CHECKING:
 
 PIN_WAKE = EXT0_WAKE
 SLEEP = 2
-DEEPSLEEP = 4
 
-_CHIP = _chip.settings.get("chip", "ESP32")
-_MODEL = _MODELS[_CHIP]
 _CPU_MHZ = (20, 40, 80, 160, 240)
 _cpu_hz = 160_000_000
 _PWM_HZ = 5000
@@ -199,140 +196,6 @@ class RTC:
     def init(self, new: tuple[int, ...]) -> None:
         """Set the clock. Unlike in `datetime`, the hour directly follows the day."""
         self.datetime(tuple(new[:3]) + (0,) + tuple(new[3:6]) + (new[7],))
-
-
-def _pin_error(text: str, pin: object, problem: str) -> ValueError:
-    advice = "pin %r %s on an %s. Choose the chip with `board.set_chip`" % (pin, problem, _CHIP)
-    return ValueError(_chip.explain(text, advice))
-
-
-class Pin:
-    """A GPIO pin. An output remembers its level, also through a reset."""
-
-    IN = 1
-    OUT = 3
-    OPEN_DRAIN = 7
-    PULL_DOWN = 1
-    PULL_UP = 2
-    IRQ_RISING = 1
-    IRQ_FALLING = 2
-    WAKE_LOW = 4
-    WAKE_HIGH = 5
-    DRIVE_0, DRIVE_1, DRIVE_2, DRIVE_3 = range(4)
-
-    _pins = {}
-
-    def __new__(cls, id: "Pin | int", *args: int, **options: object) -> Self:
-        if isinstance(id, Pin):
-            return id
-        pin = cls._pins.get(id)
-        if pin is None:
-            if not isinstance(id, int) or id not in _MODEL.pins:
-                raise _pin_error("invalid pin", id, "does not exist")
-            pin = object.__new__(cls)
-            pin._id = id
-            pin._level = 1 if id in _chip.settings.get("high_pins", ()) else 0
-            pin._mode = pin._pull = pin._handler = None
-            cls._pins[id] = pin
-        return pin
-
-    def __init__(
-        self,
-        id: "Pin | int",
-        mode: int | None = None,
-        pull: int | None = -1,
-        value: int | None = None,
-        **strength: object,
-    ) -> None:
-        self.init(mode, pull, value)
-
-    def init(
-        self,
-        mode: int | None = None,
-        pull: int | None = -1,
-        value: int | None = None,
-        **strength: object,
-    ) -> None:
-        mode = None if mode == -1 else mode
-        if mode in _OUTPUTS and self._id in _MODEL.input_only:
-            raise ValueError("pin can only be input")
-        if mode is None and pull == -1 and value is None:
-            return
-        if mode == Pin.IN and self._mode in _OUTPUTS:
-            _chip.tell({"pin": self._id, "level": 0})
-        self._mode = self._mode if mode is None else mode
-        self._pull = self._pull if pull == -1 else pull
-        if value is not None:
-            self._level = 1 if value else 0
-        if self._mode in _OUTPUTS:
-            _chip.tell({"pin": self._id, "level": self._level})
-        elif mode is not None:
-            _chip.read_input(self._id, "button", 0)
-        self._set_pad()
-
-    def _set_pad(self) -> None:
-        is_open_drain = self._mode == Pin.OPEN_DRAIN  # it is assumed to have a pull-up
-        drives = self._mode == Pin.OUT or is_open_drain and not self._level
-        pull = 1 if is_open_drain or self._pull == Pin.PULL_UP else 0
-        _chip.set_pad(self._id, self._level if drives else None, pull)
-
-    def _set(self, level: int) -> None:
-        is_change, self._level = level != self._level, level
-        if is_change and self._mode in _OUTPUTS:
-            _chip.tell({"pin": self._id, "level": level})
-            self._set_pad()
-
-    def __repr__(self) -> str:
-        return "Pin(%d)" % self._id
-
-    def __call__(self, level: object = None) -> int | None:
-        return self.value(level)
-
-    def value(self, level: object = None) -> int | None:
-        if level is not None:
-            return self._set(1 if level else 0)
-        if self._mode is None:
-            _chip.read_input(self._id, "button", 0)
-        return _chip.read_pin(self._id)
-
-    def on(self) -> None:
-        self._set(1)
-
-    def off(self) -> None:
-        self._set(0)
-
-    def toggle(self) -> None:
-        self._set(self._level ^ 1)
-
-    def irq(
-        self,
-        handler: Callable | None = None,
-        trigger: int = IRQ_RISING | IRQ_FALLING,
-        wake: int | None = None,
-        **options: object,
-    ) -> None:
-        """Call `handler(pin)` on the edges that `trigger` selects, or set the pin of ext0."""
-        ext0_pins = _chip.wake_sources.get("ext0", ((), False))[0]
-        if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):
-            if self._id not in _MODEL.ext0:
-                raise _pin_error("invalid pin for wake", self._id, "is no ext0 pin")
-            if ext0_pins and self._id not in ext0_pins:
-                raise ValueError("no resources")
-            if wake & DEEPSLEEP:
-                _chip.wake_sources["ext0"] = (self._id,), trigger == Pin.WAKE_HIGH
-            return
-        if self._id in ext0_pins:
-            del _chip.wake_sources["ext0"]
-        self._handler, self._trigger = handler, trigger
-        _chip.watch(self._id, self._on_edge)
-
-    def _on_edge(self, level: int) -> None:
-        edge = Pin.IRQ_RISING if level else Pin.IRQ_FALLING
-        if self._handler is not None and self._trigger & edge:
-            _chip.interrupt(self._handler, self)
-
-
-_OUTPUTS = (Pin.OUT, Pin.OPEN_DRAIN)
 
 
 class Signal:
