@@ -56,11 +56,6 @@ def test_no_arguments_prints_a_few_valid_examples():
         assert raftnow(name, "--help")[0] == 0
 
 
-def test_bare_fault_name_suggests_the_fault_command():
-    code, output = raftnow("kill", "leader")
-    assert code == 2 and "raftnow fault kill leader" in output
-
-
 @pytest.mark.parametrize(
     "typed,meant",
     [
@@ -69,6 +64,7 @@ def test_bare_fault_name_suggests_the_fault_command():
         ("app app.py", "app push app.py"),
         ("move 6", "cluster move 6"),
         ("remove 3", "cluster remove 3"),
+        ("kill leader", "fault kill leader"),
         ("list", "get"),
         ("put goal 21", "set goal 21"),
         ("demo app.py", "demo --app app.py"),

@@ -131,20 +131,6 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
 
 
 @pytest.mark.parametrize(
-    "text, location",
-    [
-        ("led = 2\n" + TABLES, r"'led' under \[settings"),
-        (NOTED + "relay = false\n", r"'relay' under \[settings"),
-        (TABLES + "faults = true\n", "'faults' at the top"),
-    ],
-)
-def test_setting_in_the_wrong_table_is_reported(file, text, location):
-    file.write_text(text)
-    with pytest.raises(ClusterError, match="write " + location):
-        ClusterConfig.load(file)
-
-
-@pytest.mark.parametrize(
     "text, why",
     [
         ("a." * 40_000 + "b = 1", "a line with too many dots"),

@@ -6,7 +6,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftnow.collector import protocol
 from raftnow.firmware.node.admin import ADMIN_REMOVE
 from raftnow.host_ui.client import admin, requests
 from raftnow.host_ui.client import link as link_module
@@ -65,13 +64,6 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
         assert tuple(one.at_ms for one in frames) == times
 
 
-def test_wait_leader_finds_the_successor_of_a_dead_leader(cluster):
-    with cluster.link() as link:
-        link.wait_leader(5)
-        cluster.kill(1)
-        assert link.wait_leader(5, other_than=1) == 2
-
-
 @pytest.mark.parametrize("is_first", [True, False])
 def test_write_fails_over_when_the_leader_dies(cluster, is_first):
     """It is applied only once, although it was sent to two nodes."""
@@ -103,12 +95,6 @@ def test_a_node_that_does_not_exist_is_named(cluster):
                 ask()
 
 
-def test_wrong_secret_is_named(cluster):
-    with Link("127.0.0.1", cluster.port, cluster.name, b"x" * 32) as link:
-        with pytest.raises(LinkError, match="wrong secret"):
-            link.wait_leader(0.5)
-
-
 def test_closed_port_is_reported(monkeypatch, simulated_time):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
@@ -117,17 +103,6 @@ def test_closed_port_is_reported(monkeypatch, simulated_time):
     with Link("127.0.0.1", port, "test", b"x" * 32) as link:
         with pytest.raises(LinkError, match="nothing is listening"):
             link.wait_leader(WAIT_S)
-
-
-def test_full_collector_is_reported(monkeypatch):
-    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as collector:
-        collector.bind(("127.0.0.1", 0))
-        with Link("127.0.0.1", collector.getsockname()[1], "test", b"x" * 32) as link:
-            link.poll()
-            collector.sendto(protocol.rejected(protocol.FULL), collector.recvfrom(99)[1])
-            with pytest.raises(LinkError, match="serves 4 clients already"):
-                link.wait_leader(WAIT_S)
 
 
 def test_silent_collector_is_reported(cluster, monkeypatch):

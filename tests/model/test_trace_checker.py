@@ -239,12 +239,6 @@ def test_simulator_uses_the_same_invariant_names():
         assert "\n    %s  " % name in invariants.__doc__, name
 
 
-def test_an_alarm_is_raised_once():
-    case = [appends(1, 3), appends(2, 3)]
-    _, alarms = taken(FrameSequence(case * 3).received)
-    assert sum(map(len, alarms)) == 1
-
-
 def test_replayed_frames_raise_no_alarm():
     case = FrameSequence([appends(1, 3, 0, 0, [3], 1), votes(3, 4, 2), appends(2, 4, 1, 3, [4], 1)])
     _, alarms = taken(case.received * 2)

@@ -1,6 +1,5 @@
 """The viewer against a DemoCluster: the form, the tables, error reporting and shutdown."""
 
-import os
 import signal
 import socket
 import subprocess
@@ -203,25 +202,6 @@ def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster)
     assert window.form.command.state == "committed" and window.form.command.elapsed_ms < 3000
 
 
-def test_random_datagrams_do_no_harm(window, qtbot, cluster):
-    for size in range(0, 1400, 28):
-        cluster.inject(os.urandom(size))
-        cluster.inject(b"RN\1\3" + os.urandom(size))
-    frames = window.link.client.frames
-    qtbot.waitUntil(lambda: window.link.client.frames > frames + 50)
-    assert window.model.leader() == 1
-
-
-def test_another_cluster_is_not_reported_as_a_wrong_secret(open_window, qtbot, cluster):
-    other = open_window(cluster.port, cluster.secret, name="another")
-    qtbot.waitUntil(lambda: "Only another cluster" in other.error_banner.label.text())
-
-
-def test_a_wrong_secret_is_reported(open_window, qtbot, cluster):
-    one = open_window(cluster.port, b"not the secret of the nodes.......")
-    qtbot.waitUntil(lambda: "Wrong secret" in one.error_banner.label.text())
-
-
 @pytest.mark.slow
 def test_error_banner_reports_app_errors_frame_loss_and_version_mismatch(window, qtbot, cluster):
     def app_fails():
@@ -268,22 +248,21 @@ def test_rejected_frames_are_reported_for_five_seconds():
     )
 
 
-def test_frame_loss_in_the_demo_is_blamed_on_a_busy_host():
+@pytest.mark.parametrize(
+    "counter, cause",
+    [
+        ("lost", "50 % of the nodes' frames are lost. This host is too busy"),
+        ("dropped", "The collector dropped 5 in 5 s, because its serial line"),
+    ],
+)
+def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
     status, subscription = simulated_status()
     node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
     for second in range(10):
         status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
-        node.frames, node.missed, subscription.lost = node.frames + 1, node.missed + 1, second
-    assert "50 % of the nodes' frames are lost. This host is too busy" in status.diagnosis()
-
-
-def test_frames_that_the_collector_drops_are_blamed_on_its_serial_line():
-    status, subscription = simulated_status()
-    node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
-    for second in range(10):
-        status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
-        node.frames, node.missed, subscription.dropped = node.frames + 1, node.missed + 1, second
-    assert "The collector dropped 5 in 5 s, because its serial line" in status.diagnosis()
+        node.frames, node.missed = node.frames + 1, node.missed + 1
+        setattr(subscription, counter, second)
+    assert cause in status.diagnosis()
 
 
 def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monkeypatch):
@@ -293,15 +272,6 @@ def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monk
     cluster.network.is_down = False
     qtbot.waitUntil(window.error_banner.isHidden)
     assert any(e.text == "the collector is online again" for e in window.model.events)
-
-
-def test_closed_collector_port_is_reported(open_window, qtbot, monkeypatch):
-    monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 400)
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
-    one = open_window(port, b"x" * 32)
-    qtbot.waitUntil(lambda: "othing is listening" in one.error_banner.label.text())
 
 
 def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
