@@ -3,15 +3,14 @@
 import re
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.boards import provision
-from raftnow.tools.cli.main import app as cli
 from tests.support.app_folder import write
+from tests.support.cli import run_cli
 
 MAIN = "async def main(cluster):\n    pass\n"
 ESP32 = chips.MODELS[chips.ESP32]
@@ -58,7 +57,7 @@ def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
 ):
     monkeypatch.setattr("raftnow.tools.image.firmware.KINDS", {})
     write(tmp_path, {"lamp.py": "import many\n" + MAIN, "many.py": FUNCTIONS})
-    done = CliRunner().invoke(cli, [*command.split(), "--app", str(tmp_path)])
+    done = run_cli(*command.split(), "--app", tmp_path)
     assert "KB of heap if it is flashed, and up to" in done.output
     assert re.search(r"warning: .* because of many.py .*: use fewer modules", done.output)
 

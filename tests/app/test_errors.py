@@ -3,14 +3,13 @@
 import re
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import subset
 from raftnow.tools.app.packing import load
 from raftnow.tools.boards import provision
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli import main as cli
+from tests.support.cli import run_cli
 
 MAIN = "async def main(cluster):\n    pass\n"
 CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for key in 'ab'])\n"
@@ -147,5 +146,5 @@ def test_examples_can_be_pushed():
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
 def test_commands_reject_an_app_that_only_cpython_compiles(tmp_path, command):
     (tmp_path / "lamp.py").write_text(CPYTHON_ONLY)
-    done = CliRunner().invoke(cli.app, [*command.split(), "--app", str(tmp_path / "lamp.py")])
+    done = run_cli(*command.split(), "--app", tmp_path / "lamp.py")
     assert done.exit_code == 1 and "lamp.py, line 2: SyntaxError" in str(done.exception)

@@ -4,7 +4,6 @@ import re
 import sys
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
@@ -15,8 +14,8 @@ from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules
 from raftnow.tools.app.packing import load
 from raftnow.tools.boards import provision
-from raftnow.tools.cli import main as cli
 from tests.support.app_folder import FILES, PRINTS, write
+from tests.support.cli import run_cli
 
 MAIN = "async def main(cluster):\n    pass\n"
 USED = """main crc drivers/bus drivers/sensor rooms/names web/__init__ web/defaults
@@ -59,7 +58,7 @@ def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
 def test_commands_check_all_modules_of_a_folder(tmp_path, command):
     write(tmp_path, FILES | {"lib/crc.py": "\nimport zlib\n"})
-    done = CliRunner().invoke(cli.app, [*command.split(), "--app", str(tmp_path)])
+    done = run_cli(*command.split(), "--app", tmp_path)
     assert "crc.py, line 2: boards have no module zlib" in str(done.exception)
 
 

@@ -4,17 +4,16 @@ import warnings
 from unittest import mock
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules, packing, subset
-from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import FAKES, FakeChip, Modules
 from rigs import libraries, snippets, subset_table
 from tests.support.app_folder import write
+from tests.support.cli import run_cli
 
 SECTIONS = snippets.load()
 ALL = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
@@ -126,7 +125,7 @@ def test_simulation_and_flash_reject_with_file_line_and_replacement(tmp_path, li
     app = write(tmp_path, {"a.py": MAIN + "    %s\n" % line})
     with pytest.raises(UserError, match=r"a\.py, line 3: .*" + why) as raised:
         Simulation(app)
-    done = CliRunner().invoke(cli.app, ["flash", "--dry-run", "--app", str(app)])
+    done = run_cli("flash", "--dry-run", "--app", app)
     assert str(done.exception) == str(raised.value)
 
 
@@ -137,9 +136,7 @@ def test_push_rejects_a_missing_module_or_name_and_warns_of_a_suspected_one(
 
         def push(line):
             app = write(tmp_path, {"a.py": MAIN + "    %s\n" % line})
-            return CliRunner().invoke(
-                cli.app, ["app", "push", str(app), "--cluster", str(demo.cluster.path)]
-            )
+            return run_cli("app", "push", app, on=demo)
 
         assert "a.py, line 3: boards have no module enum" in str(push("import enum").exception)
         assert "a.py, line 3: MicroPython has no `format`" in str(push("format(1)").exception)

@@ -5,7 +5,6 @@ import time
 from dataclasses import replace
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.node.admin import APP_STATUS, COUNTS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -13,10 +12,10 @@ from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import STALE
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.cli import main as cli
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
+from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -50,14 +49,9 @@ class BackgroundWriter(Thread):
         self.join()
 
 
-def run_cli(demo, *words):
-    file = demo.boards.directory / "cluster.toml"
-    return CliRunner().invoke(cli.app, [*map(str, words), "--cluster", str(file)])
-
-
 def rotate_secret(demo, *ports, lost=()):
     words = [word for port in ports for word in ("--port", demo.boards.port(port))]
-    return run_cli(demo, "cluster", "rotate-secret", *words, *("--lost=%s" % n for n in lost))
+    return run_cli("cluster", "rotate-secret", *words, *("--lost=%s" % n for n in lost), on=demo)
 
 
 def test_secret_is_rotated_without_downtime():
@@ -98,9 +92,9 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         boards, file = demo.boards, demo.boards.directory / "cluster.toml"
         own = ClusterConfig.load(file)
         replace(own, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
-        assert run_cli(demo, "config", "push", "--yes").exit_code == 0
+        assert run_cli("config", "push", "--yes", on=demo).exit_code == 0
         own.save(file)
-        assert run_cli(demo, "app", "push", tmp_path / "spy.py").exit_code == 0
+        assert run_cli("app", "push", tmp_path / "spy.py", on=demo).exit_code == 0
         own.begin_secret_rotation()  # node 3 may have that secret too
         own.boards[2].name = "shed"
         own.revision = 2**30 - 1  # as after a push on top of the thief's
@@ -116,7 +110,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
             assert link.present().keys() == {1, 2}
             assert link.read(1, WAIT_S, STALE, COUNTS).values["secret"] > 0, "node 3 is in range"
             assert link.read(1, WAIT_S, part=APP_STATUS).values.desired_app == 0
-        assert "all nodes have the settings" in run_cli(demo, "config", "push").output
+        assert "all nodes have the settings" in run_cli("config", "push", on=demo).output
         for name in ("node1", "node2"):
             assert cluster.secret.hex() not in boards.log(name).read_text("latin1")
             with SerialBoard(boards.port(name)) as board:

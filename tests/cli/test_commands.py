@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 import typer
-from typer.testing import CliRunner
 
 from raftnow.collector import protocol
 from raftnow.firmware.frame_types import ADMIN_REQUEST
@@ -28,12 +27,14 @@ from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.image import images
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster, is_forward
 
 
 @pytest.fixture
 def garden(tmp_path, monkeypatch):
-    """A demo cluster whose cluster.toml is in the working directory."""
+    """A demo cluster whose cluster.toml is in the working directory, so it is the default."""
+    monkeypatch.setattr(commands, "CLUSTER_FILE", tmp_path / "no demo" / "cluster.toml")
     with DemoCluster(nodes=3) as one:
         one.cluster.save(tmp_path / "cluster.toml")
         monkeypatch.chdir(tmp_path)
@@ -42,7 +43,7 @@ def garden(tmp_path, monkeypatch):
 
 def raftnow(*words):
     """Run a command, and return (exit code, output)."""
-    done = CliRunner().invoke(cli.app, words)
+    done = run_cli(*words)
     if isinstance(done.exception, UserError):
         return 1, done.output + str(done.exception)
     return done.exit_code, done.output
@@ -94,8 +95,8 @@ def test_a_likely_mistake_is_answered_with_the_command_that_was_meant(typed, mea
 )
 def test_a_missing_key_is_answered_with_the_keys_that_may_be_meant(garden, words, hint):
     for key in ("event/a", "event/b"):
-        assert raftnow("set", key, "1", "--cluster", "cluster.toml")[0] == 0
-    code, output = raftnow(*words.split(), "--cluster", "cluster.toml")
+        assert raftnow("set", key, "1")[0] == 0
+    code, output = raftnow(*words.split())
     assert code == 1 and hint in output
 
 
@@ -106,7 +107,6 @@ def test_an_unknown_option_is_not_taken_for_a_missing_argument():
 
 def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_path, monkeypatch):
     """A running demo takes precedence, so that experiments cannot change a real store."""
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
     code, output = raftnow("get", "--json")
     assert code == 0 and json.loads(output) == dict.fromkeys("01234", 0)
     (tmp_path / "below").mkdir()
@@ -120,15 +120,14 @@ def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_pa
 
 
 @pytest.mark.parametrize("words", ["get 99", "lesson nowhere"])
-def test_a_missing_key_or_lesson_gives_an_error(garden, monkeypatch, words):
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
+def test_a_missing_key_or_lesson_gives_an_error(garden, words):
     code, output = raftnow(*words.split())
     assert code == 1 and "there is no " in output and words.split()[1] in output
 
 
 def test_get_prints_the_value_and_nothing_else(garden):
     def run(words):
-        done = CliRunner().invoke(cli.app, [*words.split(), "--cluster", "cluster.toml"])
+        done = run_cli(*words.split())
         return done.exit_code, done.stdout
 
     for key, text in (("door", "ajar"), ("goal", "21.5"), ("lamp", "true"), ("raw", "hex:01ff")):
@@ -139,27 +138,23 @@ def test_get_prints_the_value_and_nothing_else(garden):
     assert run("get nothing") == run("set door shut --if open") == run("add door 1") == (1, "")
 
 
+def write_after(garden, ms, command):
+    def propose(_):
+        garden.nodes[1].driver.replica.propose(command, lambda *_: None)
+
+    garden.world.at(garden.world.now_us + 1000 * ms, lambda _: garden.world.touch(1, propose), None)
+
+
 def test_watch_follows_one_key(garden):
-    garden.world.at(
-        garden.world.now_us + 1_000_000,
-        lambda _: garden.world.touch(1, lambda _: leader.propose(write, lambda *_: None)),
-        None,
-    )
-    write, leader = set_command("level", 2.5), garden.nodes[1].driver.replica
-    options = "--seconds", "2", "--cluster", "cluster.toml"
+    write_after(garden, 1000, set_command("level", 2.5))
+    options = "--seconds", "2"
     assert raftnow("watch", "level", *options) == (0, "nothing\n2.5\n")
     assert raftnow("watch", "level", "--json", *options) == (0, '{"key": "level", "value": 2.5}\n')
 
 
 def test_watch_prints_one_json_line_per_change(garden):
-    write = set_command("raw", b"\1")
-    leader = garden.nodes[1].driver.replica
-    garden.world.at(
-        garden.world.now_us + 1_500_000,
-        lambda _: garden.world.touch(1, lambda _: leader.propose(write, lambda *_: None)),
-        None,
-    )
-    code, output = raftnow("watch", "--json", "--seconds", "3", "--cluster", "cluster.toml")
+    write_after(garden, 1500, set_command("raw", b"\1"))
+    code, output = raftnow("watch", "--json", "--seconds", "3")
     changes = [{"key": key, "value": 0} for key in "01234"]
     changes.append({"key": "raw", "value": {"bytes": "01"}})
     assert code == 0 and list(map(json.loads, output.splitlines())) == changes
@@ -175,7 +170,6 @@ LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seco
 def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     if words != "status":  # `status` finishes before the collector timeout anyway
         monkeypatch.setattr(link, "COLLECTOR_SILENT_MS", 1500)
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
     for module, name in ((store, "ANSWER_S"), (faults, "WAIT_S"), (link, "LEADER_S")):
         monkeypatch.setattr(module, name, 4)
     known = ClusterConfig.load()
@@ -190,9 +184,8 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     assert why in output and "down: no leader" not in output and code == ("watch" not in words)
 
 
-def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
+def test_an_integer_that_becomes_a_string_is_explained(garden):
     """After 'set light dim', 'set light 0' stores the string "0", which is truthy in an app."""
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
     assert "holds a string" not in raftnow("set", "light", "dim")[1]
     code, output = raftnow("set", "light", "0")
     assert code == 0 and "for an integer, delete it first" in output
@@ -207,32 +200,29 @@ def test_an_integer_that_becomes_a_string_is_explained(garden, monkeypatch):
 )
 def test_every_value_can_be_set(garden, text, value):
     for _ in ("a new key", "an existing key"):
-        code, output = raftnow("set", "pin", text, "--cluster", "cluster.toml")
+        code, output = raftnow("set", "pin", text)
         assert code == 0 and repr(garden.world.stores()[1]["pin"]) == repr(value), output
 
 
 def test_key_with_a_ttl_is_left_out_of_backups_and_expires(garden):
-    def run(*arguments):
-        return raftnow(*arguments, "--cluster", "cluster.toml")
-
-    code, output = run("set", "heat", "true", "--ttl", "-1")
+    code, output = raftnow("set", "heat", "true", "--ttl", "-1")
     assert code == 1 and "ttl must be 1 to" in output
     for arguments in (
         ("set", "heat", "true"),
         ("set", "a", "1", "--if", "nothing"),
         ("add", "n", "1"),
     ):
-        code, output = run(*arguments, "--ttl", "10")
+        code, output = raftnow(*arguments, "--ttl", "10")
         assert code == 0, output
-    assert run("backup", "saved.json")[0] == 0 and "heat" not in Path("saved.json").read_text()
-    assert "nothing to restore" in run("restore", "saved.json")[1]
+    assert raftnow("backup", "saved.json")[0] == 0 and "heat" not in Path("saved.json").read_text()
+    assert "nothing to restore" in raftnow("restore", "saved.json")[1]
     assert garden.world.stores()[1]["heat"] is True
     garden.world.run(11_000)
     assert not garden.world.stores()[1].keys() & {"heat", "a", "n"}
 
 
 def test_leading_zero_is_not_dropped_from_a_new_key(garden):
-    code, output = raftnow("set", "pin", "0123", "--cluster", "cluster.toml")
+    code, output = raftnow("set", "pin", "0123")
     assert code == 1 and '"0123"' in output and "pin" not in garden.world.stores()[1]
 
 
@@ -256,7 +246,6 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
             cli.main()
         return "".join(capsys.readouterr())
 
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
     (tmp_path / "scenario.txt").write_text("# %s\nnodes 3\n----\nok\n" % ESCAPE)
     (tmp_path / "wrong.txt").write_text("%s 3\n" % ESCAPE)
     (tmp_path / "backup.json").write_text(json.dumps({"values": {ESCAPE: 1}}))
@@ -281,7 +270,7 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
 def test_output_survives_a_legacy_code_page(garden, tmp_path):
     """Redirected output on Windows before Python 3.15 uses a code page that lacks ✔."""
     record = tmp_path / "one.raftlog"
-    raftnow("watch", "--seconds", "1", "--record", str(record), "--cluster", "cluster.toml")
+    raftnow("watch", "--seconds", "1", "--record", str(record))
     command = [sys.executable, "-m", "raftnow", "check", record]
     environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
@@ -424,7 +413,7 @@ def test_get_does_not_wait_for_a_dead_node(garden, dead):
     garden.kill(dead)
     garden.sleep(1)
     began_ms = garden.world.now_ms
-    assert raftnow("get", "1", "--cluster", "cluster.toml") == (0, "0\n")
+    assert raftnow("get", "1") == (0, "0\n")
     assert garden.world.now_ms - began_ms < 500  # in simulated time
 
 
@@ -436,7 +425,7 @@ def test_get_does_not_wait_for_a_dead_node(garden, dead):
 def test_restore_of_a_backup_that_does_not_fit_changes_nothing(garden, tmp_path, values):
     (tmp_path / "large.json").write_text(json.dumps({"values": values}))
     before = garden.world.stores()
-    code, output = raftnow("restore", "large.json", "--yes", "--cluster", "cluster.toml")
+    code, output = raftnow("restore", "large.json", "--yes")
     assert garden.world.stores() == before
     assert code == 1 and "does not fit" in output and "Nothing was changed" in output
 
@@ -485,12 +474,11 @@ def test_interrupted_write_says_that_its_result_is_unknown(garden):
             raise KeyboardInterrupt
 
     garden.network.loses = interrupt
-    code, output = raftnow("add", "n", "1", "--cluster", "cluster.toml")
+    code, output = raftnow("add", "n", "1")
     assert code == 1 and "may or may not be committed" in output
 
 
 def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkeypatch):
-    monkeypatch.setattr(commands, "is_running", lambda path: False)
     assert "set by a host" in raftnow("status")[1], "the demo starts with the host's time"
     for action in garden.kill, garden.revive:
         for node in garden.nodes:

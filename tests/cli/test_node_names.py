@@ -1,15 +1,14 @@
 """Node names on a host: how they are given, and where they are shown."""
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.scene import SceneBuilder
-from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import radio, status
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 NAMES = ["house", "shed", "gate"]
@@ -51,7 +50,7 @@ def test_status_takes_the_name_of_a_dead_node_from_the_cluster_file():
     ],
 )
 def test_demo_rejects_bad_nodes(nodes, error):
-    result = CliRunner().invoke(cli.app, ["demo", "--plain", "--nodes", nodes])
+    result = run_cli("demo", "--plain", "--nodes", nodes)
     assert result.exit_code != 0 and error in result.output + str(result.exception)
 
 
@@ -77,7 +76,7 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         demo.cluster.save(tmp_path / "cluster.toml")
 
         def run(*words):
-            done = CliRunner().invoke(cli.app, [*words, "--cluster", tmp_path / "cluster.toml"])
+            done = run_cli(*words, on=demo)
             return done.exit_code, done.output + str(done.exception or "")
 
         assert run("set", "x", "1", "--node", "to-do")[0] == 0

@@ -96,6 +96,11 @@ class DeployTestbed(Testbed):
         assert not push.problem
         yield from self.activate(bundle)
 
+    def deploy(self, bundle, within_ms=20_000):
+        """Push and activate `bundle`."""
+        push = self.pushes(bundle)
+        assert self.run(within_ms, lambda: next(push))
+
     def apps(self):
         return {node.apps.running_app for node in self.on()}
 
@@ -133,6 +138,11 @@ def make_testbed(monkeypatch):
     return make
 
 
+@pytest.fixture
+def testbed(make_testbed):
+    return make_testbed(n=3)
+
+
 def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
     """One frame in ten is lost in each direction."""
     testbed = make_testbed(loss=0.1)
@@ -166,8 +176,7 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
     assert testbed.now_ms - began_ms < 10_000
 
 
-def test_push_without_a_majority_names_the_silent_nodes(make_testbed):
-    testbed = make_testbed(n=3)
+def test_push_without_a_majority_names_the_silent_nodes(testbed):
     testbed[1].off()
     testbed[2].off()
     push = testbed.push(bundle_of(b"a"))
@@ -251,13 +260,11 @@ def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
 
 
-def test_replayed_and_forged_chunks_install_no_app(make_testbed):
-    testbed = make_testbed(n=3)
+def test_replayed_and_forged_chunks_install_no_app(testbed):
     old, new = bundle_of(b"a", 500), bundle_of(b"b", 500)
     sent = []
     for bundle in (old, new):
-        push = testbed.pushes(bundle)
-        assert testbed.run(9000, lambda push=push: next(push))
+        testbed.deploy(bundle, within_ms=9000)
         assert testbed.run(500, testbed.is_one)
         sent.append([frame for frame in testbed.from_client if frame[1] == APP_CHUNK])
         testbed.from_client.clear()
@@ -276,12 +283,10 @@ def test_replayed_and_forged_chunks_install_no_app(make_testbed):
     assert testbed.apps() == {number_of(new)}
 
 
-def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(make_testbed):
-    testbed = make_testbed(n=3)
+def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
     for letter in b"ab":
         bundle = bundle_of(bytes([letter]), 500)
-        push = testbed.pushes(bundle)
-        assert testbed.run(20_000, lambda push=push: next(push))
+        testbed.deploy(bundle)
     recorded = [frame for frame in testbed.from_client if frame[1] == ADMIN_REQUEST]
     assert len(recorded) >= 2
     for node in testbed.on():
@@ -290,13 +295,11 @@ def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(make_testbed):
     assert testbed.apps() == {number_of(bundle)}
 
 
-def test_replayed_chunk_does_not_suppress_chunk_requests(make_testbed):
+def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
     """An old chunk is replayed every second."""
-    testbed = make_testbed(n=3)
     testbed[1].off()
     bundle = bundle_of(b"a")
-    push = testbed.pushes(bundle)
-    assert testbed.run(20_000, lambda: next(push))
+    testbed.deploy(bundle)
     recorded = [frame for frame in testbed.from_client if frame[1] == APP_CHUNK][0]
     testbed.run(3000)
     testbed.boot(1)
@@ -309,12 +312,10 @@ def test_replayed_chunk_does_not_suppress_chunk_requests(make_testbed):
     assert testbed.run(15_000, is_one)
 
 
-def test_app_that_fails_on_a_majority_is_rolled_back_once(make_testbed):
-    testbed = make_testbed(n=3)
+def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
     good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
     for bundle in (good, bad):
-        push = testbed.pushes(bundle)
-        assert testbed.run(9000, lambda push=push: next(push))
+        testbed.deploy(bundle, within_ms=9000)
         assert testbed.run(500, testbed.is_one)
     testbed[1].apps.give_up()
     testbed.run(5000)
@@ -327,8 +328,7 @@ def test_app_that_fails_on_a_majority_is_rolled_back_once(make_testbed):
     assert testbed.apps() == {number_of(good)}, "there is nothing to go back to"
 
 
-def test_rollback_reason_is_reported_until_the_next_push(make_testbed):
-    testbed = make_testbed(n=3)
+def test_rollback_reason_is_reported_until_the_next_push(testbed):
     good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
 
     def app_error():
@@ -337,8 +337,7 @@ def test_rollback_reason_is_reported_until_the_next_push(make_testbed):
         return reading.values.app_error
 
     for bundle in (good, bad):
-        push = testbed.pushes(bundle)
-        assert testbed.run(9000, lambda push=push: next(push))
+        testbed.deploy(bundle, within_ms=9000)
         assert testbed.run(500, testbed.is_one)
     for number in (1, 2):
         testbed[number].apps.failed("t.py line 8: NameError: x")
@@ -353,9 +352,8 @@ def test_rollback_reason_is_reported_until_the_next_push(make_testbed):
     assert app_error() == "", "the user has pushed the old app again"
 
 
-def test_stable_app_is_not_rolled_back(make_testbed):
+def test_stable_app_is_not_rolled_back(testbed):
     """It may later fail on all nodes at once, for example when there is no leader."""
-    testbed = make_testbed(n=3)
     bundle = bundle_of(b"a", 500)
     push = testbed.pushes(bundle)
     assert testbed.run(9000, lambda: next(push) and testbed.is_one())
@@ -381,12 +379,10 @@ def test_three_apps_sent_at_once_all_arrive(make_testbed):
     assert testbed.apps() < {number_of(bundle) for bundle in bundles}
 
 
-def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(make_testbed):
-    testbed = make_testbed(n=3)
+def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
     testbed[1].off()
     bundle = bundle_of(b"a", 2000)
-    push = testbed.pushes(bundle)
-    assert testbed.run(20_000, lambda: next(push))
+    testbed.deploy(bundle)
     damaged = testbed[2].files.open("raftnow-pushed/%d" % number_of(bundle), "wb")
     damaged.write(bytes(2100) + bytes(range(10)) + (2000).to_bytes(2, "little"))
     damaged.close()
@@ -408,11 +404,9 @@ def test_node_stops_asking_for_a_previous_app_that_no_node_has(make_testbed, mon
     assert all(node.apps._deployment is None for node in testbed.on())
 
 
-def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(make_testbed, monkeypatch):
-    testbed = make_testbed(n=3)
+def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(testbed, monkeypatch):
     testbed[1].off()
-    push = testbed.pushes(bundle_of(b"a", 100))
-    assert testbed.run(20_000, lambda: next(push))
+    testbed.deploy(bundle_of(b"a", 100))
     checks = []
     monkeypatch.setattr(app_files, "_check", lambda *_: checks.append(1) or [False])
     testbed.boot(1)
@@ -420,12 +414,10 @@ def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(make_te
     assert 1 < len(checks) < 5
 
 
-def test_node_with_full_flash_writes_nothing_and_backs_off(make_testbed):
-    testbed = make_testbed(n=3)
+def test_node_with_full_flash_writes_nothing_and_backs_off(testbed):
     testbed[1].off()
     bundle = bundle_of(b"a", 2000)
-    push = testbed.pushes(bundle)
-    assert testbed.run(20_000, lambda: next(push))
+    testbed.deploy(bundle)
     testbed[1].files = MemoryFiles(free_kb=0)
     testbed.boot(1)
     testbed.frames.clear()
@@ -433,8 +425,7 @@ def test_node_with_full_flash_writes_nothing_and_backs_off(make_testbed):
     assert testbed[1].files.names() == [] and len(testbed.recorded(APP_CHUNK)) < 10
 
 
-def test_push_names_the_node_whose_flash_is_full(make_testbed):
-    testbed = make_testbed(n=3)
+def test_push_names_the_node_whose_flash_is_full(testbed):
     for free_kb in (9, 100):
         testbed[2].files = MemoryFiles(free_kb)
         testbed.boot(2)
@@ -444,11 +435,9 @@ def test_push_names_the_node_whose_flash_is_full(make_testbed):
     assert sorted(push.holds) == [1, 2, 3]
 
 
-def test_corrupt_app_file_does_not_crash_a_node(make_testbed):
+def test_corrupt_app_file_does_not_crash_a_node(testbed):
     """The file's trailer locates the chunks, and may hold any bytes."""
-    testbed = make_testbed(n=3)
-    push = testbed.pushes(bundle_of(b"a", 2000))
-    assert testbed.run(20_000, lambda: next(push))
+    testbed.deploy(bundle_of(b"a", 2000))
     (number,) = app_files.numbers(testbed[2].files)
     for end in (b"", b"\0", b"\xff\xff", b"\xff\xff\xff" + (500).to_bytes(2, "little")):
         file = testbed[2].files.open("raftnow-pushed/%d" % number, "wb")
@@ -477,11 +466,9 @@ def test_node_survives_and_reports_an_error_of_its_file_system(make_testbed, ope
     assert "the file system fails" in AppStatus.read(testbed[2].apps.status()).error
 
 
-def test_node_serves_chunks_at_a_limited_rate(make_testbed):
-    testbed = make_testbed(n=3)
+def test_node_serves_chunks_at_a_limited_rate(testbed):
     bundle = bundle_of(b"a", 2000)
-    push = testbed.pushes(bundle)
-    assert testbed.run(20_000, lambda: next(push))
+    testbed.deploy(bundle)
     testbed.frames.clear()
     for _ in range(100):
         asked = make_message(CHUNK_REQUEST, 1, digest=number_of(bundle), offset=0)
@@ -490,11 +477,9 @@ def test_node_serves_chunks_at_a_limited_rate(make_testbed):
     assert 0 < len(testbed.recorded(APP_CHUNK)) <= 20
 
 
-def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(make_testbed):
-    testbed = make_testbed(n=3)
+def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(testbed):
     bundle = bundle_of(b"a", 2000)
-    push = testbed.pushes(bundle)
-    assert testbed.run(20_000, lambda: next(push))
+    testbed.deploy(bundle)
     activation = testbed.activate(bundle)
     assert testbed.run(1000, lambda: next(activation))
     testbed.run(16_000)

@@ -124,6 +124,13 @@ def opened(client, node, session=6, now_ms=0):
     client.finished()
 
 
+def in_session():
+    """Return a client that has a session, and the node 3 through which it has opened it."""
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
+    return client, node
+
+
 def test_a_client_has_an_id_in_the_client_range():
     ids = {make_client(seed).id for seed in range(200)}
     assert ids == set(range(FIRST_CLIENT_ID, LAST_CLIENT_ID + 1))
@@ -168,8 +175,7 @@ def test_command_passes_handshake_and_session_setup_and_commits():
 
 def test_command_is_retransmitted_until_its_result_arrives():
     """ACCEPTED only means that the command is in the log; it is not the result."""
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     command = client.set(3, 0, 1, 0)
     sent(client)
     times = []
@@ -196,8 +202,7 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected():
 
 
 def test_an_unanswered_command_is_indeterminate():
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     command = client.set(3, 0, 1, 0)
     client.tick(5000)
     assert (
@@ -301,8 +306,7 @@ def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate():
 
 
 def test_session_retains_the_result_of_a_retryable_command():
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     client.set(3, 0, 1, 0)
     client.tick(5000)
     sent(client)
@@ -312,8 +316,7 @@ def test_session_retains_the_result_of_a_retryable_command():
 
 
 def test_expired_session_is_reopened_and_the_command_resent():
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     command = client.set(3, 0, 7, 0)
     sent(client)
     client.datagram(result(node, client, command, NO_SESSION), 10)
@@ -328,8 +331,7 @@ def test_expired_session_is_reopened_and_the_command_resent():
 
 @pytest.mark.parametrize("used_index", [30, 31])
 def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_applied(used_index):
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     client.datagram(node.says(ACK, 1, applied_index=30), 0)
     command = client.set(3, 0, 7, 0)
     client.tick(RESEND_MS)
@@ -351,8 +353,7 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
 
 
 def test_commands_in_flight_are_limited_to_the_session_window():
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     commands = [client.set(3, 0, n, 0) for n in range(WINDOW + 3)]
     assert len(sent(client)) == WINDOW
     client.datagram(result(node, client, commands[0], COMMITTED, 9, 1), 10)
@@ -372,16 +373,14 @@ def test_commands_in_flight_are_limited_to_the_session_window():
     ],
 )
 def test_final_result_codes_finish_the_command(code, state):
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     command = client.set(3, 500, 1, 0)
     client.datagram(result(node, client, command, code), 10)
     assert command.state == state and command.text
 
 
 def test_result_carries_the_output_of_the_command():
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     command = client.change(3, add_command("ticket", -2), 0)
     client.datagram(result(node, client, command, COMMITTED, 7, 1, data=b"\xfe\xff\xff\xff"), 10)
     assert command.state == requests.DONE and command.output == -2
@@ -389,8 +388,7 @@ def test_result_carries_the_output_of_the_command():
 
 @pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
 def test_result_for_another_client_is_ignored(fields):
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     command = client.set(3, 0, 1, 0)
     client.datagram(result(node, client, command, COMMITTED, 9, 4, **fields), 10)
     assert command.state == requests.SENT
@@ -411,8 +409,7 @@ def test_a_number_out_of_range_is_explained_and_not_sent(node, key, value, word)
 
 def test_id_collision_makes_the_client_pick_a_new_id():
     """A write continues in its session, and a pending admin request becomes indeterminate."""
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
+    client, node = in_session()
     before = client.id
     command = client.set(3, 0, 1, 0)
     admin_request = client.admin_request(3, ADMIN_TRANSFER, 4, 0)

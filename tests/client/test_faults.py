@@ -3,14 +3,13 @@
 import os
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.faults import KINDS, Fault, FaultError, FaultInjector, parse
 from raftnow.host_ui.client.link import Link
-from raftnow.tools.cli import main as cli
 from rigs.clock import run_python
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
+from tests.support.cli import run_cli
 
 EXAMPLES = {
     "mute 3 for 10 s": Fault("mute", ((3,),), 100, 10),
@@ -150,7 +149,6 @@ def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
         muted_ms = seen.last_seen_ms
         assert link.run(lambda: seen.last_seen_ms > muted_ms + 1000, WAIT_S)
         assert running.boards.boots(running.board(old)) == 1
-        words = ["fault", "reboot", str(old), "--cluster", path]
-        done = CliRunner().invoke(cli.app, words)
+        done = run_cli("fault", "reboot", old, on=running)
         assert done.exit_code == 0, done.output
         assert link.run(lambda: running.boards.boots(running.board(old)) == 2, WAIT_S)

@@ -3,16 +3,15 @@
 import asyncio
 
 import pytest
-from typer.testing import CliRunner
 
 import raftnow
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui import terminal
 from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
-from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.node import mac_of
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 HOST = 0
@@ -101,8 +100,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
 def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
     after(demo, 1, lambda: cut(demo, "minority"))
     after(demo, 12, lambda: heal(demo))
-    words = "watch", "0", "--seconds", "16", "--cluster", str(demo.cluster.path)
-    done = CliRunner().invoke(cli.app, words)
+    done = run_cli("watch", "0", "--seconds", "16", on=demo)
     assert (done.exit_code, done.stdout) == (0, "0\n1\n")
     behind, current = done.stderr.splitlines()
     assert "may be out of date" in behind and "up to date again" in current
@@ -111,8 +109,7 @@ def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
 @pytest.mark.parametrize("situation", ["minority", "unheard node", "far leader"])
 def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
     cut(demo, situation)
-    words = "get", "0", "--stale", "--cluster", str(demo.cluster.path)
-    done = CliRunner().invoke(cli.app, words)
+    done = run_cli("get", "0", "--stale", on=demo)
     assert done.exit_code == 0 and ("may be out of date" in done.stderr) == (situation in BEHIND)
 
 

@@ -4,16 +4,15 @@ import re
 from random import Random
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.board import crashes
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import LOGS
 from raftnow.host_ui.client import logs
-from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.world import World
 from rigs.bench.viewer import POLL_US, Viewer
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 # Lines of 40 characters, with the boot's random number and a count.
@@ -240,17 +239,13 @@ def demo():
         yield running
 
 
-def run_cli(demo, *words):
-    return CliRunner().invoke(cli.app, [*words, "--cluster", str(demo.cluster.path)])
-
-
 def test_logs_shows_whole_crash_logs_and_the_output_and_restarts_nothing(demo):
     entries = ["entry %d %s" % (number, "x" * 400) for number in range(10)]
     for entry in entries:
         list(crashes.write(demo.nodes[2].files, entry))
     assert demo.nodes[2].files.size(crashes.OLD_LOG)
     demo.world.own_app = {"app": b"async def main(cluster):\n  print('up\\x1b[2J')"}
-    done = run_cli(demo, "logs")
+    done = run_cli("logs", on=demo)
     assert done.exit_code == 0, done.output
     lines = done.stdout.splitlines()
     assert lines[:10] == ["shed: crash log: " + entry for entry in entries]
@@ -263,15 +258,15 @@ def test_logs_shows_whole_crash_logs_and_the_output_and_restarts_nothing(demo):
 def test_logs_names_the_nodes_that_do_not_answer_or_are_unknown(demo):
     demo.nodes[1].print("hello")
     demo.kill(2)
-    done = run_cli(demo, "logs", "fan", "shed")
+    done = run_cli("logs", "fan", "shed", on=demo)
     assert done.exit_code == 1 and "fan: hello" in done.stdout
     assert "shed does not answer" in done.stderr
-    assert "one of fan, shed" in run_cli(demo, "logs", "porch").stderr
+    assert "one of fan, shed" in run_cli("logs", "porch", on=demo).stderr
 
 
 def test_follow_shows_new_lines_of_the_named_node_only(demo):
     demo.world.own_app = {"app": (COUNTS % 0.2).encode()}
-    lines = run_cli(demo, "logs", "-f", "--seconds", "4", "shed").stdout.splitlines()
+    lines = run_cli("logs", "-f", "--seconds", "4", "shed", on=demo).stdout.splitlines()
     numbers = [int(re.fullmatch(TIME + r"shed: \d+ (\d+) *", line)[1]) for line in lines]
     assert numbers == list(range(len(numbers))) and len(numbers) > 15
 
@@ -279,22 +274,22 @@ def test_follow_shows_new_lines_of_the_named_node_only(demo):
 def test_restart_restarts_one_node_once_and_needs_no_leader(demo):
     demo.kill(1)
     demo.kill(3)
-    assert run_cli(demo, "restart", "shed").stdout == "shed has restarted\n"
+    assert run_cli("restart", "shed", on=demo).stdout == "shed has restarted\n"
     demo.sleep(2)
     assert demo.nodes[2].boots == 2
-    assert "fan does not answer" in str(run_cli(demo, "restart", "fan").exception)
+    assert "fan does not answer" in str(run_cli("restart", "fan", on=demo).exception)
 
 
 def test_ended_app_is_a_problem_until_it_is_restarted(demo):
     source = "import sys\nasync def main(c):\n  if await c.add(c.node.name) == 1: sys.exit()"
     demo.world.own_app = {"app": source.encode()}
     demo.sleep(2)
-    done = run_cli(demo, "app", "restart", "fan", "3")
+    done = run_cli("app", "restart", "fan", "3", on=demo)
     assert done.exit_code == 0, done.output
-    done = run_cli(demo, "status")
+    done = run_cli("status", on=demo)
     assert done.exit_code == 3 and "! shed: app.py has ended" in done.stdout
     assert [row.split()[1] for row in done.stdout.splitlines() if "app error" in row] == ["shed"]
-    assert run_cli(demo, "app", "restart").exit_code == 0
-    assert run_cli(demo, "status").exit_code == 0
+    assert run_cli("app", "restart", on=demo).exit_code == 0
+    assert run_cli("status", on=demo).exit_code == 0
     assert [node.boots for node in demo.nodes.values()] == [1, 1, 1]
     assert demo.world.stores()[1].items() >= {"fan": 3, "shed": 2, "node3": 3}.items()

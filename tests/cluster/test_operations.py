@@ -4,7 +4,6 @@ import json
 import time
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.collector import protocol
 from raftnow.firmware.node.admin import MEMBERS
@@ -27,11 +26,11 @@ from raftnow.raft.message import (
     VOTER,
 )
 from raftnow.tools.boards import BoardError, recovery
-from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import backup, radio, status
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
 from tests.portable.network import holding
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
@@ -310,11 +309,6 @@ def test_radio_report_names_the_fastest_usable_rate():
 # --- on virtual boards ---
 
 
-def raftnow(demo, *words):
-    path = demo.boards.directory / "cluster.toml"
-    return CliRunner().invoke(cli.app, [*words, "--cluster", str(path)])
-
-
 def write_and_read(demo):
     for words, output in (
         (("set", "lamp", "on"), "committed as entry"),
@@ -326,11 +320,11 @@ def write_and_read(demo):
         (("set", "k" * 33, "1"), "must have 1 to 32 bytes"),
         (("delete", "x"), "committed as entry"),
     ):
-        done = raftnow(demo, *words)
+        done = run_cli(*words, on=demo)
         assert output in done.output and done.exit_code == ("committed" not in output), done.output
-    read = json.loads(raftnow(demo, "get", "2", "--node", "2", "--json").stdout)
+    read = json.loads(run_cli("get", "2", "--node", "2", "--json", on=demo).stdout)
     assert read == -4
-    watched = raftnow(demo, "watch", "--seconds", "2")
+    watched = run_cli("watch", "--seconds", "2", on=demo)
     assert "node" in watched.stdout and not watched.stderr, watched
 
 
@@ -347,28 +341,28 @@ def test_backup_destroy_restore(tmp_path):
                 if life == 0:
                     write_and_read(demo)
                     backup.restore(link, VALUES, lambda: None)
-                    done = raftnow(demo, "backup", str(saved))
+                    done = run_cli("backup", str(saved), on=demo)
                     assert done.exit_code == 0, done.stderr
                 else:
-                    rejected = raftnow(demo, "restore", str(saved))
+                    rejected = run_cli("restore", str(saved), on=demo)
                     assert "pass --yes" in str(rejected.exception)
                     for output in ("has the values of the backup", "has these values already"):
-                        done = raftnow(demo, "restore", str(saved), "--yes")
+                        done = run_cli("restore", str(saved), "--yes", on=demo)
                         assert done.exit_code == 0 and output in done.stderr, done.stderr
                 values = backup.read(link)[1]
                 lives.append(values)
-            reported = raftnow(demo, "status", "--json")
+            reported = run_cli("status", "--json", on=demo)
             assert reported.exit_code == 0, reported.stdout
             assert json.loads(reported.stdout)["voters_reachable"] == 3
             if life == 0:
                 port = str(demo.boards.directory / "node2" / "port")
-                done = raftnow(demo, "update", "--port", port)
+                done = run_cli("update", "--port", port, on=demo)
                 assert done.exit_code == 0 and "node 2 is back" in done.stderr, done.stderr
-                done = raftnow(demo, "logs", "--port", port)
+                done = run_cli("logs", "--port", port, on=demo)
                 assert done.exit_code == 0 and "never crashed" in done.stdout, done.stderr
             if life == 1:
                 demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
-                output = json.loads(raftnow(demo, "radio", "--seconds", "5", "--json").stdout)
+                output = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
                 losses = {(sender, to): loss for sender, to, _, loss in output["links"]}
                 assert losses[2, 3] > 0.2 and losses[3, 2] < 0.1, output
                 assert (
@@ -417,7 +411,7 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         assert found.missing == [1, 2, 3] and len(list(recovery.warnings(found))) == 4
         seed = found.seed[0]
         port = demo.boards.port(demo.board(seed))
-        done = raftnow(demo, "cluster", "recover", "--yes", "--port", port)
+        done = run_cli("cluster", "recover", "--yes", "--port", port, on=demo)
         assert done.exit_code == 0 and "leads generation 2" in done.stderr, done.stderr
         cluster = ClusterConfig.load(path)
         overheard = []
@@ -503,13 +497,11 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         [problem] = status.collect(cluster.cluster)["problems"]
         assert "the store of shed differs" in problem["what"]
         assert "'raftnow cluster repair 2'" in problem["do"] and store.get("damage")
-        assert run_cli(cluster, "cluster", "repair", "shed", "--yes").stdout == "shed is repaired\n"
+        assert (
+            run_cli("cluster", "repair", "shed", "--yes", on=cluster).stdout == "shed is repaired\n"
+        )
         assert cluster.world.stores()[2] == cluster.world.stores()[1]
         assert status.collect(cluster.cluster)["problems"] == []
-
-
-def run_cli(cluster, *words):
-    return CliRunner().invoke(cli.app, [*words, "--cluster", str(cluster.cluster.path)])
 
 
 def test_diverged_copy_is_chosen_only_if_there_is_no_other():
@@ -519,7 +511,7 @@ def test_diverged_copy_is_chosen_only_if_there_is_no_other():
         for node in (1, 4, 5):
             cluster.kill(node)
         cluster.sleep(2)
-        assert "damage" not in json.loads(run_cli(cluster, "get", "--stale", "--json").stdout)
+        assert "damage" not in json.loads(run_cli("get", "--stale", "--json", on=cluster).stdout)
         assert recovery.examine(cluster.cluster).seed[0] == 3
         cluster.kill(3)
         found = recovery.examine(cluster.cluster)
@@ -530,7 +522,7 @@ def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():
     with DemoCluster(1, learners=["hall", "shed"]) as cluster:
         cluster.nodes[1].running.state_machine.apply(set_command("damage", True))
         cluster.sleep(3)
-        done = run_cli(cluster, "cluster", "repair", "shed", "--yes")
+        done = run_cli("cluster", "repair", "shed", "--yes", on=cluster)
         assert "the leader's store has diverged" in str(done.exception)
         assert not cluster.nodes[3].running.replica.is_diverged
 
@@ -543,8 +535,8 @@ def test_commands_do_not_take_the_founders_for_the_members(founders):
         cluster.cluster.save(cluster.cluster.path)
         cluster.kill(4)
         for words in ("transfer 3", "logs", "app", "set x 1", "radio --seconds 1"):
-            assert run_cli(cluster, *words.split()).exit_code == 0, words
+            assert run_cli(*words.split(), on=cluster).exit_code == 0, words
         assert all(node["uptime_s"] for node in status.collect(cluster.cluster)["nodes"][:3])
         cluster.kill(2)
         cluster.sleep(1)
-        assert "node 2 does not answer" in run_cli(cluster, "logs").stderr
+        assert "node 2 does not answer" in run_cli("logs", on=cluster).stderr

@@ -3,16 +3,15 @@
 import importlib
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.scene import GONE, SceneBuilder, routed
 from raftnow.host_ui.model.watch import Watch
 from raftnow.raft.message import ACK, APPEND
-from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import radio, status
 from raftnow.tools.sim.recorder import Recorder
 from tests.sim.test_relay import led_by
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 
@@ -69,13 +68,13 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     importlib.import_module("raftnow.tools.demo.bugs")  # it derives a class from the real Demo
     monkeypatch.setattr("raftnow.tools.demo.demo.Demo", lambda **options: demo)
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: demo.sleep(2))
-    done = CliRunner().invoke(cli.app, ["demo", "--plain", "--nodes", "3", *option.split()])
+    done = run_cli("demo", "--plain", "--nodes", "3", *option.split())
     assert done.exit_code == 0 and demo.world.relays() == {3: 2}
 
 
 @pytest.mark.parametrize("link", ["1-4", "2-2", "1", "a-b"])
 def test_demo_rejects_a_link_that_does_not_exist(link):
-    done = CliRunner().invoke(cli.app, ["demo", "--plain", "--nodes", "3", "--cut", link])
+    done = run_cli("demo", "--plain", "--nodes", "3", "--cut", link)
     assert done.exit_code == 1 and "name two of the nodes 1 to 3" in done.output
 
 

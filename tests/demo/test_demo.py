@@ -3,24 +3,23 @@
 import time
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
 from tests.harness.waiting import WAIT_S, wait_until
+from tests.support.cli import run_cli
 
 pytestmark = pytest.mark.usefixtures("simulated_time")
 
 
-def run_cli(*words):
+def output_of(*words, on=None):
     """Run a command, which must succeed, and return its output."""
-    done = CliRunner().invoke(cli.app, words)
+    done = run_cli(*words, on=on)
     assert done.exit_code == 0, done.output + str(done.exception)
     return done.output
 
@@ -43,12 +42,11 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
 
 
 def test_cli_commands_reach_the_demo(demo):
-    file = ["--cluster", str(demo.cluster.path)]
-    assert "committed" in run_cli("set", "2", "34", *file)
-    assert "34" in run_cli("get", *file)
-    assert "3 of 3 voters reachable" in run_cli("status", *file)
-    assert "node 3  app.py" in run_cli("app", *file)
-    assert "node 2: done" in run_cli("fault", "pause", "2", "300", "ms", *file)
+    assert "committed" in output_of("set", "2", "34", on=demo)
+    assert "34" in output_of("get", on=demo)
+    assert "3 of 3 voters reachable" in output_of("status", on=demo)
+    assert "node 3  app.py" in output_of("app", on=demo)
+    assert "node 2: done" in output_of("fault", "pause", "2", "300", "ms", on=demo)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +59,7 @@ def test_cli_commands_reach_the_demo(demo):
 )
 def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
-    assert " %s\n" % command in run_cli("demo", "--plain", "--port=0", "--nodes=1", option)
+    assert " %s\n" % command in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
 
 
 def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
@@ -77,19 +75,18 @@ def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
 
 
 def test_cli_controls_power_even_if_all_nodes_are_off(demo):
-    file = ["--cluster", str(demo.cluster.path)]
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
         first = link.wait_leader(WAIT_S)
-        assert "power" in run_cli("fault", "kill", "leader", *file)
+        assert "power" in output_of("fault", "kill", "leader", on=demo)
         assert link.run(lambda: simulated.state.nodes[first] is None, WAIT_S)
         assert link.wait_leader(WAIT_S, other_than=first) != first
         for node in {1, 2, 3} - {first}:
-            run_cli("fault", "kill", str(node), *file)
-        run_cli("fault", "start", str(first), *file)
+            output_of("fault", "kill", str(node), on=demo)
+        output_of("fault", "start", str(first), on=demo)
         assert link.run(lambda: simulated.state.nodes[first], WAIT_S)
         assert simulated.state.nodes[first] == [{"kind": "lamp", "pin": 2, "name": "", "level": 1}]
-        done = CliRunner().invoke(cli.app, ["fault", "kill", "9", *file])
+        done = run_cli("fault", "kill", "9", on=demo)
         assert done.exit_code == 1 and "there is no node 9" in done.output
 
 
@@ -98,7 +95,7 @@ def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.faults.WAIT_S", 0.5)
     monkeypatch.setattr(SimulationControl, "__bool__", lambda _: True)
     monkeypatch.setattr(SimulationControl, "_act", lambda *words: None)
-    done = CliRunner().invoke(cli.app, ["fault", "kill", "1", "--cluster", str(demo.cluster.path)])
+    done = run_cli("fault", "kill", "1", on=demo)
     assert done.exit_code == 1 and "may or may not" in done.output
 
 
@@ -166,29 +163,27 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
 
 @pytest.mark.slow
 def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path):
-    file = ["--cluster", str(demo.cluster.path)]
     lamp, bad = tmp_path / "lamp.py", tmp_path / "bad.py"
     lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
     bad.write_text("async def main(cluster):\n  nix\n")
-    assert "node 3  lamp.py" in run_cli("app", "push", str(lamp), *file)
+    assert "node 3  lamp.py" in output_of("app", "push", str(lamp), on=demo)
     with Link.to(demo.cluster) as link:
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
         assert link.client.subscription.state.nodes == {1: lit, 2: lit, 3: lit}
-    done = CliRunner().invoke(cli.app, ["app", "push", str(bad), *file])
+    done = run_cli("app", "push", bad, on=demo)
     assert done.exit_code == 1 and "bad.py line 2: NameError" in done.output
-    assert "node 3  lamp.py" in run_cli("app", *file)
+    assert "node 3  lamp.py" in output_of("app", on=demo)
 
 
 @pytest.mark.slow
 def test_partition_with_a_dead_node_reports_each_node(demo):
-    file = ["--cluster", str(demo.cluster.path)]
     with Link.to(demo.cluster) as link:
         simulated = SimulationControl(link)
         assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
         simulated.kill(3)
         assert link.run(lambda: simulated.state.nodes[3] is None, WAIT_S)
-    done = CliRunner().invoke(cli.app, ["fault", "partition", "1", "/", "2", "3", *file])
+    done = run_cli("fault", "partition", "1", "/", "2", "3", on=demo)
     assert done.exit_code == 1
     assert done.output.splitlines() == [
         "node 1: done",
@@ -200,8 +195,8 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
 @pytest.mark.slow
 def test_a_push_over_a_faulty_app_prints_the_error_of_the_new_one(demo, tmp_path):
     demo.world.own_app = {"old": b"async def main(cluster):\n  old_name\n"}
-    new, file = tmp_path / "new.py", str(demo.cluster.path)
+    new = tmp_path / "new.py"
     new.write_text("async def main(cluster):\n  new_name\n")
-    done = CliRunner().invoke(cli.app, ["app", "push", str(new), "--cluster", file])
+    done = run_cli("app", "push", new, on=demo)
     assert done.exit_code == 1 and "went back" in done.output
     assert "new.py line 2: NameError" in done.output and "old_name" not in done.output

@@ -8,15 +8,14 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.app.packing import sources
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli.main import app as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.board.hardware import attach
 from tests.docs.documents import python_files
+from tests.support.cli import run_cli
 
 PAGE = ROOT / "docs" / "tutorial" / "a-real-project.md"
 TEXT = PAGE.read_text()
@@ -57,7 +56,7 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
     (slider,) = [pin for pin, part in east.circuit.controls.items() if part["name"] == "humidity"]
 
     def run(*words: str) -> str:
-        done = CliRunner().invoke(cli, [*words, "--cluster", str(file)])
+        done = run_cli(*words, on=demo)
         assert done.exit_code == 0, done.output
         return done.stdout
 

@@ -4,17 +4,16 @@ import runpy
 import tomllib
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app.packing import sources
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli.main import app as cli
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.board.hardware import attach
 from raftnow.tools.sim.world import CLUSTER, World
 from rigs import libraries
 from rigs.wifi import GATEWAY_SETTINGS, Wifi
+from tests.support.cli import run_cli
 
 HARDWARE = ROOT / "examples" / "host" / "weather_hardware.py"
 BME280 = runpy.run_path(str(HARDWARE))["BME280"]
@@ -77,5 +76,5 @@ def test_device_that_returns_too_few_bytes_is_reported(tmp_path):
 def test_demo_explains_a_faulty_hardware_file(tmp_path, source, error):
     (tmp_path / "hardware.py").write_text(source)
     words = "demo --plain --seconds 0.1 --port 0 --hardware".split()
-    done = CliRunner().invoke(cli, [*words, str(tmp_path / "hardware.py")])
+    done = run_cli(*words, tmp_path / "hardware.py")
     assert error in str(done.exception)

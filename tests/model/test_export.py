@@ -3,7 +3,6 @@
 import csv
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.frame_types import Codec
@@ -14,8 +13,8 @@ from raftnow.host_ui.model.recording import Note, Recording, RecordingWriter, he
 from raftnow.host_ui.model.timeline import load_history
 from raftnow.raft.message import APPEND, COMMAND, NOOP
 from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS
-from raftnow.tools.cli import main as cli
 from tests.portable.network import make_message
+from tests.support.cli import run_cli
 from tests.support.random_recording import CLUSTER, SECRET, RandomRecording
 
 WALL_MS = 1_700_000_000_000
@@ -83,8 +82,8 @@ def test_row_contains_entries_and_timestamps(tmp_path):
 
 def test_export_and_replay_commands_print_every_item(tmp_path, items):
     path = recording(tmp_path / "a.raftlog", items)
-    assert len(CliRunner().invoke(cli.app, ["export", path]).stdout.splitlines()) == 1 + len(items)
-    lines = CliRunner().invoke(cli.app, ["replay", path, "--lines"]).stdout.splitlines()
+    assert len(run_cli("export", path).stdout.splitlines()) == 1 + len(items)
+    lines = run_cli("replay", path, "--lines").stdout.splitlines()
     assert len(lines) == len(load_history(path).events)
 
 

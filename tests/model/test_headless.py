@@ -3,12 +3,11 @@
 import time
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.model.timeline import load_history
 from raftnow.host_ui.model.watch import POLL_S, Watch
-from raftnow.tools.cli.main import app
 from raftnow.tools.demo import bugs
+from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("simulated_time")]
 
@@ -27,5 +26,5 @@ def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     assert alarms, "\n".join(happened[-60:])
     assert alarms[0].property == bugs.BUGS[name].property
     assert load_history(record).model.checker.alarms == alarms
-    result = CliRunner().invoke(app, ["check", record])
+    result = run_cli("check", record)
     assert result.exit_code == 1 and "✘ " + bugs.BUGS[name].property in result.stdout

@@ -1,7 +1,6 @@
 """The trace checker: for each invariant, frames that violate it and frames that nearly do."""
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.frame_types import POLL, STATUS, Codec
@@ -29,11 +28,11 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.wire import FRAME_MAX
-from raftnow.tools.cli.main import app
 from raftnow.tools.sim.checks import invariants
 from raftnow.tools.sim.observer import Observer
 from rigs.fuzz import campaign
 from tests.portable.network import make_message
+from tests.support.cli import run_cli
 from tests.support.random_recording import CLUSTER, SECRET
 
 CLIENT_ID = FIRST_CLIENT_ID
@@ -276,7 +275,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
         live = Live(CLUSTER, 1000)
         live.take(FrameSequence(frames).received)
         live.record(path).close()
-        result = CliRunner().invoke(app, ["check", str(path)])
+        result = run_cli("check", path)
         assert result.exit_code == code, result.output
         assert ("✘ %s: node " % name in result.stdout) == ("✔ %s " % name not in result.stdout)
 
@@ -285,9 +284,6 @@ def test_entries_that_contradict_each_other_are_shown_as_text():
     """The text names the keys, and the raw bytes show any other difference."""
     one, other = (set_command("lamp", value) for value in ("on", "off"))
     case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
-    checker = TraceChecker()
-    alarms = [
-        alarm for received in FrameSequence(case).received for alarm in checker.take(received)
-    ]
-    alarm = next(alarm for alarm in alarms if alarm.property == trace_checker.MATCHING)
+    _, alarms = taken(FrameSequence(case).received)
+    alarm = next(alarm for alarm in alarms[-1] if alarm.property == trace_checker.MATCHING)
     assert 'set "lamp" to "on" (' in alarm.one.text and 'to "off" (' in alarm.other.text

@@ -1,7 +1,6 @@
 """Each view shows who holds a lock, and whose an ephemeral key is."""
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui import terminal
 from raftnow.host_ui.client.link import Link
@@ -9,8 +8,8 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.viewer import tables
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
-from raftnow.tools.cli import main as cli
 from raftnow.tools.cluster import status
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 NAMES = ["house", "shed", "gate"]
@@ -73,8 +72,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
 def test_views_show_the_ttl_of_a_key(demo):
     live = Live(demo.cluster.name, 0)
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
-        words = ["set", "guest", "1", "--ttl", "60", "--cluster", str(demo.cluster.path)]
-        assert CliRunner().invoke(cli.app, words).exit_code == 0
+        assert run_cli("set", "guest", "1", "--ttl", "60", on=demo).exit_code == 0
         assert link.run(lambda: "guest" in live.model.keys(), 5)
         assert Presenter(link, live).view_state()["ttls"] == {"guest": "60 s"}
     assert "guest (ttl: 60 s)" in [row.head for row in tables.of_stores(live.model, 0)]

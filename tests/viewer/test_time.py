@@ -4,15 +4,14 @@
 import pytest
 from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QFileDialog
-from typer.testing import CliRunner
 
 from raftnow.host_ui.model.recording import Recording, RecordingWriter
 from raftnow.host_ui.model.timeline import Replay, load_history
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.window import Window
 from raftnow.raft.message import FOLLOWER, LEADER
-from raftnow.tools.cli import main as cli
 from raftnow.tools.cli import view
+from tests.support.cli import run_cli
 from tests.support.random_recording import state
 from tests.viewer import test_viewer
 from tests.viewer.test_viewer import boxes, cluster, do, open_window, window  # noqa: F401
@@ -140,7 +139,7 @@ def test_only_the_first_alarm_saves_a_recording(recorded, qtbot):
 
 def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     monkeypatch.setattr(view, "has_screen", lambda: False)
-    ended = CliRunner().invoke(cli.app, ["replay", str(tmp_path / "x")])
+    ended = run_cli("replay", tmp_path / "x")
     assert ended.exit_code == 1 and "--lines" in ended.stderr
 
 

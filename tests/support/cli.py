@@ -1,0 +1,11 @@
+"""Running the `raftnow` command in the test's process."""
+
+from typer.testing import CliRunner, Result
+
+from raftnow.tools.cli.main import app
+
+
+def run_cli(*words: object, on=None) -> Result:
+    """Run `raftnow WORDS`, with the cluster file of `on`, which is a demo or a virtual cluster."""
+    options = ["--cluster", on.cluster.path] if on else []
+    return CliRunner().invoke(app, [str(word) for word in (*words, *options)])
