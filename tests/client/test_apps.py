@@ -7,7 +7,7 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK, CHUNK_REQUEST
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
 from raftnow.firmware.services import deploy
-from raftnow.firmware.storage import app_files
+from raftnow.firmware.storage import app_download, app_files
 from raftnow.firmware.storage.app_download import Download
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.apps import AppStatus
@@ -408,7 +408,7 @@ def test_download_that_always_fails_its_check_is_repeated_with_a_backoff(testbed
     testbed[1].off()
     testbed.deploy(bundle_of(b"a", 100))
     checks = []
-    monkeypatch.setattr(app_files, "_check", lambda *_: checks.append(1) or [False])
+    monkeypatch.setattr(app_download, "verify", lambda *_: checks.append(1) or [False])
     testbed.boot(1)
     testbed.run(10_000)
     assert 1 < len(checks) < 5
