@@ -193,8 +193,6 @@ class AckState:
     - `matched_index <= log.last_index`. It decreases only when the log is truncated or replaced.
     - The values in `acks` are lower bounds, so it is safe to discard them. They may exceed
       `log.last_index`.
-    - Each node in `acked_by` has acked the frame (`epoch`, `seq`) up to at least `matched_index`,
-      and has granted the lease.
     """
 
     def __init__(self) -> None:
@@ -214,7 +212,6 @@ class AckState:
         # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
         self.epoch = self.seq = 0
         self.grants_lease = False  # whether we granted the lease that this frame requests
-        self.acked_by = 0  # bit mask, by slot, of the nodes whose acks of this frame we overheard
         self.cancel_reply()
 
     def invalidate_from(self, index: int) -> None:
@@ -245,7 +242,6 @@ def note_append(raft: "Raft", message: "Message") -> None:
     ack_state.epoch = message.epoch
     ack_state.seq = message.seq
     ack_state.grants_lease = message.lease_grant_ms <= raft.settings.lease_grant_ms
-    ack_state.acked_by = 0
 
 
 def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) -> None:
@@ -258,9 +254,7 @@ def accept_append(raft: "Raft", message: "Message", index: int, is_new: bool) ->
         is_new: Whether this frame carried entries beyond the previous match.
     """
     ack_state = raft.ack_state
-    if index > ack_state.matched_index:
-        ack_state.matched_index = index
-        ack_state.acked_by = 0  # earlier acks may not cover the new index
+    ack_state.matched_index = max(ack_state.matched_index, index)
     ack_state.acks[ack_state.leader] = max(
         ack_state.acks.get(ack_state.leader, 0), message.durable_index
     )
@@ -374,11 +368,10 @@ def reply_if_due(raft: "Raft") -> None:
     answer.flags = LEASE_GRANTED if ack_state.grants_lease else 0
     if not raft.may_vote:
         answer.flags |= NO_VOTE
-    answer.overheard = answer.entry_term = 0
+    answer.entry_term = 0
     if ack_state.gap_index is None:
         answer.flags |= SUCCESS
         answer.index = ack_state.matched_index
-        answer.overheard = ack_state.acked_by
     else:
         answer.index = ack_state.gap_index
         answer.entry_term = ack_state.gap_term
@@ -425,12 +418,6 @@ def on_ack(raft: "Raft", message: "Message") -> None:
         ack_state.acks.clear()  # drop former members; the leader's commit index makes up for it
     ack_state.acks[message.sender] = max(ack_state.acks.get(message.sender, 0), message.index)
     advance_commit(raft)
-    if message.acked_seq == ack_state.seq and message.flags & LEASE_GRANTED:
-        # The leader interprets the bits by its own configuration, so ours must be the same.
-        if message.index >= ack_state.matched_index >= raft.configuration_index:
-            slot = raft.configuration.slot(message.sender)
-            assert slot is not None  # `Raft.step` drops responses from non-members
-            ack_state.acked_by |= 1 << slot
 
 
 def advance_commit(raft: "Raft") -> None:

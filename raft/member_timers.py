@@ -26,8 +26,7 @@ if TYPE_CHECKING:
 # The kinds of timers.
 SILENT = const(0)
 CAUGHT_UP = const(1)
-UNHEARD = const(2)  # only other nodes, which overhear its acks, report contact with it
-RELAYED = const(3)  # its acks arrive only through a relay node
+RELAYED = const(2)  # its acks arrive only through a relay node
 _RECORD_SIZE = const(9)
 _REPORTS_MISSED_MAX = const(8)
 
@@ -112,8 +111,6 @@ def report_if_due(raft: "Raft") -> None:
         caught_up_ms = follower.caught_up_ms
         if silent_ms > raft.settings.absent_ms:
             report.data += _record(peer, SILENT, silent_ms)
-        elif raft.now_ms - follower.last_ack_ms > raft.settings.quorum_ms:
-            report.data += _record(peer, UNHEARD, raft.now_ms - follower.last_ack_ms)
         elif raft.now_ms - follower.last_direct_ms > raft.settings.quorum_ms:
             report.data += _record(peer, RELAYED, raft.now_ms - follower.last_direct_ms)
         elif caught_up_ms is not None and peer in raft.configuration.learners:

@@ -49,7 +49,7 @@ _LONG = 1_000_000
 # The fields that a core reads in each frame type, except for those about time.
 _FIELDS = {
     APPEND: ("prev_index", "prev_term", "commit_index", "durable_index"),
-    ACK: ("dst", "flags", "index", "entry_term", "overheard"),
+    ACK: ("dst", "flags", "index", "entry_term"),
     VOTE_REQUEST: ("last_index", "last_term", "flags", "data"),
     VOTE: ("flags",),
     CATCH_UP: ("prev_index", "prev_term", "last_index", "last_term"),

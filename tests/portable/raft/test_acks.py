@@ -9,7 +9,6 @@ from raftnow.raft.message import (
     COMMAND,
     EVERYONE,
     LEARNER,
-    LEASE_GRANTED,
     NOBODY,
     NOOP,
     SUCCESS,
@@ -312,68 +311,6 @@ def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
         for bits in asked:
             union |= bits
         assert union == (1 << nodes) - 2
-
-
-def test_leader_counts_piggybacked_acks():
-    network = with_leader()
-    network.cut = {(2, 1), (3, 1)}
-    for value in range(4):
-        network[1].propose(set_command(0, value))
-        for _ in range(2):
-            beat(network)
-    follower = network[1].followers[name(2)]
-    assert network[1].commit_index == network[1].log.last_index
-    assert follower.match_index > network[1].log.last_index - 4
-    assert follower.last_contact_ms > network.now_ms - 4 * 50
-
-
-def test_only_acks_of_the_same_frame_are_piggybacked():
-    """The leader treats a piggybacked ack like a direct one: as contact, and as a lease grant.
-
-    It interprets the bitmask under its own configuration.
-    """
-    grant = {"index": 1, "flags": SUCCESS | LEASE_GRANTED, "acked_seq": 1}
-    for other, configuration_index, piggybacked in (
-        ({}, 1, 0b00010),
-        ({"acked_seq": 0}, 1, 0),
-        ({"flags": SUCCESS}, 1, 0),
-        ({"index": 0}, 1, 0),
-        ({}, 9, 0),
-    ):
-        network, raft = follower(ack_mask=0b10010)
-        raft.configuration_index = configuration_index
-        receive(network, ack(2, **(grant | other)))
-        pass_ms(network, SLOT_MS)
-        assert [answer.overheard for answer in sent(network)] == [piggybacked]
-
-
-def test_overheard_ack_is_not_piggybacked_for_a_higher_index():
-    """A delayed AppendEntries extends the log beyond the heartbeat that node 2 has acked."""
-    network, raft = follower(ack_mask=0b10010)
-    pass_ms(network, SLOT_MS)
-    receive(network, append([], 1, 1, seq=6, ack_mask=0b10010))
-    receive(network, ack(2, 1, flags=SUCCESS | LEASE_GRANTED, acked_seq=6))
-    receive(network, append([ENTRY], 1, 1, seq=5))
-    pass_ms(network, SLOT_MS)
-    assert [(answer.index, answer.overheard) for answer in sent(network)][-1] == (2, 0)
-
-
-def test_leader_ignores_piggybacked_acks_of_another_configuration():
-    network = with_leader()
-    raft = network[1]
-    raft.configuration_index = raft.log.last_index + 1
-    before = raft.followers[name(2)].match_index
-    raft.log.append((raft.term, COMMAND, set_command(0, 1)))
-    piggybacked = make_message(
-        ACK, 3, raft.term, flags=SUCCESS, index=before + 1, overheard=0b00010
-    )
-    piggybacked.dst_epoch = piggybacked.acked_seq = 0
-    raft.configuration_index = before + 2
-    raft.step(piggybacked, network.now_ms)
-    assert raft.followers[name(2)].match_index == before
-    raft.configuration_index = before
-    raft.step(piggybacked, network.now_ms)
-    assert raft.followers[name(2)].match_index == before + 1
 
 
 # Retransmission.
