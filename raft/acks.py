@@ -1,187 +1,22 @@
-"""Ack scheduling and overheard commit (docs/design/protocol.md, "Acks in turn, and overheard").
+"""The follower's side of acks (docs/design/protocol.md, "Acks in turn, and overheard").
 
-An ack uses as much airtime as the frame that it answers. So each AppendEntries carries an ack mask
-that selects the nodes that must reply, and they reply in consecutive time slots:
-
-    idle voter                  acks every fourth heartbeat
-    learner                     acks every eighth heartbeat, because there may be many learners
-    new entries, pending read   just enough voters ack to form a majority with the leader
-    leader lease                likewise, within any two heartbeats
-    fallback                    all voters ack if that failed, or if too few are answering
+The nodes that an AppendEntries selects (`raft.progress`) reply in consecutive time slots, and so do
+voters in an election. Other nodes reply only to report a gap, or if the leader may lack a majority.
 
 Acks are broadcast, so followers overhear them. A follower that holds the leader's entries of the
 current term, and overhears that they are durable on a majority, commits them without waiting for
 another AppendEntries.
 """
 
-from raftnow.raft.membership import MEMBERS_MAX
+from raftnow.raft.membership import MEMBERS_MAX, bit_count
 from raftnow.raft.message import ACK, FOLLOWER, LEASE_GRANTED, NO_VOTE, NOBODY, SUCCESS, VOTE, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
-    from raftnow.raft.replication import Progress
-    from raftnow.raft.state import RaftState
 
-_BEATS = const(4)  # heartbeats between two acks of an idle voter
-_LEARNERS_AT_ONCE = const(3)  # at most about this many send an extra ack for one frame
 _GUARD_SLOTS = const(6)  # slots allowed for receiving and handling the last requested ack
-
-
-# Leader side.
-
-
-class AckSchedule:
-    """The leader's round-robin state for choosing which followers must ack.
-
-    Invariant, on a leader: `members` holds the same `Progress` objects as `raft.followers`.
-    """
-
-    def __init__(self) -> None:
-        self.beat = 0  # number of heartbeat periods so far
-        self.beat_at_ms = 0  # when the next period starts
-        self.next_slot = 0  # where the round-robin choice of voters continues
-        self.members: list[tuple[int, Progress]] = []  # (configuration slot, progress)
-        self.voter_mask = 0  # the ack mask that selects the voters among `members`
-        self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
-        # How long acks may wait in the receive buffer of an overloaded leader. To request them
-        # again sooner would add to its load.
-        self.lag_ms = 0
-
-    def begin(self, raft: "RaftState") -> None:
-        """Start a term as leader. No AppendEntries of this term has been sent yet."""
-        self.confirm_seq = raft.append_seq
-        self.lag_ms = 0
-
-    def update_members(self, raft: "RaftState") -> None:
-        """Rebuild `members` after the followers or the configuration have changed."""
-        self.voter_mask = 0
-        self.members = []
-        for slot, peer in enumerate(raft.configuration.identities):
-            if peer in raft.followers:
-                self.voter_mask |= 1 << slot & raft.configuration.voter_mask
-                self.members.append((slot, raft.followers[peer]))
-
-
-def request_confirmation(raft: "Raft") -> None:
-    """Request acks from a majority with the next AppendEntries, to confirm leadership for a read.
-
-    That frame is sent at once, but no sooner than `slot_ms` after the previous one, so that
-    concurrent reads share it.
-    """
-    raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
-    if not is_confirmed(raft, raft.append_seq):  # always confirmed on a sole voter
-        due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
-        raft.send_within(max(0, due_ms - raft.now_ms))
-
-
-def is_confirmed(raft: "Raft", seq: int) -> bool:
-    """Return True if a majority of the voters has acked an AppendEntries newer than `seq`."""
-    return majority_has(raft, "acked_seq", seq)
-
-
-def majority_is_in_sync(raft: "Raft") -> bool:
-    """Return True if a majority of the voters is not known to lack any broadcast entry."""
-    behind = 0
-    for peer in raft.configuration.voters:
-        behind += peer != raft.identity and raft.followers[peer].is_behind()
-    return len(raft.configuration.voters) - behind >= raft.configuration.majority
-
-
-def majority_has(raft: "Raft", field: str, above: int) -> bool:
-    """Return True if a `Progress` field exceeds a threshold on a majority of the voters.
-
-    Args:
-        raft: The leader. It always counts towards the majority if it is a voter.
-        field: The name of an integer attribute of `Progress`.
-        above: The exclusive threshold.
-    """
-    count = 0
-    for peer in raft.configuration.voters:
-        count += peer == raft.identity or getattr(raft.followers[peer], field) > above
-    return count >= raft.configuration.majority
-
-
-def choose_ack_mask(raft: "Raft", last_index: int, is_new: bool) -> int:
-    """Choose the followers that must ack the next AppendEntries, and mark their acks as pending.
-
-    Args:
-        raft: The leader.
-        last_index: The last log index that the frame covers.
-        is_new: Whether the frame carries entries that have not been sent before.
-
-    Returns:
-        A bit mask, indexed by configuration slot.
-    """
-    schedule, now_ms, heartbeat_ms = raft.ack_schedule, raft.now_ms, raft.settings.heartbeat_ms
-    voters = schedule.voter_mask
-    mask = overdue = fresh = 0
-    overdue_ms = now_ms - raft.settings.response_ms - schedule.lag_ms
-    is_beat = now_ms >= schedule.beat_at_ms
-    # Sent before, and still uncommitted.
-    is_late = not is_new and raft.commit_index < last_index and not schedule.lag_ms
-    schedule.beat += is_beat
-    turn = schedule.beat
-    for slot, follower in schedule.members:
-        bit = 1 << slot
-        if follower.is_ack_pending and follower.ack_requested_ms < overdue_ms:
-            # The request or the ack appears to be lost.
-            overdue |= bit if bit & voters or _is_learners_turn(raft, turn) else 0
-        elif follower.ack_requested_ms >= schedule.beat_at_ms - heartbeat_ms:
-            fresh |= bit  # asked since the last period began
-        if is_late and follower.match_index < last_index:
-            mask |= bit & voters
-        if is_beat and turn % (_BEATS if bit & voters else 2 * _BEATS) == 0:
-            mask |= bit
-        turn -= 1
-    if is_beat:
-        schedule.beat_at_ms = now_ms + heartbeat_ms
-        # The leader lease continues if a majority acks in any two consecutive periods.
-        mask |= overdue | _add_voters_for_quorum(raft, mask | fresh, voters & ~overdue) & ~fresh
-    if is_new or not is_confirmed(raft, schedule.confirm_seq):
-        mask = _add_voters_for_quorum(raft, mask, voters & ~overdue)
-    for slot, follower in schedule.members:
-        if mask >> slot & 1 or raft.configuration.identities[slot] == raft.transfer_to:
-            mask |= 1 << slot
-            follower.request_ack(now_ms)
-    return mask
-
-
-def _add_voters_for_quorum(raft: "Raft", mask: int, available: int) -> int:
-    """Add `available` voters to `mask`, round-robin, until they form a majority with the leader.
-
-    If too few are available, all voters are added.
-    """
-    schedule, configuration = raft.ack_schedule, raft.configuration
-    needed = configuration.majority - (raft.identity in configuration.voters)
-    if bit_count(available) < needed:
-        return mask | schedule.voter_mask
-    while bit_count(mask & available) < needed:
-        slot = schedule.next_slot % len(configuration.members)
-        mask |= 1 << slot & available
-        schedule.next_slot = slot + 1
-    return mask
-
-
-def _is_learners_turn(raft: "Raft", turn: int) -> bool:
-    """Return True if a learner may send an extra ack. `turn` counts frames, with an offset each.
-
-    If all learners missed the same frame, their acks would otherwise overload the leader.
-    """
-    return turn % (1 + len(raft.configuration.learners) // _LEARNERS_AT_ONCE) == 0
-
-
-def bit_count(mask: int) -> int:
-    """Return the number of bits that are set in `mask`."""
-    count = 0
-    while mask:
-        mask &= mask - 1
-        count += 1
-    return count
-
-
-# Follower side.
 
 
 class AckState:
@@ -217,6 +52,11 @@ class AckState:
     def invalidate_from(self, index: int) -> None:
         """Record that our log has changed from `index` on."""
         self.matched_index = min(self.matched_index, index - 1)
+
+    def leader_knows(self, raft: "Raft", index: int) -> bool:
+        """Return True if the leader knows that `index` is committed, or can infer it from acks."""
+        count = sum([self.acks.get(peer, 0) >= index for peer in raft.configuration.voters])
+        return self.leader_commit >= index or count >= raft.configuration.majority
 
     def cancel_reply(self) -> None:
         """Cancel the pending ack or vote."""
@@ -286,7 +126,7 @@ def report_gap(raft: "Raft", message: "Message", index: int, term: int) -> None:
         if raft.now_ms < raft.ack_state.quiet_until_ms:
             return
         is_learner = raft.identity in raft.configuration.learners
-        if is_learner and not _is_learners_turn(raft, message.count + raft.id):
+        if is_learner and not raft.configuration.is_learners_turn(message.count + raft.id):
             return
     ack_state = raft.ack_state
     if ack_state.gap_index is None or index < ack_state.gap_index:
@@ -354,7 +194,7 @@ def reply_if_due(raft: "Raft") -> None:
         answer.flags = flags
         ack_state.cancel_reply()
         return
-    if not ack_state.is_requested and _leader_knows(raft, ack_state.pending_index):
+    if not ack_state.is_requested and ack_state.leader_knows(raft, ack_state.pending_index):
         if ack_state.pending_index < ack_state.matched_index:
             ack_state.pending_index = ack_state.matched_index
             slots = _GUARD_SLOTS + raft.configuration.majority
@@ -400,13 +240,6 @@ def schedule_vote(raft: "Raft", request: "Message", flags: int) -> None:
     ack_state.cancel_reply()
     ack_state.vote = (request.src, request.incarnation, flags)
     ack_state.wait_ms = position * raft.settings.slot_ms
-
-
-def _leader_knows(raft: "Raft", index: int) -> bool:
-    """Return True if the leader knows that `index` is committed, or can infer it from acks."""
-    ack_state = raft.ack_state
-    count = sum([ack_state.acks.get(peer, 0) >= index for peer in raft.configuration.voters])
-    return ack_state.leader_commit >= index or count >= raft.configuration.majority
 
 
 def on_ack(raft: "Raft", message: "Message") -> None:

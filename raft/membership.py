@@ -54,6 +54,7 @@ _INCARNATION_MAX = const(0xFFFF)
 NODES_MAX = const(20)  # voters and learners; the largest cluster that the benchmarks cover
 MEMBERS_MAX = const(22)  # ids, including removed ones; more do not fit into one entry
 VOTERS_MAX = const(7)  # seven tolerate three failures; each additional voter slows down writes
+_LEARNERS_AT_ONCE = const(3)  # at most about this many send an extra ack for one frame
 
 
 class ChangePending(Exception):
@@ -98,6 +99,13 @@ class Configuration:
         """Return the position of identity `peer` in `members`, or None unless `contains(peer)`."""
         return self.identities.index(peer) if self.contains(peer) else None
 
+    def is_learners_turn(self, turn: int) -> bool:
+        """Return True if a learner may send an extra ack. `turn` is the frame count plus an offset.
+
+        If all learners missed the same frame, their acks would otherwise overload the leader.
+        """
+        return turn % (1 + len(self.learners) // _LEARNERS_AT_ONCE) == 0
+
     def find(self, member: int) -> tuple[int, int, int]:
         """Return (incarnation, role, chip) for id `member`, or (0, REMOVED, 0) if it is unused."""
         for node_id, incarnation, role, chip in self.members:
@@ -140,6 +148,15 @@ class Configuration:
         for i, (member, incarnation, role, chip) in enumerate(self.members):
             pack_into("<BBHI", data, _SIZE * i, member, role, incarnation, chip)
         return bytes(data)
+
+
+def bit_count(mask: int) -> int:
+    """Return the number of slots that `mask` selects."""
+    count = 0
+    while mask:
+        mask &= mask - 1
+        count += 1
+    return count
 
 
 def decode(data: bytes) -> Configuration:

@@ -18,8 +18,8 @@ Nor does it wait for clients' writes: it observes only the entries of earlier te
 the leader has appended on its own, such as the expiry of a lock.
 """
 
-from raftnow.raft import acks
 from raftnow.raft import message as codes
+from raftnow.raft import progress
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -203,8 +203,8 @@ class ReadQueue:
                 read.index = read.noted_index
                 return
             if raft.now_ms >= raft.throttled_until_ms or read.level == codes.RENEWAL:
-                acks.request_confirmation(raft)  # if throttled, rely on heartbeat acks
-        if acks.is_confirmed(raft, read.after_seq):
+                progress.request_confirmation(raft)  # if throttled, rely on heartbeat acks
+        if progress.is_confirmed(raft, read.after_seq):
             read.index = read.noted_index
 
     def _ask_leader(self, read: _Read) -> None:

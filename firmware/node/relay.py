@@ -22,8 +22,7 @@ from raftnow.firmware import frame_types
 from raftnow.firmware.node.peers import find_echo
 from raftnow.raft import member_timers
 from raftnow.raft import message as codes
-from raftnow.raft.acks import bit_count
-from raftnow.raft.membership import is_settled
+from raftnow.raft.membership import bit_count, is_settled
 from raftnow.raft.message import const
 from raftnow.raft.wire import COPY, DST_AT, HEADER_SIZE, TYPE_AT, sender_of
 

@@ -9,7 +9,7 @@ from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import FIRST_FOR_ANY_NODE
 from raftnow.firmware.node.cluster_clock import ClusterClock
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.raft import acks, member_timers
+from raftnow.raft import member_timers, progress
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, const, identity
@@ -273,7 +273,7 @@ class Replica:
         if now_ms - self._committed_ms > 2 * settings.quorum_ms:
             return False
         if raft.role == LEADER:
-            return acks.majority_has(raft, "last_contact_ms", now_ms - settings.quorum_ms)
+            return progress.majority_has(raft, "last_contact_ms", now_ms - settings.quorum_ms)
         return (
             now_ms - raft.leader_contact_ms <= settings.election_max_ms
             and now_ms < self.in_sync_until_ms

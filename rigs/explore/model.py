@@ -34,7 +34,7 @@ from raftnow.raft.message import (
     Message,
     identity,
 )
-from raftnow.raft.replication import Progress
+from raftnow.raft.progress import Progress
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
 from raftnow.tools.sim.memory_storage import MemorySpool

@@ -1,0 +1,264 @@
+"""The leader's side of acks: what each follower has acked, and which followers must ack next.
+
+An ack uses as much airtime as the frame that it answers. So each AppendEntries carries an ack mask
+that selects the nodes that must reply (docs/design/protocol.md, "Acks in turn, and overheard"):
+
+    idle voter                  acks every fourth heartbeat
+    learner                     acks every eighth heartbeat, because there may be many learners
+    new entries, pending read   just enough voters ack to form a majority with the leader
+    leader lease                likewise, within any two heartbeats
+    fallback                    all voters ack if that failed, or if too few are answering
+"""
+
+from raftnow.raft.membership import bit_count
+from raftnow.raft.message import LEASE_GRANTED, NOBODY, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+    from raftnow.raft.state import RaftState
+
+_BEATS = const(4)  # heartbeats between two acks of an idle voter
+_SNAPSHOT_PAUSE_MAX_MS = const(60_000)
+
+
+class Progress:
+    """The leader's view of one follower (Figure 2, volatile state on leaders).
+
+    It exists for one term, and only while that identity is a member. Invariants:
+
+    - `match_index <= log.last_index`. It decreases only when the follower reports that it has lost
+      entries (`raft.catch_up`), which are never of the current term.
+    - `catch_up_index <= sent_index`. The follower is behind while `match_index < catch_up_index`.
+    - `acked_seq`, `matched_seq` and `last_contact_ms` never decrease.
+    - `last_contact_ms <= now_ms`.
+    - `acked_seq` is 0 until the first ack. Until then `grants_lease` is False, and
+      `last_contact_ms` is the creation time, which is no evidence of contact.
+    """
+
+    # No new snapshot is packed for it before that time. Class-level defaults use no memory.
+    _snapshot_at_ms = _snapshot_pause_ms = 0
+
+    def __init__(self, now_ms: int) -> None:
+        self.match_index = 0  # its log is durable and matches ours up to this index
+        self.matched_seq = 0  # the newest AppendEntries that it has accepted
+        self.acked_seq = 0  # the newest AppendEntries of this term that it has accepted or rejected
+        self.last_contact_ms = now_ms  # when that AppendEntries was sent
+        # When an ack last arrived, and one that was not relayed; at first, `now_ms`.
+        self.last_ack_ms = self.last_direct_ms = now_ms
+        self.is_electable = True  # False if it reports too few voters within its radio range
+        self.may_vote: bool | None = None  # its own `may_vote`; None until it has acked
+        self.inherited_silence_ms = 0  # its silence under earlier leaders (raft.member_timers)
+        self.grants_lease = False  # whether its newest ack granted the lease
+        self.is_ack_pending = True  # an ack was requested, and has not arrived yet
+        self.ack_requested_ms = 0  # when that ack was first requested
+        # Since when it has lagged by at most a quarter of `settings.window`; None if it lags more.
+        self.caught_up_ms: int | None = None
+        self.retransmit_seq = 0  # a retransmission needs an ack of a frame newer than this one
+        self.catch_up_index = 0  # once it matches up to here, the regular broadcast suffices
+
+    def is_behind(self) -> bool:
+        """Return True if the follower is known to lack entries that were already broadcast."""
+        return self.match_index < self.catch_up_index
+
+    def inherit_silence(self, duration_ms: int) -> None:
+        """Record that the follower was silent for `duration_ms` under earlier leaders."""
+        self.inherited_silence_ms = duration_ms
+
+    def inherit_caught_up(self, since_ms: int) -> None:
+        """Record that the follower has been caught up since `since_ms`, under earlier leaders."""
+        self.caught_up_ms = since_ms
+
+    def try_snapshot(self, raft: "Raft") -> bool:
+        """Count an attempt to send it a new snapshot, or return False during the backoff.
+
+        Each attempt writes to the flash of both nodes, and may fail for the same reason again.
+        """
+        if raft.now_ms < self._snapshot_at_ms:
+            return False
+        pause_ms = 2 * self._snapshot_pause_ms + raft.settings.heartbeat_ms
+        self._snapshot_pause_ms = min(pause_ms, _SNAPSHOT_PAUSE_MAX_MS)
+        self._snapshot_at_ms = raft.now_ms + self._snapshot_pause_ms
+        return True
+
+    def note_installed(self, index: int) -> None:
+        """Record that the follower has installed the snapshot that ends at `index`."""
+        self.match_index = max(self.match_index, index)
+        self._snapshot_at_ms = self._snapshot_pause_ms = 0
+
+    def request_ack(self, now_ms: int) -> None:
+        """Record that the AppendEntries being sent now requests an ack from this follower."""
+        if not self.is_ack_pending:
+            self.is_ack_pending = True
+            self.ack_requested_ms = now_ms
+
+    def note_contact(self, raft: "Raft", message: "Message") -> None:
+        """Update the last contact. Only an ack of a newer AppendEntries proves contact."""
+        if message.dst_epoch != raft.epoch or message.acked_seq <= self.acked_seq:
+            return
+        if raft.now_ms - self.last_contact_ms > raft.settings.absent_ms:
+            self.caught_up_ms = None
+        self.is_ack_pending = False
+        self.acked_seq = message.acked_seq
+        sent_ms = raft.sent_at_ms(message.acked_seq)
+        self.grants_lease = message.flags & LEASE_GRANTED > 0 and sent_ms is not None
+        if sent_ms is not None:
+            # Use the send time of the AppendEntries, because the ack may have been delayed.
+            self.last_contact_ms = max(self.last_contact_ms, sent_ms)
+
+
+class AckSchedule:
+    """The leader's round-robin state for choosing which followers must ack.
+
+    Sets of followers are bit masks, indexed by configuration slot.
+
+    Invariant, on a leader: `members` holds the same `Progress` objects as `raft.followers`.
+    """
+
+    def __init__(self) -> None:
+        self.beat = 0  # number of heartbeat periods so far
+        self.beat_at_ms = 0  # when the next period starts
+        self.next_slot = 0  # where the round-robin choice of voters continues
+        self.members: list[tuple[int, Progress]] = []  # (its bit in a mask, progress)
+        self.voter_mask = 0  # the ack mask that selects the voters among `members`
+        self.confirm_seq = 0  # a majority must ack an AppendEntries newer than this one
+        # How long acks may wait in the receive buffer of an overloaded leader. To request them
+        # again sooner would add to its load.
+        self.lag_ms = 0
+
+    def begin(self, raft: "RaftState") -> None:
+        """Start a term as leader. No AppendEntries of this term has been sent yet."""
+        self.confirm_seq = raft.append_seq
+        self.lag_ms = 0
+
+    def update_members(self, raft: "RaftState") -> None:
+        """Rebuild `members` after the followers or the configuration have changed."""
+        self.voter_mask = 0
+        self.members = []
+        for slot, peer in enumerate(raft.configuration.identities):
+            if peer in raft.followers:
+                self.voter_mask |= 1 << slot & raft.configuration.voter_mask
+                self.members.append((1 << slot, raft.followers[peer]))
+
+    def choose_ack_mask(self, raft: "Raft", is_new: bool) -> int:
+        """Choose the followers that must ack the next AppendEntries, and mark those acks pending.
+
+        Args:
+            raft: The leader. The frame covers the log up to its `sent_index`.
+            is_new: Whether the frame carries entries that have not been sent before.
+
+        Returns:
+            The frame's ack mask.
+        """
+        now_ms, heartbeat_ms = raft.now_ms, raft.settings.heartbeat_ms
+        # The request or the ack of these followers appears to be lost.
+        overdue = self._pending_before(now_ms - raft.settings.response_ms - self.lag_ms)
+        mask = 0
+        if not is_new and raft.commit_index < raft.sent_index and not self.lag_ms:
+            mask = self._voters_lacking(raft.sent_index)  # those asked first did not suffice
+        if now_ms >= self.beat_at_ms:
+            recent = self._asked_since(self.beat_at_ms - heartbeat_ms)
+            self.beat += 1
+            self.beat_at_ms = now_ms + heartbeat_ms
+            mask |= self._in_turn(raft, overdue)
+            # The leader lease continues if a majority acks in any two consecutive periods.
+            mask |= self._complete_majority(raft, mask | recent, overdue) & ~recent
+        if is_new or not is_confirmed(raft, self.confirm_seq):
+            mask = self._complete_majority(raft, mask, overdue)
+        if raft.transfer_to != NOBODY:
+            mask |= 1 << raft.configuration.identities.index(raft.transfer_to)
+        for bit, follower in self.members:
+            if mask & bit:
+                follower.request_ack(now_ms)
+        return mask
+
+    def _pending_before(self, before_ms: int) -> int:
+        """Return the followers that still owe an ack that was requested before `before_ms`."""
+        mask = 0
+        for bit, follower in self.members:
+            if follower.is_ack_pending and follower.ack_requested_ms < before_ms:
+                mask |= bit
+        return mask
+
+    def _voters_lacking(self, index: int) -> int:
+        """Return the voters that have not acked the entry at `index`."""
+        mask = 0
+        for bit, follower in self.members:
+            if follower.match_index < index:
+                mask |= bit
+        return mask & self.voter_mask
+
+    def _asked_since(self, since_ms: int) -> int:
+        """Return the followers whose latest ack was first requested since `since_ms`."""
+        mask = 0
+        for bit, follower in self.members:
+            if follower.ack_requested_ms >= since_ms:
+                mask |= bit
+        return mask
+
+    def _in_turn(self, raft: "Raft", overdue: int) -> int:
+        """Return the followers that ack this heartbeat. The `overdue` get extra turns."""
+        mask = overdue & self.voter_mask
+        turn = self.beat
+        for bit, _ in self.members:
+            period = _BEATS if bit & self.voter_mask else 2 * _BEATS
+            if turn % period == 0 or bit & overdue and raft.configuration.is_learners_turn(turn):
+                mask |= bit
+            turn -= 1
+        return mask
+
+    def _complete_majority(self, raft: "Raft", mask: int, overdue: int) -> int:
+        """Add voters to `mask`, round-robin, until they form a majority with the leader.
+
+        Those in `overdue` do not count. If the others are too few, all voters are added.
+        """
+        configuration = raft.configuration
+        available = self.voter_mask & ~overdue
+        needed = configuration.majority - (raft.identity in configuration.voters)
+        if bit_count(available) < needed:
+            return mask | self.voter_mask
+        while bit_count(mask & available) < needed:
+            slot = self.next_slot % len(configuration.members)
+            mask |= 1 << slot & available
+            self.next_slot = slot + 1
+        return mask
+
+
+def request_confirmation(raft: "Raft") -> None:
+    """Request acks from a majority with the next AppendEntries, to confirm leadership for a read.
+
+    That frame is sent at once, but no sooner than `slot_ms` after the previous one, so that
+    concurrent reads share it.
+    """
+    raft.ack_schedule.confirm_seq = max(raft.ack_schedule.confirm_seq, raft.append_seq)
+    if not is_confirmed(raft, raft.append_seq):  # always confirmed on a sole voter
+        due_ms = (raft.sent_at_ms(raft.append_seq) or 0) + raft.settings.slot_ms
+        raft.send_within(max(0, due_ms - raft.now_ms))
+
+
+def is_confirmed(raft: "Raft", seq: int) -> bool:
+    """Return True if a majority of the voters has acked an AppendEntries newer than `seq`."""
+    return majority_has(raft, "acked_seq", seq)
+
+
+def majority_is_in_sync(raft: "Raft") -> bool:
+    """Return True if a majority of the voters is not known to lack any broadcast entry."""
+    behind = 0
+    for peer in raft.configuration.voters:
+        behind += peer != raft.identity and raft.followers[peer].is_behind()
+    return len(raft.configuration.voters) - behind >= raft.configuration.majority
+
+
+def majority_has(raft: "Raft", field: str, above: int) -> bool:
+    """Return True if a `Progress` field exceeds a threshold on a majority of the voters.
+
+    Args:
+        raft: The leader. It always counts towards the majority if it is a voter.
+        field: The name of an integer attribute of `Progress`.
+        above: The exclusive threshold.
+    """
+    count = 0
+    for peer in raft.configuration.voters:
+        count += peer == raft.identity or getattr(raft.followers[peer], field) > above
+    return count >= raft.configuration.majority
