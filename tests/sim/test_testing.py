@@ -155,6 +155,7 @@ def test_adc_input_outside_its_range_fails(app):
         "asyncio.wait_for(asyncio.wait_for(fail(), 5), 5)",
         "asyncio.wait_for(asyncio.gather(fail()), 5)",
         "asyncio.gather(asyncio.wait_for(fail(), 5))",
+        "asyncio.gather(fail())",
         "asyncio.create_task(fail())",
     ],
 )

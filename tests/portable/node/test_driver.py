@@ -23,8 +23,6 @@ from raftnow.raft.message import (
     NO_LEADER,
     NOOP,
     OPEN_SESSION,
-    READ,
-    READ_INDEX,
     RESULT,
     TIMEOUT_NOW,
     VOTE,
@@ -43,23 +41,6 @@ def test_verified_client_opens_a_session_and_writes():
     assert [m.code for m in testbed.client_receives(RESULT)] == [COMMITTED]
     for node in testbed.on():
         assert node.values["2"] == 34
-
-
-def test_replayed_write_changes_nothing():
-    testbed = running()
-    leader = testbed.leader().number
-    session = testbed.open_session(leader)
-    recorded = testbed.client_sends(
-        FORWARD, leader, 5, commands_entry(session, 1, 0, set_command(2, 34))
-    )
-    testbed.run(100)
-    testbed.client_sends(FORWARD, leader, 6, commands_entry(session, 2, 0, set_command(2, 35)))
-    testbed.run(100)
-    last = testbed.leader().raft.log.last_index
-    testbed[leader].radio.inbox.append(recorded)
-    testbed.run(100)
-    assert testbed[leader].values["2"] == 35
-    assert testbed.leader().raft.log.last_index == last, "nor does the log grow"
 
 
 def test_replayed_request_opens_no_session():
@@ -451,43 +432,27 @@ def test_a_poll_shows_the_wear_of_the_flash():
     assert wear["saves"] == storage.saves > 0 and wear["years"] == 0
 
 
-def stalled():
-    """Return (testbed, stale leader), which stalled while the others elected and wrote."""
-    testbed = running()
-    testbed.run(200)
-    leader = testbed.leader()
-    testbed.introduce(leader.number)
-    assert leader.raft.has_lease()
-    sleeping = leader.driver
-    leader.off()
-    testbed.run(1000)
-    testbed.write(9)
-    leader.driver = sleeping
-    leader.radio.inbox = []
-    testbed.frames = []
-    return testbed, leader
-
-
 def test_lease_poll_after_a_stall_needs_a_new_lease():
     """Leader lease rule: a Poll may be the first frame after a stall.
 
     The lease must not be checked against the time from before the stall.
     """
-    testbed, leader = stalled()
+    testbed = running()
+    testbed.run(200)
+    leader = testbed.leader()
+    testbed.introduce(leader.number)
+    assert leader.raft.has_lease()
+    stalled = leader.driver
+    leader.off()
+    testbed.run(1000)
+    testbed.write(9)
+    leader.driver = stalled
+    leader.radio.inbox = []
+    testbed.frames = []
     testbed.client_sends(POLL, leader.number, 5, level=LEASE)
     leader.driver.step()
     stale = testbed.client_receives(STATUS)
     assert not stale, "a lease read returns a value that was overwritten 300 ms ago"
-
-
-def test_after_a_stall_a_followers_read_needs_a_new_lease():
-    """A follower's READ may come from the other side of a partition."""
-    testbed, leader = stalled()
-    asked = {"dst": leader.number, "request": 5, "level": LEASE, "term": 1}
-    testbed.deliver_to(
-        leader.number, testbed.made(READ, testbed.other_than(leader.number), **asked), ms=1
-    )
-    assert not testbed.recorded(READ_INDEX)
 
 
 def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():

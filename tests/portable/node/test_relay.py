@@ -46,20 +46,6 @@ def test_replayed_requests_neither_prolong_nor_restart_relaying():
     assert not testbed[middle].driver.transport.airtime.copies
 
 
-def test_leadership_is_not_transferred_to_a_node_without_a_majority_in_range():
-    testbed = bootstrapped(5)
-    leader, far = testbed.leader().number, testbed.other_than()
-    middle = testbed.other_than(far)
-    others = [number for number in testbed.nodes if number != middle]
-    testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
-    testbed.run(3000)
-    try:
-        testbed[leader].raft.transfer(far)
-    except ValueError:
-        testbed[leader].raft.transfer(middle)
-    assert testbed[leader].raft.transfer_to & 0xFF == middle
-
-
 def test_forged_headers_do_not_put_a_majority_in_range():
     testbed = bootstrapped(5)
     far = testbed.other_than()

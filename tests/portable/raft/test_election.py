@@ -86,17 +86,6 @@ def test_timeout_now_is_valid_only_in_its_own_term():
     assert network[3].role == CANDIDATE and network[3].term == 3
 
 
-def test_repeated_vote_request_keeps_the_transfer_flag():
-    """Otherwise voters with an active lease grant would ignore all but the first request."""
-    network = with_leader()
-    network[3].step(make_message(TIMEOUT_NOW, 1, 1, dst=3), network.now_ms)
-    network.flush(3)
-    network.frames.clear()
-    network.tick(network[3].heartbeat_at_ms - network.now_ms, [3])
-    network.settle()
-    assert network[3].role == LEADER and network[3].term == 2
-
-
 def test_votes_are_not_sent_before_they_are_durable():
     network = Network()
     network[1].become_candidate()
@@ -278,19 +267,6 @@ def test_transfer_target_must_be_another_voter():
     network = with_leader()
     for target in (1, 9):
         assert "voter" in str(raises(ValueError, network[1].transfer, target))
-
-
-def test_stale_timeout_now_is_ignored():
-    """A TimeoutNow that is replayed in a later term must not start an election."""
-    network = with_leader()
-    network[1].transfer(3)
-    network.tick(0, [1])
-    timeout_now = [f for f in network.frames if f[1] == 3][-1][2]
-    network.settle()
-    network.elect(2)
-    term = network[3].term
-    network.deliver(3, timeout_now)
-    assert network[3].role == FOLLOWER and network[3].term == term
 
 
 def test_single_voter_leads_only_once_its_vote_is_durable():

@@ -22,16 +22,11 @@ def commit_metadata(network, leader, numbers):
     network.replicate(leader)
 
 
-def test_committed_metadata_reaches_all_nodes():
-    network = with_leader()
-    commit_metadata(network, 1, FIRST)
-    assert metadata_of(network) == [FIRST] * 3
-
-
 def test_metadata_of_a_minority_leader_never_takes_effect():
     """The old leader appends the entry, but the next leader overwrites it."""
     network = with_leader()
     commit_metadata(network, 1, FIRST)
+    assert metadata_of(network) == [FIRST] * 3
     network.isolate(1)
     commit_metadata(network, 1, SECOND)
     assert network[1].log.last_index > network[1].commit_index

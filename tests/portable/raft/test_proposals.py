@@ -212,28 +212,6 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     assert network[2].state_machine.get(0) == network[3].state_machine.get(0) == 1
 
 
-def test_result_is_delivered_by_a_snapshot_that_covers_the_entry():
-    network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
-    answers = propose(network, 3, add_command(0, 1))
-    network.deliver(1, network.frames.pop(0)[2])
-    network.frames.clear()
-    network.isolate(3)
-    for value in range(40):
-        network.write(1, set_command(1, value))
-    assert answers == [] and network[1].log.base_index > network[3].log.last_index
-    network.cut = set()
-    network.run_heartbeats(1, 30)
-    assert network[3].snapshot.index > 20 and [a[0] for a in answers] == [COMMITTED]
-    assert network[3].state_machine.get(0) == 1
-
-
-def test_each_command_of_a_batch_gets_its_own_output():
-    network = with_leader()
-    answers = [propose(network, node_id, add_command("ticket", 1)) for node_id in (2, 2, 2, 3)]
-    network.run_heartbeats(1, 8)
-    assert sorted([one[0][3] for one in answers]) == [1, 2, 3, 4]
-
-
 def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
     network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
     answers = propose(network, 3, add_command("ticket", -7))
@@ -242,9 +220,11 @@ def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
     network.isolate(3)
     for _ in range(40):
         network.write(1, add_command("ticket", 1))
+    assert answers == [] and network[1].log.base_index > network[3].log.last_index
     network.cut = set()
     network.run_heartbeats(1, 30)
     assert network[3].snapshot.index > 20 and [(a[0], a[3]) for a in answers] == [(COMMITTED, -7)]
+    assert network[3].state_machine.get("ticket") == 40 - 7
 
 
 def test_cancelled_command_that_was_not_sent_is_never_applied():

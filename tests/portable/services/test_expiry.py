@@ -2,6 +2,7 @@
 
 import raftnow
 from raftnow.firmware.services.expiry import Expiry, ttl_of, with_ttl
+from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.store.encoding import TTL_OF
 from raftnow.firmware.store.kvstore import (
     KeyValueStore,
@@ -48,10 +49,11 @@ def is_gone(testbed, key="k"):
     return testbed.leader() and testbed.leader().driver.state_machine.get(key) is None
 
 
-def test_cluster_without_timers_does_not_load_their_code():
+def test_cluster_without_timers_or_leases_does_not_load_their_code():
     testbed = started()
     testbed.write(1)
-    assert [node.driver.replica.find(Expiry) for node in testbed.on()] == [None] * 3
+    for service in (Expiry, Leases):
+        assert [node.driver.replica.find(service) for node in testbed.on()] == [None] * 3
 
 
 def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():

@@ -2,7 +2,7 @@
 
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.metadata import EXTENSION
-from raftnow.firmware.services.leases import CHECK_MS, EXTENDED_MS, MARGIN_MS, Leases
+from raftnow.firmware.services.leases import CHECK_MS, EXTENDED_MS, MARGIN_MS
 from raftnow.firmware.store.encoding import LOCK, OWNER_OF
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
@@ -61,12 +61,6 @@ def test_holding_a_lock_writes_nothing():
         held.testbed.run(100)
         assert held.is_valid()
     assert [bytes(node.storage.image) for node in held.testbed.on()] == images
-
-
-def test_a_cluster_without_leases_does_not_load_their_code():
-    testbed = running()
-    testbed.write(1)
-    assert [node.driver.replica.find(Leases) for node in testbed.on()] == [None] * 3
 
 
 def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late_response():

@@ -51,18 +51,11 @@ def check_complete(found):
     assert found.entries == [(1, NOOP, b""), (3, COMMAND, bytes(COMMAND_MAX))]
 
 
-def test_synced_records_are_recovered():
-    for make in BACKENDS:
-        backend = make()
-        written(backend)
-        check_complete(recovered(backend))
-        check_complete(recovered(backend))
-
-
 def test_a_recovered_journal_can_be_continued():
     for make in BACKENDS:
         backend = make()
         written(backend)
+        check_complete(recovered(backend))
         for term in range(5, 9):
             journal = Journal(backend.open())
             assert journal.recover().term == term - 1

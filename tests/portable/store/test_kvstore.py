@@ -39,11 +39,6 @@ NOT_UTF8 = (
 )
 
 
-def test_new_store_is_empty():
-    store = KeyValueStore()
-    assert list(store.items()) == [] and store.get(0) is None and store.next_key() is None
-
-
 def test_every_type_of_value_is_read_back_unchanged():
     values = [0, 100, 101, -1, LOWEST, HIGHEST, 1 << 30, True, False]
     values += [0.0, -0.0, 1.0, 21.1, -1e-40, 3.4028235e38, 1e10]
@@ -303,7 +298,8 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
     two.apply(delete_command("gone"))
     assert one.snapshot() == two.snapshot()
     assert one.digest() == two.digest() and 0 <= one.digest() < 1 << 30
-    assert holding({}).digest() == 0 and holding({}).snapshot() == b""
+    new = KeyValueStore()
+    assert (new.digest(), new.snapshot(), list(new.items()), new.next_key()) == (0, b"", [], None)
     # Fixed values, so that both interpreters must agree.
     store = holding({"é": "on", 258: -2})
     assert store.snapshot() == b"\x03258\xfe\xfe\xff\xff\xff\x02\xc3\xa9\x02on"

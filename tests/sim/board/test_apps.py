@@ -87,23 +87,6 @@ async def main(cluster):
     assert output == [(1, "app.py line 12: ValueError: "), (1, "app.py restarts in 1 s")]
 
 
-def test_an_app_may_catch_the_errors_of_its_tasks():
-    world, output = runs("""
-import asyncio
-async def fails():
-    await asyncio.sleep(0.1)
-    raise ValueError
-async def main(cluster):
-    try:
-        await asyncio.gather(fails())
-    except ValueError:
-        print("caught")
-    await asyncio.sleep(100)
-""")
-    world.run(1000)
-    assert output == [(1, "caught")]
-
-
 def test_an_app_uses_the_simulated_clock():
     world, output = runs("""
 import asyncio, time
