@@ -5,7 +5,15 @@ from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash
 from raftnow.tools.sim.memory_storage import MemoryStorage
 from rigs.rng import Rng
 
-_ring = bytearray(8 * SECTOR)
+# All tests share one flash image: MicroPython's heap rarely has space for a second one.
+IMAGE = bytearray(8 * SECTOR)
+
+
+def blank_flash(kind=MemoryFlash):
+    """Erase the shared image, and return a flash chip of class `kind` on it."""
+    for at in range(0, len(IMAGE), SECTOR):
+        IMAGE[at : at + SECTOR] = ERASED
+    return kind(8, Rng(1), IMAGE)
 
 
 class RingBackend:
@@ -14,10 +22,7 @@ class RingBackend:
     name = "ring"
 
     def __init__(self):
-        # All tests share one flash image: MicroPython's heap rarely has space for a second one.
-        self.flash = MemoryFlash(8, Rng(1), _ring)
-        for at in range(0, len(_ring), SECTOR):
-            _ring[at : at + SECTOR] = ERASED
+        self.flash = blank_flash()
 
     def open(self):
         """Simulate a restart: return a new storage object on the same medium."""

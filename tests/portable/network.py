@@ -81,20 +81,6 @@ def voters_of(ids):
     return Configuration([(node_id, 1, VOTER, node_id) for node_id in ids])
 
 
-class Dice:
-    """Random choices that are the same on both interpreters."""
-
-    def __init__(self, seed):
-        self._state = seed
-
-    def below(self, n):
-        self._state = (self._state * 1103515245 + 12345) & 0x7FFFFFFF
-        return (self._state >> 8) % n
-
-    def choice(self, options):
-        return options[self.below(len(options))]
-
-
 def data_of(snapshot):
     return bytes(snapshot.read(0, snapshot.size))
 
@@ -154,6 +140,7 @@ class Network:
         self.frames = []
         self.decoder = Codec(1, SecretRing(SECRET), 0, 1, 1)
         self.cut = set()  # (src, dst) links that drop all frames
+        self.drop = None  # or a function (dst, frame) that returns True to drop that delivery
         self.sent_results = []  # (request, code, index) of each RESULT
         self.sent_outputs = []  # and its payload
         for node_id in self.voters:
@@ -228,6 +215,8 @@ class Network:
 
     def deliver(self, dst, frame):
         """Deliver one frame to `dst` and process the resulting work."""
+        if self.drop is not None and self.drop(dst, frame):
+            return
         message = self.read(frame)
         self[dst].step(message, self.now_ms)
         if message.type == FORWARD:
@@ -238,13 +227,26 @@ class Network:
             self.members[dst].reads.on_read_index(message)
         self.flush(dst)
 
+    def deliver_next(self):
+        """Deliver the oldest frame in flight."""
+        self.deliver(*self.frames.pop(0)[1:])
+
+    def deliver_round(self):
+        """Deliver the frames in flight, but not the responses to them."""
+        for _, dst, frame in self.take():
+            self.deliver(dst, frame)
+
+    def take(self):
+        """Remove the frames in flight, and return them."""
+        frames, self.frames = self.frames, []
+        return frames
+
     def settle(self):
         """Deliver frames until none is in flight."""
         for _ in range(1000):
             if not self.frames:
                 return
-            _, dst, frame = self.frames.pop(0)
-            self.deliver(dst, frame)
+            self.deliver_next()
         raise AssertionError("the members never stop sending")
 
     def wait(self, ms):
@@ -335,4 +337,12 @@ def with_leader(n=3, settings=None, scheduled_acks=False):
     """Return a Network in which node 1 is the leader."""
     network = Network(n, settings, scheduled_acks)
     network.elect(1)
+    return network
+
+
+def written():
+    """Return a Network in which node 1 leads term 1, and entry 2 has set key 0 to 5 everywhere."""
+    network = with_leader()
+    network.write(1, set_command(0, 5))
+    assert network[2].commit_index == 2
     return network

@@ -5,7 +5,7 @@ from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.board.console import Console
 from raftnow.firmware.config import Config
 from raftnow.firmware.config.values import FAST
-from raftnow.firmware.frame_types import HELLO, JOINED, POLL, Codec
+from raftnow.firmware.frame_types import HELLO, JOINED, POLL, STATUS, Codec
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
@@ -241,6 +241,16 @@ class Testbed:
         for number in numbers:
             self.nodes[number].boot()
 
+    def start_all(self, ms):
+        """Boot all nodes, run for `ms`, and return this testbed."""
+        self.boot(*self.nodes)
+        self.run(ms)
+        return self
+
+    def isolate(self, *alone):
+        """Cut all links of these nodes, and restore the others."""
+        self.cut = {(a, b) for a in self.nodes for b in self.nodes if a in alone or b in alone}
+
     def join(self, number, node_id):
         """Switch on a new node that has no initial configuration."""
         self.nodes[number] = DriverNode(self, number, node_id, [])
@@ -355,6 +365,12 @@ class Testbed:
         self.client_sends(HELLO, dst, 0, echo(self.client_receives(HELLO)[0], False))
         self.run(5)
 
+    def poll(self, dst, request=0, **fields):
+        """Poll node `dst`, and return the Status messages that the client has received."""
+        self.client_sends(POLL, dst, request, **fields)
+        self.run(5)
+        return self.client_receives(STATUS)
+
     def open_session(self, dst):
         """Open a client session through node `dst`, and return its id."""
         opening = FORWARD, dst, 1, CLIENT, OPEN_SESSION
@@ -368,17 +384,12 @@ class Testbed:
 
 def running(**settings):
     """Return a three-node Testbed that has a leader and runs in steps of 1 ms."""
-    testbed = Testbed(step_ms=1, **settings)
-    testbed.boot(1, 2, 3)
-    testbed.run(800)
-    return testbed
+    return Testbed(step_ms=1, **settings).start_all(800)
 
 
 def bootstrapped(n=3, chips=True):
     """Return a Testbed of `n` nodes that bootstrapped together and committed one write."""
-    testbed = Testbed(n, chips, **QUICK)
-    testbed.boot(*range(1, n + 1))
-    testbed.run(1500)
+    testbed = Testbed(n, chips, **QUICK).start_all(1500)
     testbed.write(7)
     assert all(b.state == JOINED for b in testbed.nodes.values())
     return testbed

@@ -12,7 +12,8 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
-from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
+from raftnow.tools.sim.world import CLUSTER, SECRET_HEX
+from tests.sim.test_apps import led
 
 SECRET = bytes.fromhex(SECRET_HEX)
 
@@ -59,13 +60,6 @@ class FakeCollector:
 
 def channels(world):
     return {node.radio.channel for node in world.alive()}
-
-
-def led(seed, **settings):
-    world = World(seed=seed, **settings)
-    assert world.run_until_true(lambda: world.leader() is not None, 5000)
-    world.run(500)
-    return world
 
 
 def all_on(world, channel, limit_ms):

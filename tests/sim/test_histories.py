@@ -19,14 +19,8 @@ from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, chec
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability, history_of
 from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.workload import Workload
-from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign
-
-
-def led(**options):
-    world = World(1, 3, **options)
-    assert world.run_until_true(lambda: world.leader() and world.checks.all_equal(), 5000)
-    return world
+from tests.sim.test_sim import led
 
 
 def done(world, request):
@@ -35,7 +29,7 @@ def done(world, request):
 
 
 def test_history_records_all_operations_and_results():
-    world = led()
+    world = led(nodes=3)
     for node_id, command in (
         (1, set_command(1, 34)),
         (2, add_command(0, -5)),
@@ -79,7 +73,7 @@ def test_runs_with_faults_have_reads_of_every_level():
 
 def test_every_forged_read_that_mixes_two_moments_is_detected():
     """Each key of a forged read has a value that it had during the call, but not all at once."""
-    world, random = led(), Random(1)
+    world, random = led(nodes=3), Random(1)
     workload = Workload(KeyValueStore())
     for number in range(60):
         done(world, world.propose(1 + number % 3, workload.command(random, number)))

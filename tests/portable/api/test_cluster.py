@@ -21,6 +21,7 @@ class Nodes:
 
     def __init__(self, **settings):
         self.testbed = running(**settings)
+        self.isolate = self.testbed.isolate
         self.seen = {}
         for node_id in self.testbed.nodes:
             self.start_app(node_id)
@@ -36,12 +37,6 @@ class Nodes:
             self.testbed.run(1)
             for cluster in self.seen.values():
                 wake_tasks(cluster)
-
-    def isolate(self, *alone):
-        """Cut all links of these nodes, and restore the others."""
-        self.testbed.cut = {
-            (a, b) for a in self.seen for b in self.seen if a in alone or b in alone
-        }
 
     def leader(self):
         return self.testbed.leader().number

@@ -7,6 +7,7 @@ from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, C
 from raftnow.firmware.board.files import Files
 from raftnow.tools.sim.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
+from tests.portable.network import raises
 
 POWER_ON, RESET, WATCHDOG, SOFT = 1, 2, 3, 5
 
@@ -139,10 +140,6 @@ def test_on_a_full_flash_older_entries_are_deleted():
             write("new")
             assert read() == "new\n\n" and os.listdir(crashes.FOLDER) == ["crash.log"]
             full[0] = 3
-            try:
-                write("newer")
-                raise AssertionError("there was no space")
-            except OSError:
-                pass
+            raises(OSError, write, "newer")
         finally:
             crashes._append = append

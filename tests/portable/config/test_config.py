@@ -13,12 +13,6 @@ NODE = {
 }
 
 
-def changed(**settings):
-    values = dict(NODE)
-    values.update(settings)
-    return values
-
-
 def test_a_node_has_defaults():
     config = Config(NODE)
     assert (config.id, config.channel) == (2, 1)
@@ -73,10 +67,10 @@ def test_an_error_names_the_wrong_setting():
         ("heartbeat_ms", 149),
         ("colour", "red"),
     ):
-        error = raises(ConfigError, Config, changed(**{name: value}))
+        error = raises(ConfigError, Config, NODE | {name: value})
         assert name in str(error), (name, str(error))
     raises(ConfigError, Config, [])
-    raises(ConfigError, Config, changed(election_max_ms=100))
+    raises(ConfigError, Config, NODE | {"election_max_ms": 100})
 
 
 def test_an_error_names_the_missing_setting():
@@ -87,18 +81,14 @@ def test_an_error_names_the_missing_setting():
 
 
 def test_joining_node_has_no_initial_configuration():
-    assert Config(changed(voters=[])).initial_configuration.members == ()
+    assert Config(NODE | {"voters": []}).initial_configuration.members == ()
 
 
 def test_a_voter_may_have_an_incarnation_and_a_chip():
-    assert Config(changed(voters=[1, [2, 7], 3])).initial_configuration.find(2) == (7, VOTER, 0)
-    assert Config(changed(voters=[1, [2, 7, 99], 3])).initial_configuration.find(2) == (
-        7,
-        VOTER,
-        99,
-    )
+    for voter, found in (([2, 7], (7, VOTER, 0)), ([2, 7, 99], (7, VOTER, 99))):
+        assert Config(NODE | {"voters": [1, voter, 3]}).initial_configuration.find(2) == found
 
 
 def test_the_size_of_the_store_is_a_setting():
-    assert Config(changed(bytes_max=100)).new_state_machine().bytes_max == 100
-    raises(ConfigError, Config, changed(bytes_max=1 << 20))
+    assert Config(NODE | {"bytes_max": 100}).new_state_machine().bytes_max == 100
+    raises(ConfigError, Config, NODE | {"bytes_max": 1 << 20})

@@ -127,8 +127,7 @@ def test_a_vote_is_on_flash_before_it_is_sent():
         return False
 
     testbed.drop = watch
-    testbed.boot(1, 2, 3)
-    testbed.run(800)
+    testbed.start_all(800)
     assert spoken and all(spoken)
 
 
@@ -164,9 +163,7 @@ def test_random_frames_do_no_harm_and_are_counted():
     testbed.run(50)
     assert sum(node.driver.transport.codec.drops.values()) == 300
     testbed.introduce(node_id)
-    testbed.client_sends(POLL, node_id, 3)
-    testbed.run(5)
-    assert testbed.client_receives(STATUS)
+    assert testbed.poll(node_id, 3)
 
 
 def test_frames_for_others_are_skipped_unless_they_are_counted():
@@ -412,9 +409,7 @@ def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
     message = testbed.client_receives(STATUS, EVERYONE)[0]
     assert message.data[calcsize(HEAD) :].startswith(b"\napp.py line 6: long long")
     testbed.introduce(2)
-    testbed.client_sends(POLL, 2, 9, part=APP_STATUS)
-    testbed.run(5)
-    assert testbed.client_receives(STATUS)[-1].data == message.data
+    assert testbed.poll(2, 9, part=APP_STATUS)[-1].data == message.data
     testbed[2].apps.started("app")
     testbed.run(5)
     assert testbed.client_receives(STATUS, EVERYONE)[-1].data[calcsize(HEAD) :] == b"app\n"
@@ -424,9 +419,7 @@ def test_a_poll_shows_the_wear_of_the_flash():
     testbed = running()
     testbed.run(1200)
     testbed.introduce(2)
-    testbed.client_sends(POLL, 2, 9, part=WEAR)
-    testbed.run(5)
-    wear = decode_wear(testbed.client_receives(STATUS)[0].data)
+    wear = decode_wear(testbed.poll(2, 9, part=WEAR)[0].data)
     storage = testbed[2].storage
     assert wear["records"] == storage.writes > 2 and wear["bytes"] == storage.written
     assert wear["saves"] == storage.saves > 0 and wear["years"] == 0
@@ -462,9 +455,7 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
     def answers(codec, node):
         testbed.client_codec = codec
         testbed.introduce(node)
-        testbed.client_sends(POLL, node)
-        testbed.run(5)
-        return len(testbed.client_receives(STATUS))
+        return testbed.poll(node)
 
     thief = testbed.client_codec
     owner = Codec(thief.cluster, SecretRing(b"1" * 16, 1), CLIENT_ID, 78, 1)
@@ -481,15 +472,12 @@ def test_node_deletes_the_old_secret_on_a_frame_with_the_next_secret():
         testbed.client_codec = thief
         testbed.client_sends(POLL, node_id)
         testbed.run(5)
-        assert node.driver.transport.codec.drops[
-            "secret"
-        ] == rejected + 1 and not testbed.client_receives(HELLO)
+        assert node.driver.transport.codec.drops["secret"] == rejected + 1
+        assert not testbed.client_receives(HELLO)
 
 
 def test_a_change_between_two_steps_is_sent_by_the_next_step():
-    testbed = Testbed()
-    testbed.boot(1, 2, 3)
-    testbed.run(2000)
+    testbed = Testbed().start_all(2000)
     driver = testbed.leader().driver
     for change in (
         lambda: driver.replica.send(TIMEOUT_NOW, 9),

@@ -3,16 +3,9 @@
 from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED, LEADER
-from tests.portable.testbed import SECRET, FakeRadio, Testbed
+from tests.portable.testbed import SECRET, FakeRadio, Testbed, running
 
 END_MS = 2**30
-
-
-def led():
-    testbed = Testbed(step_ms=1)
-    testbed.boot(1, 2, 3)
-    testbed.run(800)
-    return testbed
 
 
 def age(testbed, number):
@@ -23,7 +16,7 @@ def age(testbed, number):
 
 
 def test_before_frame_numbers_run_out_a_new_epoch_begins():
-    testbed = led()
+    testbed = running()
     leader = testbed.leader().number
     epochs = {node_id: testbed[node_id].driver.transport.codec.epoch for node_id in testbed.nodes}
     for node_id in testbed.nodes:
@@ -41,7 +34,7 @@ def test_before_frame_numbers_run_out_a_new_epoch_begins():
 
 
 def test_writes_before_during_and_after_an_epoch_change_are_committed():
-    testbed = led()
+    testbed = running()
     writer = testbed[testbed.other_than()]
     epoch = writer.driver.transport.codec.epoch
     results = []
@@ -56,9 +49,7 @@ def test_writes_before_during_and_after_an_epoch_change_are_committed():
 
 
 def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
-    testbed = Testbed(1, step_ms=50)
-    testbed.boot(1)
-    testbed.run(1000)
+    testbed = Testbed(1, step_ms=50).start_all(1000)
     codec = testbed[1].driver.transport.codec
     epoch = codec.epoch
     age(testbed, 1)
@@ -70,7 +61,7 @@ def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
 
 
 def test_after_a_power_cut_no_frame_number_is_used_again():
-    testbed = led()
+    testbed = running()
     age(testbed, 2)
     testbed.run(500)
     epoch = testbed[2].driver.transport.codec.epoch

@@ -104,11 +104,9 @@ def test_replayed_hello_admits_no_node():
     testbed = bootstrapped()
     testbed.join(4, 4)
     testbed.run(600)
-    recorded = [f for f in testbed.recorded(HELLO, 4)]
+    recorded = testbed.recorded(HELLO, 4)
     assert [m.state for m in testbed.of(HELLO, 4)].count(LOST) > 0
     testbed[4].off()
-    for number in (1, 2, 3):
-        testbed[number].off()
     testbed.boot(1, 2, 3)
     testbed.run(1000)
     leader = testbed.leader()

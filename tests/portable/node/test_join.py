@@ -76,9 +76,7 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
 
 
 def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
-    testbed = Testbed(**QUICK)
-    testbed.boot(1, 2, 3)
-    testbed.run(1500)
+    testbed = Testbed(**QUICK).start_all(1500)
     dead = testbed.other_than()
     testbed[dead].wipe()
     testbed.join(4, dead)

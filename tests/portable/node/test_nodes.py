@@ -1,7 +1,7 @@
 """Nodes that differ: their names, `vote = false`, and who is online."""
 
 import raftnow
-from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.config import ConfigError
 from raftnow.firmware.config.values import NAME_MAX_BYTES
 from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, LOST
 from raftnow.firmware.node import admin
@@ -15,21 +15,14 @@ ONLINE_BOUND_MS = 4000  # as documented for `Node.online`
 NAMES = {1: "shed", 2: "K\u00fcche", 4: "x" * NAME_MAX_BYTES}
 
 
-def configure(testbed, node_id, **own):
-    """Give a node settings of its own, from its next boot on."""
-    voters = testbed.voters if node_id <= len(testbed.voters) else []
-    testbed.nodes.setdefault(node_id, testbeds.DriverNode(testbed, node_id, node_id, voters))
-    values = {"id": node_id, "cluster": "demo", "secret": "30" * 16, "voters": voters}
-    testbed[node_id].config = Config(values | testbed.settings | own)
-
-
 def started(own, **settings):
     """Return three voters and the learners 4 and 5. `own` is {node id: its own settings}."""
     testbed = testbeds.Testbed(3, step_ms=10, **settings)
-    for node_id in range(1, 6):
-        configure(testbed, node_id, **own.get(node_id, {}))
-    testbed.boot(*testbed.nodes)
-    testbed.run(3000)
+    for node_id in (4, 5):
+        testbed.nodes[node_id] = testbeds.DriverNode(testbed, node_id, node_id, [])
+    for node_id in own:
+        testbed[node_id].configure(**own[node_id])
+    testbed.start_all(3000)
     assert len(testbed.members()) == 5
     return testbed
 
@@ -48,7 +41,7 @@ def names_at(node):
 
 def test_own_name_is_known_without_a_quorum():
     testbed = testbeds.Testbed(3)
-    configure(testbed, 1, name="shed")
+    testbed[1].configure(name="shed")
     testbed.boot(1, 2)
     assert [cluster_of(node).node.name for node in testbed.on()] == ["shed", "node2"]
 
@@ -57,7 +50,7 @@ def test_all_nodes_know_all_names_also_after_a_restart_and_a_renaming():
     testbed = named()
     expected = [NAMES.get(node_id, "node%d" % node_id) for node_id in range(1, 6)]
     assert [names_at(node) for node in testbed.on()] == 5 * [expected]
-    configure(testbed, 4, name="porch")
+    testbed[4].configure(name="porch")
     testbed.boot(4)
     testbed.run(1000)
     expected[3] = "porch"
@@ -85,10 +78,10 @@ def test_board_with_a_duplicate_id_does_not_rename_the_node():
 def test_bad_names_are_rejected():
     testbed = testbeds.Testbed(1)
     for name in ("", "x" * 17, "\u00fc" * 9, "a/b", "a,b", "a\n", " a", "7", "node2", 5, None):
-        error = raises(ConfigError, lambda name=name: configure(testbed, 1, name=name))
+        error = raises(ConfigError, lambda name=name: testbed[1].configure(name=name))
         assert "node 1 cannot have the name" in str(error)
     for name in ("node1", "node", "living room", "bed-2_b"):
-        configure(testbed, 1, name=name)
+        testbed[1].configure(name=name)
 
 
 def test_node_with_vote_false_never_becomes_a_voter():

@@ -238,8 +238,7 @@ class Recorded(Testbed):
 
     def __init__(self):
         super().__init__(step_ms=1, relay=False)  # or a node that is cut off gets fresh frames
-        self.boot(1, 2, 3)
-        self.run(800)
+        self.start_all(800)
         self.old = self.leader().number
         self.others = [node_id for node_id in self.nodes if node_id != self.old]
         self.frames = []
@@ -352,8 +351,7 @@ def test_replayed_hellos_trigger_few_hellos():
     """The Hellos are from the first boot of five nodes, and request a reply from every node."""
     testbed = Testbed(5)
     for _ in range(2):
-        testbed.boot(1, 2, 3, 4, 5)
-        testbed.run(1000)
+        testbed.start_all(1000)
     recorded = testbed.recorded(HELLO)
     for _ in range(2):  # the first round uses up the burst allowance
         testbed.frames = []
@@ -370,9 +368,7 @@ def test_replayed_hellos_trigger_few_hellos():
 
 def unheard_by_leader():
     """Return (testbed, a follower whose frames do not reach the leader)."""
-    testbed = Testbed(step_ms=10)
-    testbed.boot(1, 2, 3)
-    testbed.run(1000)
+    testbed = Testbed(step_ms=10).start_all(1000)
     follower = testbed.other_than()
     testbed.cut = {(follower, testbed.leader().number)}
     return testbed, follower

@@ -8,6 +8,7 @@ from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import LEADER, LEARNER, REMOVED
 from raftnow.tools.sim.memory_storage import MemoryStorage
+from tests.portable.network import raises
 from tests.portable.testbed import QUICK, Testbed
 
 
@@ -29,12 +30,8 @@ class Generations(Testbed):
                     self.rejoined.append(node.number)
                     node.boot()
                 if node.raft.role == LEADER:
-                    leadership = (
-                        node.driver.persistence.journal.generation,
-                        node.raft.term,
-                        node.number,
-                    )
-                    self.leaders.add(leadership)
+                    generation = node.driver.persistence.journal.generation
+                    self.leaders.add((generation, node.raft.term, node.number))
 
     def recover(self, number, generation):
         """Do what `raftnow cluster recover` does to the surviving node."""
@@ -51,19 +48,16 @@ class Generations(Testbed):
 
 
 def majority_gone():
-    """Switch off three of five nodes, and return (testbed, lost nodes, surviving nodes)."""
-    testbed = Generations(5)
-    testbed.boot(1, 2, 3, 4, 5)
-    testbed.run(1500)
+    """Return a testbed of five nodes, of which 1, 2 and 3 are switched off."""
+    testbed = Generations(5).start_all(1500)
     testbed.write(7)
     testbed.at_leader(lambda raft: raft.propose_metadata((6,) + (0,) * 7))
-    gone = (1, 2, 3)
-    for number in gone:
+    for number in (1, 2, 3):
         testbed[number].off()
     testbed.run(2000)
     assert testbed.leader() is None
     testbed.leaders.clear()
-    return testbed, gone, (4, 5)
+    return testbed
 
 
 def power_cut(storage):
@@ -71,16 +65,12 @@ def power_cut(storage):
 
 
 def test_a_power_cut_during_the_recovery_does_no_harm():
-    testbed, _, _ = majority_gone()
+    testbed = majority_gone()
     finish, MemoryStorage.finish = MemoryStorage.finish, power_cut
-    was_cut = False
     try:
-        testbed.recover(4, 2)
-    except OSError:
-        was_cut = True
+        raises(OSError, testbed.recover, 4, 2)
     finally:
         MemoryStorage.finish = finish
-    assert was_cut
     assert testbed[4].found().identity == (4, 1, 1004)
     testbed.boot(4)
     testbed.run(1500)
@@ -88,7 +78,7 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
 
 
 def test_diverged_node_does_not_continue_the_cluster():
-    testbed, _, _ = majority_gone()
+    testbed = majority_gone()
     testbed[4].driver.replica.find(CorruptionCheck).mark_diverged()
     testbed.recover(4, 2)
     testbed[4].driver.replica.find(CorruptionCheck).repair()
@@ -98,7 +88,7 @@ def test_diverged_node_does_not_continue_the_cluster():
 
 
 def recovered():
-    testbed, gone, rest = majority_gone()
+    testbed = majority_gone()
     testbed.recover(4, 2)
     testbed.run(1500)
     assert testbed.leader().number == 4 and testbed.leaders == {(2, testbed[4].raft.term, 4)}
@@ -123,7 +113,7 @@ def test_one_node_continues_and_the_other_joins_it():
 
 
 def test_node_out_of_range_of_the_recovered_one_joins_it():
-    testbed, _, _ = majority_gone()
+    testbed = majority_gone()
     testbed.boot(3)
     testbed.cut = {(3, 5), (5, 3)}
     testbed.recover(5, 2)
@@ -181,9 +171,7 @@ def recording():
     """Return (a healthy first-generation cluster, all frames of a second generation)."""
     testbed = recovered()
     frames = [f for _, f in testbed.frames if f[2:4] == testbed.frames[-1][1][2:4]]
-    healthy = Generations(3)
-    healthy.boot(1, 2, 3)
-    healthy.run(1500)
+    healthy = Generations(3).start_all(1500)
     healthy.write(7)
     return healthy, frames
 

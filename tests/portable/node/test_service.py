@@ -61,9 +61,7 @@ def test_a_new_service_has_a_timer_a_frame_type_a_status_part_and_an_operation()
         testbed.client_sends(PING, 1, index=99)  # clients may not send it
         testbed[2].driver.replica.send_admin(1, FORGET, 3)
         testbed.run(5)
-        testbed.client_sends(frame_types.POLL, 1, part=PINGS_HEARD)
-        testbed.run(5)
-        assert [bytes(m.data) for m in testbed.client_receives(frame_types.STATUS)] == [bytes([10])]
+        assert [bytes(m.data) for m in testbed.poll(1, part=PINGS_HEARD)] == [bytes([10])]
         assert testbed[2].driver.replica.find(Pings).heard == {1: 10, 3: 10}
     finally:
         del wire.FIELDS[PING]
@@ -143,9 +141,7 @@ def test_follower_reads_its_frames_before_it_campaigns_after_a_service_has_stall
 
 
 def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
-    testbed = Testbed(1, step_ms=1)
-    testbed.boot(1)
-    testbed.run(1500)
+    testbed = Testbed(1, step_ms=1).start_all(1500)
     testbed[1].for_update().withhold_votes(testbed.now_ms + 100)  # as at the end of an epoch
     testbed[1].channels._moved_ms -= 10_000
     testbed[1].channels.request_move(6, testbed.now_ms)

@@ -55,8 +55,7 @@ def test_node_with_another_capacity_does_not_join():
 def test_new_cluster_is_formed_only_by_nodes_with_the_same_capacity():
     testbed = Testbed(**QUICK)
     testbed[1].configure(bytes_max=6000)
-    testbed.boot(1, 2, 3)
-    testbed.run(3000)
+    testbed.start_all(3000)
     assert [node.state for node in testbed.on()] == [NEW, JOINED, JOINED]
     testbed.write(7)
 
@@ -72,9 +71,7 @@ def test_node_with_other_timing_takes_no_part():
 
 
 def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():
-    testbed = Testbed(step_ms=1, **SLOW)
-    testbed.boot(1, 2, 3)
-    testbed.run(4000)
+    testbed = Testbed(step_ms=1, **SLOW).start_all(4000)
     old = testbed.leader()
     assert old.raft.has_lease()
     testbed.frames = []

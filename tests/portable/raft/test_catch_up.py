@@ -29,13 +29,10 @@ def request_pre_votes(network, node_id, *at):
     """Send a pre-vote request from `node_id` to the nodes `at`; return their CatchUp frames."""
     network[node_id].election_at_ms = network.now_ms
     network.tick(0, [node_id])
-    asked, network.frames[:] = list(network.frames), []
-    for _, dst, frame in asked:
+    for _, dst, frame in network.take():
         if frame[1] == VOTE_REQUEST and dst in at:
             network.deliver(dst, frame)
-    sent = [frame for _, _, frame in network.frames if frame[1] == CATCH_UP]
-    network.frames[:] = []
-    return sent
+    return [frame for _, _, frame in network.take() if frame[1] == CATCH_UP]
 
 
 def test_voter_sends_missing_entries_to_lagging_candidate():

@@ -75,14 +75,17 @@ def test_a_removed_id_keeps_its_incarnation():
     assert first.find(2) == (4, VOTER, 22), "a configuration is immutable"
 
 
-def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
+def with_others(others):
+    """Return (a network whose configuration also has the members `others`, its leader)."""
     network = with_leader()
-    raft = network[1]
-    others = [(node_id, 1, LEARNER, 0) for node_id in range(4, NODES_MAX + 1)]
-    raft.append_as_leader(
-        CONFIGURATION, Configuration(list(raft.configuration.members) + others).encode()
-    )
+    members = list(network[1].configuration.members) + others
+    network[1].append_as_leader(CONFIGURATION, Configuration(members).encode())
     network.run_heartbeats(1)
+    return network, network[1]
+
+
+def test_node_beyond_the_limit_is_rejected_until_another_is_removed():
+    network, raft = with_others([(node_id, 1, LEARNER, 0) for node_id in range(4, NODES_MAX + 1)])
     assert "remove one first" in str(raises(ValueError, change, raft, 99, 1, LEARNER, 0))
     change(raft, NODES_MAX, 1, REMOVED, 0)
     network.run_heartbeats(1)
@@ -93,15 +96,8 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     members = [(node_id, 1, VOTER, 0) for node_id in range(1, MEMBERS_MAX + 1)]
     entry = (1, CONFIGURATION, Configuration(members).encode())
     assert entries.size_of(entry, 0) <= APPEND_DATA_MAX
-    network = with_leader()
-    others = [
-        (node_id, 7 if node_id == 4 else 1, REMOVED, 0) for node_id in range(4, MEMBERS_MAX + 1)
-    ]
-    raft = network[1]
-    raft.append_as_leader(
-        CONFIGURATION, Configuration(list(raft.configuration.members) + others).encode()
-    )
-    network.run_heartbeats(1)
+    others = [(node_id, 1, REMOVED, 0) for node_id in range(5, MEMBERS_MAX + 1)]
+    _, raft = with_others([(4, 7, REMOVED, 0)] + others)
     assert len(raft.configuration.members) == MEMBERS_MAX
     change(raft, 99, raft.configuration.next_incarnation(99), LEARNER, 0)
     new = raft.configuration

@@ -138,8 +138,7 @@ def test_isolated_candidate_does_not_flood_the_channel():
     count = 0
     for _ in range(2000):
         network.tick(1, [1])
-        count += len(network.frames)
-        network.frames.clear()
+        count += len(network.take())
     assert 30 < count < 50
 
 
@@ -197,13 +196,9 @@ def test_pre_vote_does_not_count_as_vote():
     """Pre-vote rule: a pre-vote changes no persistent state and cannot win an election."""
     network = Network()
     network.tick(300, [1])
-    requests = list(network.frames)
-    network.frames.clear()
-    for _, dst, frame in requests:
-        network.deliver(dst, frame)
+    network.deliver_round()
     assert network[2].vote == network[3].vote == NOBODY and not network[2].unsaved
-    answers = list(network.frames)
-    network.frames.clear()
+    answers = network.take()
     campaign(network, 1)
     network.frames.clear()
     network[1].term = 0  # the term that the pre-votes carry
@@ -240,8 +235,7 @@ def test_leader_steps_down_without_acks_from_a_quorum():
 def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
     network = with_leader()
     network.tick(50, [1])
-    for _, dst, frame in [network.frames.pop(0) for _ in range(len(network.frames))]:
-        network.deliver(dst, frame)
+    network.deliver_round()
     acks = [frame for _, dst, frame in network.frames if dst == 1]
     assert acks
     for _ in range(network.settings.quorum_ms // 50 + 2):

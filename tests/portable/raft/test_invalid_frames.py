@@ -25,16 +25,8 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 from rigs.rng import Rng
-from tests.portable.network import Network, holding, make_message, with_leader
+from tests.portable.network import Network, holding, make_message, with_leader, written
 from tests.portable.testbed import bootstrapped
-
-
-def written():
-    """Return a network in which node 1 leads term 1, with entries 1 and 2 committed everywhere."""
-    network = with_leader()
-    network.write(1, set_command(0, 5))
-    assert network[2].commit_index == 2
-    return network
 
 
 def state(raft):

@@ -39,8 +39,7 @@ def heartbeat(network, leader=1):
     """Send a heartbeat now, and return its frames without delivering them."""
     network[leader].heartbeat_at_ms = network.now_ms
     network.tick(0, [leader])
-    frames, network.frames[:] = list(network.frames), []
-    return frames
+    return network.take()
 
 
 def answers(network, frames, *nodes):
@@ -49,8 +48,7 @@ def answers(network, frames, *nodes):
         if dst in nodes:
             network[dst].now_ms = network.now_ms
             network.deliver(dst, frame)
-    acks, network.frames[:] = list(network.frames), []
-    return [ack for ack in acks if ack[2][1] == ACK]
+    return [ack for ack in network.take() if ack[2][1] == ACK]
 
 
 def deliver(network, frames):

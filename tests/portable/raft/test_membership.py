@@ -427,8 +427,7 @@ def test_no_majority_is_made_to_rely_on_a_node_that_receives_no_entries():
     """It lacks only one, and acks each heartbeat."""
     network = with_leader(2, QUICK)
     network.join(1, 3)
-    deliver = network.deliver
-    network.deliver = lambda dst, frame: dst == 3 and len(frame) > 100 or deliver(dst, frame)
+    network.drop = lambda dst, frame: dst == 3 and len(frame) > 100
     network.write(1, set_command(0, 100 * "x"))
     network.run_heartbeats(1, 30)
     assert name(3) in network[1].configuration.learners

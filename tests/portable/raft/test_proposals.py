@@ -162,8 +162,7 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
         count = 0
         for _ in range(10):
             network.tick(10, [2])
-            count += len([frame for _, _, frame in network.frames if frame[1] == FORWARD])
-            network.frames.clear()
+            count += len([frame for _, _, frame in network.take() if frame[1] == FORWARD])
         return count
 
     network.cut = {(1, 3), (1, 4), (1, 5)}
@@ -198,9 +197,7 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     answers = propose(network, 2, add_command(0, 1))
     network.deliver(1, network.frames.pop(0)[2])
     network.tick(0, [1])
-    appends = [f for f in network.frames if f[1] == 3]
-    network.frames.clear()
-    for _, dst, frame in appends:
+    for _, dst, frame in [f for f in network.take() if f[1] == 3]:
         network.deliver(dst, frame)  # node 3 appends it, but its ack is lost
     network.frames.clear()
     network.isolate(1)
@@ -330,16 +327,11 @@ def test_two_copies_in_the_log_are_applied_once():
 # Batching.
 
 
-def frames_of(network, kind):
-    return [frame for _, _, frame in network.frames if frame[1] == kind]
-
-
 def test_commands_are_batched_while_a_forward_is_in_flight():
     network = with_leader()
     first = propose(network, 2, set_command(0, 1))
-    held = list(network.frames)
-    assert len(frames_of(network, FORWARD)) == 1
-    network.frames[:] = []
+    held = network.take()
+    assert [frame[1] for _, _, frame in held].count(FORWARD) == 1
     others = [propose(network, 2, set_command(1, value)) for value in range(5)]
     assert network.frames == [], "the first one may arrive still"
     network.frames[:] = held
@@ -383,10 +375,7 @@ def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
         network.run_heartbeats(1)
         ends.append(network[1].log.last_index)
     for node_id in (1, 2):
-        assert (network[node_id].state_machine.get(0), network[node_id].state_machine.get(1)) == (
-            1,
-            2,
-        )
+        assert [network[node_id].state_machine.get(key) for key in (0, 1)] == [1, 2]
     assert ends[0] < ends[1] == ends[2], "a fully applied batch is not appended again"
 
 
@@ -416,7 +405,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
         network[1].tick(network.now_ms)
         network.flush(1)
         while network.frames and not network.members[2].proposals._sequence:
-            network.deliver(network.frames[0][1], network.frames.pop(0)[2])
+            network.deliver_next()
     network.deliver(1, [f for f in network.frames if f[2][1] == FORWARD][-1][2])
     network.frames[:] = []
     network.isolate(2)
@@ -428,15 +417,14 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
         network.write(1, set_command(1, value))
     assert network[1].log.base_index > network[1].sessions.ids()[-1], "a snapshot without it"
     network.cut = set()
+    network.drop = lambda dst, frame: frame[1] == FORWARD
     for _ in range(30):
         network.wait(20)
         network[1].tick(network.now_ms)
         network.flush(1)
-        while network.frames:
-            _, dst, frame = network.frames.pop(0)
-            if frame[1] != FORWARD:  # lost at first
-                network.deliver(dst, frame)
+        network.settle()
     assert network[2].applied_index == network[1].applied_index
+    network.drop = None
     network.run_heartbeats(1, 20)
     assert network[1].state_machine.get(0) == 1, "applied twice, answered %s" % answers
 
@@ -485,8 +473,7 @@ def test_unanswered_forwards_back_off_exponentially():
     sent = []
     for passed in range(0, 2000, 50):
         network.flush(2)
-        sent += [passed for f in network.frames if f[2][1] == FORWARD]
-        network.frames[:] = []
+        sent += [passed for f in network.take() if f[2][1] == FORWARD]
         network.now_ms += 50
         network[2].now_ms = network.now_ms
     assert sent == [0, 50] + list(range(150, 2000, 200))

@@ -19,7 +19,7 @@ from raftnow.raft.message import (
     SESSION_COMMAND,
 )
 from raftnow.raft.reads import CAPACITY, RESEND_MS, ReadQueue
-from tests.portable.network import LONG_MS, make_message, with_leader
+from tests.portable.network import LONG_MS, make_message, with_leader, written
 
 
 def start_read(network, node_id):
@@ -32,12 +32,6 @@ def start_read(network, node_id):
     network.members[node_id].reads.begin(done)
     network.flush(node_id)
     return answers
-
-
-def written():
-    network = with_leader()
-    network.write(1, set_command(0, 5))
-    return network
 
 
 def test_leader_read_completes_after_a_majority_acks():
@@ -121,7 +115,7 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     first = start_read(network, 3)
     while not network.frames or network.frames[0][2][1] != READ_INDEX:
         if network.frames:
-            network.deliver(*network.frames.pop(0)[1:])
+            network.deliver_next()
         else:
             network.tick(network[1].settings.slot_ms, [1])
     _, _, response = network.frames.pop(0)
@@ -245,10 +239,8 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
     answers = start_read(network, 1)
     network.tick(50, [1])
-    for _, dst, frame in [network.frames.pop(0) for _ in range(len(network.frames))]:
-        network.deliver(dst, frame)
-    for _, dst, frame in [network.frames.pop(0) for _ in range(len(network.frames))]:
-        network.deliver(dst, frame)
+    network.deliver_round()
+    network.deliver_round()
     assert network[1].commit_index == 2 and answers == []
     network.settle()
     network.replicate(1)

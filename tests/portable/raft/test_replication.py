@@ -45,8 +45,7 @@ def test_leader_counts_itself_only_once_entry_is_durable():
     raft.propose(set_command(0, 1))
     raft.tick(network.now_ms)
     for peer in (2, 3):
-        raft.followers[name(peer)].match_index = 2 if peer == 2 else 0
-    raft.followers[name(3)].match_index = 2
+        raft.followers[name(peer)].match_index = 2
     advance_commit(raft)
     assert raft.commit_index == 1, "two followers are no majority until the leader has persisted"
     raft.saved()
@@ -161,10 +160,8 @@ def test_acks_of_another_term_do_not_count():
     network = with_leader()
     network[1].propose(set_command(0, 1))
     network.tick(0, [1])
-    for _, dst, frame in list(network.frames):
-        network.deliver(dst, frame)
-    acks = [f for f in network.frames if f[1] == 1]
-    network.frames.clear()
+    network.deliver_round()
+    acks = [f for f in network.take() if f[1] == 1]
     network.crash(1)
     network[1].become_candidate()
     network[1].become_leader()
@@ -273,11 +270,17 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
     assert network[5].commit_index == index
 
 
-def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
+def far_behind():
+    """Return a network in which the isolated node 3 lacks 40 entries, each of a whole frame."""
     network = with_leader(3, Settings(snapshot_entries=1000, log_bytes=20_000))
     network.isolate(3)
     for value in range(40):
-        network.write(1, set_command(0, "%0120d" % value))  # one entry per frame
+        network.write(1, set_command(0, "%0120d" % value))
+    return network
+
+
+def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
+    network = far_behind()
     network.isolate(1)
     network.run_heartbeats(1, network.settings.absent_ms // 50)
     network.isolate(2)
@@ -287,10 +290,7 @@ def test_retransmissions_have_no_limit_if_the_other_follower_is_silent():
 
 
 def test_retransmissions_for_a_minority_have_a_limit_and_end():
-    network = with_leader(3, Settings(snapshot_entries=1000, log_bytes=20_000))
-    network.isolate(3)
-    for value in range(40):
-        network.write(1, set_command(0, "%0120d" % value))  # one entry per frame
+    network = far_behind()
     network.cut = set()
     network.run_heartbeats(1, 10)
     assert 20 <= network[3].log.last_index <= 30

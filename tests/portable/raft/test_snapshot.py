@@ -18,14 +18,7 @@ from raftnow.raft.sessions import SESSIONS_MAX, WINDOW, client_name, commands_en
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import BURST, Snapshot, snapshot_digest
 from raftnow.raft.wire import DST_AT, HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE
-from tests.portable.network import (
-    Network,
-    data_of,
-    holding,
-    make_message,
-    raises,
-    with_leader,
-)
+from tests.portable.network import Network, data_of, holding, make_message, raises, with_leader
 from tests.portable.testbed import Testbed
 
 EMPTY = b"\0\0\x20\0" + bytes(32)  # no members, no sessions, no keys
@@ -93,9 +86,7 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     Compacting after every few applied entries would keep discarding what the lagging node needs
     next.
     """
-    testbed = Testbed()
-    testbed.boot(1, 2, 3)
-    testbed.run(1200)
+    testbed = Testbed().start_all(1200)
     leader, late = testbed.leader(), testbed[testbed.other_than()]
     written = [0]
 
@@ -176,20 +167,15 @@ def test_next_follower_is_served_if_the_receiver_answers_but_makes_no_progress()
     """On a weak link, heartbeats and acks may arrive, but no frame as long as a chunk."""
     network = lagging(300, 5, (4, 5))
     begin_transfer(network)
-    receiver, deliver = id_of(network[1].outgoing.receiver), network.deliver
-    network.deliver = lambda dst, frame: (
-        (frame[1] == SNAPSHOT and dst == receiver) or deliver(dst, frame)
-    )
+    receiver = id_of(network[1].outgoing.receiver)
+    network.drop = lambda dst, frame: frame[1] == SNAPSHOT and dst == receiver
     network.run_heartbeats(1, 10)
     assert network[9 - receiver].applied_index == network[1].applied_index
 
 
 def test_transfer_ends_although_only_addressed_chunks_arrive():
     network = lagging(300)
-    deliver = network.deliver
-    network.deliver = lambda dst, frame: (
-        frame[1] == SNAPSHOT and frame[DST_AT] == EVERYONE or deliver(dst, frame)
-    )
+    network.drop = lambda dst, frame: frame[1] == SNAPSHOT and frame[DST_AT] == EVERYONE
     network.run_heartbeats(1)
     assert_equal(network)
 
@@ -213,7 +199,7 @@ def test_transfer_ends_whenever_either_end_restarts_or_its_spool_fails():
                 network = lagging(300)
                 begin_transfer(network)
                 for _ in range(frames):
-                    network.deliver(*network.frames.pop(0)[1:])
+                    network.deliver_next()
                 fault(network, node_id)
                 network.run_heartbeats(1, 10)
                 assert_equal(network)
@@ -338,15 +324,13 @@ def begin_transfer(network):
     """Run until the leader has begun to send a snapshot."""
     network.tick(50, [1])
     while not network[1].outgoing.receiver:
-        _, dst, frame = network.frames.pop(0)
-        network.deliver(dst, frame)
+        network.deliver_next()
 
 
 def test_transfer_continues_unchanged_while_the_store_changes():
     network = lagging(300)
     begin_transfer(network)
-    index, delayed = network[1].outgoing.index, network.frames[:]
-    network.frames.clear()
+    index, delayed = network[1].outgoing.index, network.take()
     network.isolate(3)
     for i in range(9):
         network.write(1, set_command(0, 1000 + i))
@@ -361,15 +345,14 @@ def test_transfer_continues_unchanged_while_the_store_changes():
 def paused():
     """Return a network whose leader pauses, because node 3 answers it, but receives no chunks."""
     network = lagging(300)
-    deliver = network.deliver
-    network.deliver = lambda dst, frame: frame[1] == SNAPSHOT or deliver(dst, frame)
+    network.drop = lambda dst, frame: frame[1] == SNAPSHOT
     raises(Busy, lambda: [network.write(1, set_command(0, i)) for i in range(30)])
-    return network, deliver
+    return network
 
 
 def test_leader_pauses_until_a_follower_has_caught_up():
-    network, deliver = paused()
-    network.deliver = deliver
+    network = paused()
+    network.drop = None
     index = network[1].outgoing.index
     network.run_heartbeats(1, 3)
     assert_equal(network)
@@ -378,7 +361,7 @@ def test_leader_pauses_until_a_follower_has_caught_up():
 
 
 def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_of_the_time():
-    network, _ = paused()
+    network = paused()
     is_busy = []
     for _ in range(240):
         network.run_heartbeats(1, 1)
@@ -392,7 +375,7 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
 
 
 def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
-    network, _ = paused()
+    network = paused()
     network[1].expect_late_acks(300)
     network.run_heartbeats(1, 19)
     network.write(1, set_command(0, 0))
@@ -400,8 +383,7 @@ def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
 
 def test_leader_does_not_pause_under_light_load():
     network = lagging(300)
-    deliver = network.deliver
-    network.deliver = lambda dst, frame: frame[1] == SNAPSHOT or deliver(dst, frame)
+    network.drop = lambda dst, frame: frame[1] == SNAPSHOT
     for i in range(30):
         network.run_heartbeats(1, 1, 400)
         network.write(1, set_command(0, i))
@@ -447,13 +429,11 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
     network.tick(0, [1])
-    late = [f for f in network.frames if f[1] == 2][0][2]
-    network.frames[:] = []
+    late = [f for f in network.take() if f[1] == 2][0][2]
     network[1].become_follower(1, 0)
     network.win_election(1)
     network.deliver(2, late)
-    answer = [f for f in network.frames if f[1] == 1][0][2]
-    network.frames[:] = []
+    answer = [f for f in network.take() if f[1] == 1][0][2]
     network.deliver(1, answer)
     assert not [f for f in network.frames if f[2][1] == SNAPSHOT]
 

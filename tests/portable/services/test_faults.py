@@ -1,6 +1,6 @@
 """Fault injection: each fault has the intended effect, and expires by itself."""
 
-from raftnow.firmware.frame_types import FAULT, POLL, STATUS
+from raftnow.firmware.frame_types import FAULT
 from raftnow.firmware.node.admin import BAD_ADMIN_REQUEST, NO_FAULTS
 from raftnow.firmware.services.faults import (
     DEAFEN,
@@ -22,8 +22,7 @@ class FaultyTestbed(Testbed):
 
     def __init__(self):
         super().__init__(step_ms=1, faults=True)
-        self.boot(1, 2, 3)
-        self.run(800)
+        self.start_all(800)
         for node_id in self.nodes:
             self.introduce(node_id)
 
@@ -57,13 +56,9 @@ def test_a_client_can_heal_a_mute_and_deaf_node():
     node_id = testbed.leader().number
     assert testbed.inject(node_id, MUTE, 100, 600) == ACCEPTED
     assert testbed.inject(node_id, DEAFEN, 100, 600) == ACCEPTED
-    testbed.client_sends(POLL, node_id, 5)
-    testbed.run(5)
-    assert not testbed.client_receives(STATUS)
+    assert not testbed.poll(node_id, 5)
     assert testbed.inject(node_id, HEAL) == ACCEPTED
-    testbed.client_sends(POLL, node_id, 5)
-    testbed.run(5)
-    assert testbed.client_receives(STATUS)
+    assert testbed.poll(node_id, 5)
     usual = sent(testbed, node_id, 1000)
     assert testbed.inject(node_id, MUTE, 30, 600) == ACCEPTED
     assert 0 < sent(testbed, node_id, 1000) < usual, "some of its frames are dropped"

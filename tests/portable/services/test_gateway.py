@@ -86,11 +86,6 @@ class GatewayTestbed(Testbed):
             self.broker.connection.close()
         self[number].off()
 
-    def isolate(self, number: int) -> None:
-        """Partition a node from the cluster, but not from the router."""
-        others = [other for other in self.nodes if other != number]
-        self.cut = {(number, other) for other in others} | {(other, number) for other in others}
-
     def retained(self, topic):
         return self.broker.kept.get("raftnow/demo/" + topic)
 

@@ -22,7 +22,7 @@ from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.memory_storage import MemorySpool
 from rigs.memory_broker import MemoryBroker, MemoryRouter
-from tests.portable.network import Dice
+from rigs.rng import Rng
 
 BASE = "raftnow/demo/"
 EXCLUDED = {"exclude": True}
@@ -203,12 +203,12 @@ SENSORS = ("sensor", "binary_sensor")
 DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text"}
 
 
-def random_entities(dice: Dice) -> dict:
+def random_entities(rng: Rng) -> dict:
     components = ("binary_sensor", "light", "number", "sensor", "switch", "text")
     entities = {}
-    for name in [dice.choice(KEYS) for _ in range(6)] + ["k*", "k1*", "k3*"]:
-        if dice.below(2):
-            entities[name] = {"component": dice.choice(components)} if dice.below(3) else EXCLUDED
+    for name in [rng.pick(KEYS) for _ in range(6)] + ["k*", "k1*", "k3*"]:
+        if rng.below(2):
+            entities[name] = {"component": rng.pick(components)} if rng.below(3) else EXCLUDED
     return entities
 
 
@@ -283,30 +283,30 @@ def run_with_random_changes(seed: int) -> int:
     Returns:
         How often an entity had to outlive its ephemeral key.
     """
-    dice, entities = Dice(seed), {}
+    rng, entities = Rng(seed), {}
     home, must_stay, may_stay, outlived = Home(entities), {}, {}, 0
     home.poll_ms = 100
     for _ in range(10):
-        home.round_trip_ms = dice.choice((0, 300))
-        for _ in range(dice.choice((5, 50, 200))):
-            key, value = dice.choice(KEYS), dice.choice(VALUES)
-            header = AS_EPHEMERAL if key < "k3" and dice.below(4) else AS_OWNER
+        home.round_trip_ms = rng.pick((0, 300))
+        for _ in range(rng.pick((5, 50, 200))):
+            key, value = rng.pick(KEYS), rng.pick(VALUES)
+            header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
             home.set(key, value, header)
             if header == AS_EPHEMERAL:
                 may_stay.setdefault(key, 1)
             if value is not None:
                 must_stay.pop(key, None)
-            event = dice.below(300)
+            event = rng.below(300)
             if event == 0:
                 home.store.restore([home.store.records(b"k3", RESERVED, 1000)[0]])
             elif event < 3 and home.broker.connection is not None:
                 home.restart_home_assistant()
             elif event < 10:
-                home.lose_connection_after(dice.below(10))
-                before, entities = entities, random_entities(dice) if event < 6 else entities
+                home.lose_connection_after(rng.below(10))
+                before, entities = entities, random_entities(rng) if event < 6 else entities
                 allow_for_new_gateway(before, entities, must_stay, may_stay)
                 home.connect(entities)
-            home.run(home.poll_ms * (dice.below(3) // 2))
+            home.run(home.poll_ms * (rng.below(3) // 2))
         home.round_trip_ms = 0
         home.run(100_000)
         home.broker.said.clear()

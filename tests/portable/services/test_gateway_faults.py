@@ -7,20 +7,10 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
 from raftnow.raft.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
 from rigs.memory_broker import is_legal_topic
+from rigs.rng import Rng
 from tests.portable.services.test_gateway import GatewayTestbed
 
 BASE = "raftnow/demo/"
-
-
-class RandomDraws:
-    """Random numbers that are the same on both interpreters."""
-
-    def __init__(self, seed: int) -> None:
-        self._state = seed * 7919 + 1
-
-    def below(self, limit: int) -> int:
-        self._state = self._state * 48271 % 0x7FFFFFFF
-        return self._state % limit
 
 
 def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
@@ -116,7 +106,7 @@ def run_with_random_faults(seed: int) -> int:
 
     Asserts that no node ever applies a lower value after a higher one.
     """
-    draws = RandomDraws(seed)
+    rng = Rng(seed)
     testbed = GatewayTestbed(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
     broker = testbed.broker
     applied = {number: record_changes(testbed, 1, number) for number in testbed.nodes}
@@ -124,22 +114,22 @@ def run_with_random_faults(seed: int) -> int:
     gateway = testbed.gateway_id()
     for _ in range(12):
         testbed.cut, testbed.drop = set(), None
-        fault = draws.below(6)
+        fault = rng.below(6)
         if fault < 2:
             testbed.isolate(gateway)
         elif fault == 2:
             testbed.cut = {(gateway, other) for other in testbed.nodes}
         elif fault == 3:
-            testbed.drop = lambda message, to: message.type == FORWARD and draws.below(10) > 0
+            testbed.drop = lambda message, to: message.type == FORWARD and rng.below(10) > 0
         elif testbed.leader() is not None:
             testbed.isolate(testbed.leader().number)
-        for _ in range(1 + draws.below(16)):
-            if broker.unacknowledged() < RECEIVE_MAXIMUM and draws.below(2):
+        for _ in range(1 + rng.below(16)):
+            if broker.unacknowledged() < RECEIVE_MAXIMUM and rng.below(2):
                 sent += 1
                 testbed.request_write(1, str(sent))
-            if broker.connection is not None and not draws.below(20):
+            if broker.connection is not None and not rng.below(20):
                 broker.connection.is_stalled = True
-            if broker.connection is not None and not draws.below(20):
+            if broker.connection is not None and not rng.below(20):
                 broker.disconnect(0x8B)
             testbed.run(250)
         if testbed.leader() is not None and testbed.gateway_id() != gateway:
@@ -266,18 +256,14 @@ def test_flood_of_states_for_unknown_nodes_is_bounded():
 
 
 def test_backlog_of_long_writes_is_bounded():
-    check_long_changes("k" * 900, "5")
-    check_long_changes("1", "v" * 900)
+    for key, text in (("k" * 900, "5"), ("1", "v" * 900)):
 
+        def attack(testbed, connection, n, key=key, text=text):
+            testbed.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
+            topic = BASE + "store/%s/set" % (key if n else 1)
+            testbed.broker.publish_to_client(topic, text if n else "5")
 
-def check_long_changes(name: str, text: str) -> None:
-    def attack(testbed, connection, n):
-        testbed.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
-        testbed.broker.publish_to_client(
-            BASE + "store/%s/set" % (name if n else 1), text if n else "5"
-        )
-
-    check_bounded(attack, 2000, 5000)
+        check_bounded(attack, 2000, 5000)
 
 
 def test_results_for_a_broker_that_does_not_read_are_bounded():
@@ -295,7 +281,7 @@ def test_oversized_packet_is_not_buffered():
 
 
 def test_random_bytes_from_the_broker_only_end_the_connection():
-    draws = RandomDraws(1)
+    rng = Rng(1)
     starts = (
         b"",
         b"\0\0",
@@ -307,8 +293,7 @@ def test_random_bytes_from_the_broker_only_end_the_connection():
     )
 
     def attack(testbed, connection, n):
-        start = starts[draws.below(len(starts))]
-        connection.send_raw(start + bytes([draws.below(256) for _ in range(draws.below(300))]))
+        connection.send_raw(rng.pick(starts) + rng.bytes(rng.below(300)))
 
     check_bounded(attack, 30_000)
 

@@ -135,7 +135,7 @@ def test_a_deposed_leader_does_not_forward_its_expiry():
     held = Held(1000)
     testbed, old = held.testbed, held.leader
     index = old.raft.log.last_index
-    testbed.cut = {(a, b) for a in (1, 2, 3) for b in (1, 2, 3) if old.number in (a, b)}
+    testbed.isolate(old.number)
     testbed.run(1200)
     assert old.raft.log.last_index > index and testbed.leader() is not old
     testbed.cut = set()

@@ -88,12 +88,7 @@ def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
             assert app.read(300) == bundle[300 : 2 * APP_CHUNK_MAX]
             app.close()
         assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
-        assert [app_files.is_intact(FILES, number) for number in kept[-4:]] == [
-            False,
-            True,
-            True,
-            True,
-        ]
+        assert [number for number in kept if app_files.is_intact(FILES, number)] == kept[-3:]
 
 
 def test_the_modules_of_an_app_are_files_in_a_folder():

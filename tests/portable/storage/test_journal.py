@@ -130,14 +130,17 @@ def test_a_missing_record_is_damage():
         raises(JournalDamaged, recovered, backend)
 
 
-def test_an_entry_beyond_the_end_is_damage():
-    for make in BACKENDS:
-        backend = make()
-        journal = Journal(backend.open())
-        journal.recover()
-        journal.entry(2, (1, NOOP, b""))
-        journal.sync()
-        assert "gap" in str(raises(JournalDamaged, recovered, backend))
+def test_records_that_the_firmware_never_writes_are_damage():
+    for write, reason in (
+        (lambda journal: journal.entry(2, (1, NOOP, b"")), "gap"),
+        (lambda journal: journal.snapshot(Snapshot(0, 3, [b"x"])), "replaces no entries"),
+    ):
+        for make in BACKENDS:
+            backend = make()
+            journal = begun(backend)
+            write(journal)
+            journal.sync()
+            assert reason in str(raises(JournalDamaged, recovered, backend)), backend.name
 
 
 def test_growing_journal_requests_compaction():
@@ -217,15 +220,3 @@ def test_applied_index_beyond_the_log_is_damage():
         journal.applied(2)
         journal.sync()
         assert "an applied entry is missing" in str(raises(JournalDamaged, recovered, backend))
-
-
-def test_a_snapshot_that_replaces_no_entries_is_damage():
-    """The firmware never writes one: it would be lost in a rewrite."""
-    for make in BACKENDS:
-        backend = make()
-        journal = begun(backend)
-        journal.snapshot(Snapshot(0, 3, [b"x"]))
-        journal.sync()
-        assert "replaces no entries" in str(raises(JournalDamaged, recovered, backend)), (
-            backend.name
-        )

@@ -7,16 +7,10 @@ from raftnow.raft.log import Log
 from raftnow.raft.snapshot import Snapshot
 from raftnow.tools.sim.memory_flash import ERASED, SECTOR, FlashPowerCut, MemoryFlash
 from rigs.rng import Rng
+from tests.portable.backends import IMAGE, blank_flash
 from tests.portable.network import raises
 
 NO_SNAPSHOT = Snapshot(0, 0)
-IMAGE = bytearray(8 * SECTOR)
-
-
-def flash(seed=1):
-    for at in range(0, len(IMAGE), SECTOR):
-        IMAGE[at : at + SECTOR] = ERASED
-    return MemoryFlash(8, Rng(seed), IMAGE)
 
 
 def opened(chip):
@@ -26,7 +20,7 @@ def opened(chip):
 
 def begun():
     """Return (flash chip, journal), where the journal holds only a node identity."""
-    chip = flash()
+    chip = blank_flash()
     journal, _ = opened(chip)
     journal.identity(3, 2, 77)
     return chip, journal
@@ -42,9 +36,9 @@ def fill(journal, terms, every=0):
             journal.storage.background_erase()
 
 
-def filled(end):
+def filled(end, kind=MemoryFlash):
     """Return (flash chip, journal), with the terms from 1 to `end` - 1 written."""
-    chip = flash()
+    chip = blank_flash(kind)
     journal, _ = opened(chip)
     fill(journal, range(1, end))
     return chip, journal
@@ -172,7 +166,7 @@ def test_storage_requests_background_erase_before_a_write_would_block():
 
 def test_a_bad_sector_is_skipped():
     """Whether it was bad from the beginning or fails later."""
-    chip = flash()
+    chip = blank_flash()
     chip.bad = {4, 5}
     for round_ in range(4):
         journal, found = opened(chip)
@@ -196,7 +190,7 @@ def test_an_unreadable_sector_is_damage_if_it_is_in_use():
 
 
 def test_a_full_storage_raises_an_error_and_loses_nothing():
-    chip = flash()
+    chip = blank_flash()
     journal, _ = opened(chip)
     term = 0
     try:
@@ -215,7 +209,7 @@ def test_a_full_storage_raises_an_error_and_loses_nothing():
 
 
 def test_random_bytes_on_the_flash_are_an_empty_journal():
-    chip = flash()
+    chip = blank_flash()
     rng = Rng(5)
     for at in range(len(chip.image)):
         chip.image[at] = rng.below(256)
@@ -251,10 +245,7 @@ class Stuck(MemoryFlash):
 
 
 def test_journal_recovers_after_a_write_to_a_stuck_bit():
-    flash()
-    chip = Stuck(8, Rng(1), IMAGE)
-    journal, _ = opened(chip)
-    fill(journal, range(1, 4))
+    chip, journal = filled(4, Stuck)
     at = journal.storage._newest * SECTOR + journal.storage._at
     before = bytes(IMAGE)
     for chip.at in range(at, at + 21):
@@ -285,8 +276,7 @@ class FailingErase(MemoryFlash):
 
 
 def test_a_failed_erase_is_noticed():
-    flash()
-    chip = FailingErase(8, Rng(1), IMAGE)
+    chip = blank_flash(FailingErase)
     chip.rejections = 2
     journal, _ = opened(chip)
     assert journal.storage.bad == 2
@@ -305,8 +295,7 @@ class HalfErasing(MemoryFlash):
 
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
-    flash()
-    chip = HalfErasing(8, Rng(1), IMAGE)
+    chip = blank_flash(HalfErasing)
     journal, _ = opened(chip)
     journal.identity(3, 2, 77)
     while journal.storage.dirty:
@@ -403,7 +392,7 @@ def test_weak_bit_is_resolved_at_the_next_boot():
     """Found by make powercuts: a record was torn at one start, and complete at the next."""
     for where in ("record", "header"):
         for before, after in ((True, False), (False, True)):
-            chip = flash()
+            chip = blank_flash()
             journal, _ = opened(chip)
             while journal.storage.dirty:
                 journal.storage.background_erase()
@@ -440,10 +429,7 @@ def test_spool_survives_a_compaction_and_leaves_nothing_behind():
 
 def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
     """While a node waits for a snapshot, its journal stays in the same sector."""
-    flash()
-    chip = Stuck(8, Rng(1), IMAGE)
-    journal, _ = opened(chip)
-    fill(journal, [1])
+    chip, journal = filled(2, Stuck)
     storage, data = journal.storage, bytes(100)
     chip.at = (storage._newest + 1) * SECTOR + 50
     is_intact = []

@@ -16,7 +16,8 @@ from raftnow.firmware.store.kvstore import (
 from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER, OVERFLOW
 from raftnow.raft.message import BAD_COMMAND, COMMITTED
 from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.network import Dice, holding, raises
+from rigs.rng import Rng
+from tests.portable.network import holding, raises
 
 LOWEST = -0x80000000
 HIGHEST = 0x7FFFFFFF
@@ -110,48 +111,48 @@ def model_apply(model, bytes_max, changes, expect):
     return COMMITTED
 
 
-def random_write(dice, keys, model, bytes_max):
+def random_write(rng, keys, model, bytes_max):
     """Apply a random write to `model`. Return its command and result code."""
     values = (None, None, 0, 1, 1.0, True, 2.5, 300, HIGHEST, "", "é" * 9, b"\xff" * 12)
-    key = dice.choice(keys)
-    if dice.below(5) == 0:
-        delta, present = dice.choice((1, -1, 200)), model.get(key, 0)
+    key = rng.pick(keys)
+    if rng.below(5) == 0:
+        delta, present = rng.pick((1, -1, 200)), model.get(key, 0)
         if type(present) is not int:
             return add_command(key, delta), NOT_AN_INTEGER
         if present + delta > HIGHEST:
             return add_command(key, delta), OVERFLOW
         return add_command(key, delta), model_apply(model, bytes_max, {key: present + delta}, {})
-    changes = {dice.choice(keys): dice.choice(values) for _ in range(dice.below(3))}
-    changes[key] = dice.choice(values)
+    changes = {rng.pick(keys): rng.pick(values) for _ in range(rng.below(3))}
+    changes[key] = rng.pick(values)
     expect = {}
-    for _ in range(dice.below(3)):
-        key = dice.choice((key, dice.choice(keys)))
-        expect[key] = dice.choice((model.get(key), model.get(key), dice.choice(values)))
+    for _ in range(rng.below(3)):
+        key = rng.pick((key, rng.pick(keys)))
+        expect[key] = rng.pick((model.get(key), model.get(key), rng.pick(values)))
     return update_command(changes, expect), model_apply(model, bytes_max, changes, expect)
 
 
 def test_random_commands_agree_with_a_dict():
     codes, complete = set(), set()
     for bytes_max, key_count in ((60, 12), (150, 20), (700, 90)):
-        dice, store, model = Dice(bytes_max), KeyValueStore(bytes_max), {}
-        keys = [dice.choice(("", "a", "a/", "é", "a/long/name")) + str(n) for n in range(key_count)]
+        rng, store, model = Rng(bytes_max), KeyValueStore(bytes_max), {}
+        keys = [rng.pick(("", "a", "a/", "é", "a/long/name")) + str(n) for n in range(key_count)]
         readers = [[rate, store.revision, {}] for rate in (2, 10, 80)]
         for _ in range(500):
-            command, code = random_write(dice, keys, model, bytes_max)
+            command, code = random_write(rng, keys, model, bytes_max)
             assert store.apply(command) == code, command
             codes.add(code)
-            if dice.below(150) == 0:
+            if rng.below(150) == 0:
                 data, size = store.snapshot(), 1 + len(model) % 9
                 store.restore([data[at : at + size] for at in range(0, len(data), size)])
-            key = dice.choice(keys)
-            prefix = key[: dice.below(3)]
+            key = rng.pick(keys)
+            prefix = key[: rng.below(3)]
             wanted = [(one, model[one]) for one in sorted(model) if one.startswith(prefix)]
             assert repr(list(store.items(prefix))) == repr(wanted)
             later = [one for one, _ in wanted if one > key]
             assert store.next_key(key, prefix) == (later[0] if later else None)
             for reader in readers:
                 rate, revision, copy = reader
-                if dice.below(rate) == 0:
+                if rng.below(rate) == 0:
                     changed, reader[1] = store.changed_since(revision), store.revision
                     complete.add(changed is not None)
                     for one in keys if changed is None else changed:
@@ -163,9 +164,9 @@ def test_random_commands_agree_with_a_dict():
 
 
 def test_a_float_that_was_read_is_written_with_the_same_bits():
-    dice = Dice(1)
+    rng = Rng(1)
     for _ in range(300):
-        bits = pack("<HH", dice.below(0x10000), dice.below(0x7F80))
+        bits = pack("<HH", rng.below(0x10000), rng.below(0x7F80))
         store = holding({"k": unpack("<f", bits)[0]})
         assert set_command("k", store.get("k"))[-4:] == bits
 

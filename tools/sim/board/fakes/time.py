@@ -9,7 +9,6 @@ import _chip
 import utime as _host
 from micropython import const
 
-_PERIOD = const(1 << 30)
 _MASK = const((1 << 30) - 1)
 _HALF = const(1 << 29)
 _EPOCH_2000 = const(946684800)
