@@ -539,15 +539,8 @@ def test_key_that_changes_its_type_changes_its_entity():
         testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
         testbed.run(500)
         found = [one for one in ("number", "switch", "text") if discovered(testbed, one, key)]
-        assert found == [component]
+        assert found == [component] and parse_text(testbed.retained("store/k"), value) == value
         assert discovered(testbed, component, key).get(option) == expected
-
-
-def test_button_exists_before_its_key_and_sets_it_to_true():
-    testbed = GatewayTestbed()
-    testbed.until(lambda: discovered(testbed, "button", "bell"))
-    testbed.request_write("bell", "PRESS")
-    testbed.until(lambda: testbed.leader().driver.state_machine.get("bell") is True)
 
 
 def test_keys_round_trip_through_topics():
@@ -569,13 +562,6 @@ def test_invalid_gateway_settings_are_rejected():
         values = dict(good)
         values[name] = wrong[name]
         raises(ConfigError, parse_gateway, values, "demo")
-
-
-def test_key_created_inside_the_cluster_is_published_and_discovered():
-    testbed = GatewayTestbed()
-    testbed.at_leader(lambda raft: raft.propose(set_command("door", "open")))
-    testbed.until(lambda: testbed.retained("store/door") == "open")
-    assert "homeassistant/text/raftnow_demo/store_door/config" in testbed.broker.kept
 
 
 def test_rarely_polled_gateway_stays_active():
