@@ -74,20 +74,26 @@ def install(page, usb, name):
     return page.inner_text("#error") or page.inner_text("#result")
 
 
-def save(page, path):
-    """Download the cluster file to `path`."""
+def save(page, path, link="#save"):
+    """Download the cluster file, or the target of another `link`, to `path`."""
     with page.expect_download() as download:
-        page.click("#save")
+        page.click(link)
     download.value.save_as(path)
 
 
 def test_boards_become_a_cluster_that_grows_and_runs_an_app(page, usb, bench, folder, tmp_path):
+    """The earlier files of the first board are offered for download, also after the second."""
     file, app = tmp_path / "cluster.toml", tmp_path / "app.py"
+    bench.boards.write_files("board1", {"/main.py": "print('a lamp')"})
+    bench.boards.start("board1")
     page.click("#create")
     page.check("#with-app")
     page.fill("#source", APP)
     for name in bench.names[:2]:
         assert "The board is up" in install(page, usb, name)
+    save(page, tmp_path / "saved.zip", "#saved a")
+    with zipfile.ZipFile(tmp_path / "saved.zip") as saved:
+        assert [name for name in saved.namelist() if name.endswith("/main.py")]
     save(page, file)
     page.reload()
     page.set_input_files("#old", file)  # as a user who returns later
@@ -174,20 +180,6 @@ def test_an_adapter_without_high_speed_or_reset_lines_works(page, usb):
     usb.press_reset("board1")
     page.wait_for_selector("#go:enabled")
     assert "The board is up" in page.inner_text("#result"), page.inner_text("#error")
-
-
-@pytest.mark.parametrize("bench", [2], indirect=True)
-def test_existing_files_on_a_board_are_offered_for_download(page, usb, bench, folder, tmp_path):
-    bench.boards.write_files("board1", {"/main.py": "print('a lamp')"})
-    bench.boards.start("board1")
-    page.click("#create")
-    for name in bench.names:
-        assert "The board is up" in install(page, usb, name)
-    with page.expect_download() as download:
-        page.click("#saved a")
-    download.value.save_as(tmp_path / "saved.zip")
-    with zipfile.ZipFile(tmp_path / "saved.zip") as saved:
-        assert [name for name in saved.namelist() if name.endswith("/main.py")]
 
 
 # When to unplug the cable, as fractions of the bytes that a new board receives: during detection,
