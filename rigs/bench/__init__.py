@@ -1,7 +1,7 @@
 """Benchmarks of the protocol in the simulator: `make bench`, docs/reference/benchmarks.md.
 
 chip.py, benchmarks.py, layouts.py   the measurements
-relay.py, locks.py, button.py        those of relaying, of locks, and of a whole app
+relay.py, locks.py                   those of relaying and of locks
 catching_up.py                       those of snapshots in a cluster that is in use
 housekeeping.py, sleeping.py         those of file writes, a missing router, and apps that sleep
 cluster.py, viewer.py                the simulated cluster that they use, and a host that watches it

@@ -9,7 +9,6 @@ from rich.table import Table
 
 from rigs.bench import (
     benchmarks,
-    button,
     catching_up,
     chip,
     housekeeping,
@@ -30,7 +29,6 @@ BENCHMARKS = {
         chip.latency,
         chip.throughput,
         chip.flash_speed,
-        button.button_to_lamp,
         chip.full_store,
         chip.power_up,
         benchmarks.airtime,

@@ -30,7 +30,6 @@ from tests.portable.testbed import Testbed
 # The smallest runs of the benchmarks that no test below uses.
 SMALL_RUNS = {
     "airtime": {"writes": 2, "nodes": (3,), "losses": (0.2,)},
-    "button_to_lamp": {"presses": 2, "nodes": 3},
     "catch_up": {"distances": ((3, 1),), "nodes": 3, "repeats": 1, "absent": (1,)},
     "failover": {"deaths": 2, "nodes": 3, "losses": (0.05,)},
     "full_store": {"minutes": 0.02, "nodes": 3},
