@@ -24,6 +24,27 @@ _BOOT_MODULES = (
     "node.restore",
     "storage.reader",
 )
+# The code of these stays in use, but nothing imports them again. Unloading them frees their module
+# objects, and leaves slots in `sys.modules` for the app runner, so that this table need not grow.
+_ASSEMBLED_MODULES = (
+    "board.identity",
+    "node.airtime",
+    "node.corruption",
+    "node.counts",
+    "node.driver",
+    "node.join",
+    "node.neighbours",
+    "node.pacing",
+    "node.persistence",
+    "node.relay",
+    "node.requests",
+    "node.status",
+    "node.transport",
+    "services.restarts",
+    "storage.journal",
+    "storage.ring_storage",
+    "store.pages",
+)
 
 
 def start(collect: "Callable[[Config], object]") -> "Started":
@@ -65,7 +86,7 @@ def start(collect: "Callable[[Config], object]") -> "Started":
         return None, "the journal cannot be used, so this node does not take part: %s" % error
     if config.gateway is not None:
         unload("config.gateway")
-    for name in _BOOT_MODULES:
+    for name in _BOOT_MODULES + _ASSEMBLED_MODULES:
         unload(name)
     return lambda: _run(node), None
 
