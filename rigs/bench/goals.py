@@ -24,6 +24,12 @@ class Goal(NamedTuple):
     before: str = ""
     is_minimum: bool = False
 
+    def figure(self, summary: dict) -> float | None:
+        """Return the worst result for this goal in a benchmark's `summary`, if it has one."""
+        rows = [summary] if self.where is None else summary["rows"]
+        results = [row[self.column] for row in rows if (self.where or {}).items() <= row.items()]
+        return (min if self.is_minimum else max)(results, default=None)
+
 
 _FIVE, _FIFTEEN, _LOSSY = {"nodes": 5}, {"nodes": 15}, {"loss": 0.05}
 _QUIET_FIVE, _QUIET_FIFTEEN = _FIVE | {"loss": 0.0}, _FIFTEEN | {"loss": 0.0}
@@ -83,26 +89,24 @@ GOALS = (
 
 
 def check_goals(folder: pathlib.Path) -> list[dict]:
-    """Return a table row for each goal that has results in `folder`. The worst result counts."""
+    """Return a table row for each goal that has results in `folder`."""
+    results = {path.stem: json.loads(path.read_text()) for path in folder.glob("*.json")}
+    placements = results.get("placements", {"rows": []})["rows"]
+    spreads = {row["figure"]: row["spread"] for row in placements}
     lines = []
     for goal in GOALS:
-        path = folder / (goal.benchmark + ".json")
-        if not path.exists():
+        measured = goal.figure(results[goal.benchmark]) if goal.benchmark in results else None
+        if measured is None:
             continue
-        summary = json.loads(path.read_text())
-        rows = [summary] if goal.where is None else summary["rows"]
-        results = [row[goal.column] for row in rows if (goal.where or {}).items() <= row.items()]
-        if not results:
-            continue
-        measured = min(results) if goal.is_minimum else max(results)
-        is_reached = measured >= goal.limit if goal.is_minimum else measured <= goal.limit
+        excess = goal.limit - measured if goal.is_minimum else measured - goal.limit
+        missed = "within the spread" if excess < spreads.get(goal.text, 0) else "MISSED"
         lines.append(
             {
                 "figure": goal.text,
                 "before": goal.before,
                 "goal": "at %s %s" % ("least" if goal.is_minimum else "most", goal.limit),
                 "measured": measured,
-                "result": "reached" if is_reached else "MISSED",
+                "result": missed if excess > 0 else "reached",
             }
         )
     return lines

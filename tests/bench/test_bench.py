@@ -23,7 +23,7 @@ from rigs.bench import (
     report,
 )
 from rigs.bench.cluster import BenchCluster
-from rigs.bench.goals import GOALS
+from rigs.bench.goals import GOALS, check_goals
 from rigs.docs import tables
 from tests.portable.testbed import Testbed
 
@@ -188,6 +188,7 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
 def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     columns = [column for plot in plots.PLOTS.values() for column in plot.columns]
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
+    row |= {"figure": "", "spread": 0}
     for name in report.BENCHMARKS:
         goals = {goal.column: 0 for goal in GOALS if goal.benchmark == name}
         (tmp_path / (name + ".json")).write_text(json.dumps(goals | {"rows": [goals | row]}))
@@ -237,3 +238,13 @@ def test_reads_stay_within_the_airtime_limit():
     before_us = cluster.busy_us()
     ask(6)
     assert (cluster.busy_us() - before_us) / 6e6 < 0.33
+
+
+@pytest.mark.parametrize(
+    "writes, result", [(150, "reached"), (141, "within the spread"), (140, "MISSED")]
+)
+def test_result_is_compared_with_its_goal_and_the_spread_of_placements(tmp_path, writes, result):
+    (tmp_path / "throughput.json").write_text(json.dumps({"most_committed": writes}))
+    rows = [{"figure": "writes per second", "spread": 10}]
+    (tmp_path / "placements.json").write_text(json.dumps({"rows": rows}))
+    assert [line["result"] for line in check_goals(tmp_path)] == [result]
