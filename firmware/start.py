@@ -20,7 +20,6 @@ _BOOT_MODULES = (
     "board.hardware",
     "config.values",
     "config",
-    "frame_types",
     "node.restore",
     "storage.reader",
 )
