@@ -62,12 +62,11 @@ class BenchCluster:
             boot_spread_ms=0,
             drift_ppm=0,
             settings=settings,
+            own_settings={node_id: {"rate": FAR} for node_id in slow},
             timing=Timing(mhz, flash_mhz=flash_mhz) if mhz else None,
             voters=voters or (nodes if nodes <= VOTERS_MAX else Settings().planned_voters),
         )
         world.air.use("radio")
-        for node_id in slow:
-            world.nodes[node_id].radio.rate = FAR
         self._place_nodes(nodes)
         if loss:
             world.lose(loss)
