@@ -256,15 +256,17 @@ class _ApiHolder:
     Attributes:
         token: The fencing token while the task is inside, otherwise 0.
         keeps_running: Set it to False to end the task, and with it the app's leases.
+        is_running: True from the start of `run` until it has ended those leases.
     """
 
     def __init__(self, node: "_ApiNode") -> None:
         self.node, self._world = node, node.world
-        self.token, self.keeps_running = 0, True
+        self.token, self.keeps_running, self.is_running = 0, True, False
         self._random = Random("%d/api holder %d" % (node.world.seed, node.id))
 
     async def run(self, cluster: Cluster) -> None:
         """Take the lock again and again, and end each turn by a cancellation from outside."""
+        self.is_running = True
         while self.keeps_running:
             with contextlib.suppress(Error):  # no later boot may keep this key alive
                 await cluster.set("e%d.%d" % (self.node.id, self.node.boots), 1, ephemeral=True)
@@ -278,6 +280,7 @@ class _ApiHolder:
                 task.result()
             await asyncio.sleep(0.1)
         end_leases(cluster)
+        self.is_running = False
 
     async def hold(self, cluster: Cluster, ttl_ms: int) -> None:
         """Enter the lock, and stay until it is lost or the task is cancelled."""
@@ -507,6 +510,9 @@ class ApiRun(Observer[_ApiNode]):
 
     def _cut_off_a_node(self) -> None:
         """Cut off one node, often the leader, in one of two situations that faults rarely reach."""
+        holders = [node.holder for node in self.world.nodes.values() if node.holder]
+        # They would end the leases that are taken here too.
+        demand(self.world, lambda: not any(h.is_running for h in holders), "the end of the holders")
         self._await_view([], LIVENESS_MS)
         voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
         spare = [
