@@ -28,7 +28,7 @@ def placements(count=5):
     return {"rows": rows}
 
 
-def _figures(placement: int) -> dict[str, float]:
+def _figures(placement: int) -> dict:
     """Measure a cost table, and return {a goal's text: its figure with that table}."""
     with tempfile.TemporaryDirectory() as folder:
         timing.COSTS = pathlib.Path(folder, "costs.json")
