@@ -16,7 +16,7 @@ from raftnow.raft.message import (
 from raftnow.raft.replication import on_append
 from raftnow.raft.sessions import SESSIONS_MAX, WINDOW, client_name, commands_entry
 from raftnow.raft.settings import Settings
-from raftnow.raft.snapshot import BURST, Snapshot, snapshot_digest
+from raftnow.raft.snapshot import BURST, Snapshot, snapshot_digest, take
 from raftnow.raft.wire import DST_AT, HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE
 from tests.portable.network import Network, data_of, holding, make_message, raises, with_leader
 from tests.portable.testbed import Testbed
@@ -294,6 +294,17 @@ def test_out_of_order_chunk_is_answered_with_the_expected_offset():
     assert data_of(raft.ready().snapshot) == data_of(snapshot)
     assert raft.commit_index == raft.applied_index == 50
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, snapshot.size)]
+
+
+def test_data_of_a_snapshot_is_freed_once_it_is_saved():
+    network = with_leader()
+    network.write(1, set_command(1, 1))
+    raft = network[1]
+    raft.snapshot = take(raft)
+    ready = raft.ready()
+    assert ready.snapshot.size > 0
+    raft.saved()
+    assert ready.snapshot is None and raft.snapshot.size == 0
 
 
 def test_damaged_snapshot_is_requested_again():
