@@ -1,4 +1,4 @@
-"""What a node needs from its hardware, its services and the platform that runs its app.
+"""What a node needs from its hardware and its services.
 
 Like `raft.interfaces`, this module exists for readers and type checkers, and is not on boards. The
 protocols are structural, and complete: a node uses nothing that they do not declare.
@@ -454,105 +454,6 @@ class Hardware(Protocol):
     def restart(self, reason: str, /) -> None:
         """Reset the chip. A simulated node may first finish its step."""
         ...
-
-
-class Platform(Protocol):
-    """What firmware.api.runner.Runner needs from a board or a simulated node."""
-
-    def load(self, number: int) -> list[str]:
-        """Make app `number` importable, where 0 is the local app. Raises if it cannot be read.
-
-        Returns:
-            The names of its modules, starting with the one that has `main`.
-
-        Raises:
-            MemoryError: Its code does not fit into the heap.
-        """
-        ...
-
-    def open(self, run: Any) -> None:
-        """Create an empty event loop for `run`.
-
-        From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
-        task exceptions to `run.fail`. The node runs during time.sleep and time.sleep_ms.
-        """
-        ...
-
-    def close(self) -> None:
-        """Drop the event loop and the app's modules."""
-        ...
-
-    def free_memory(self) -> int:
-        """Return the bytes that the app may still allocate; below 0 if it has taken too many."""
-        ...
-
-    def is_heap_full(self) -> bool:
-        """Return True if the app has just filled the heap. This is cheaper than `free_memory`."""
-        ...
-
-    def create_task(self, coroutine: Any) -> Any:
-        """Start a task in that event loop."""
-        ...
-
-    def import_module(self, name: str) -> Any:
-        """Import and return a module of the app."""
-        ...
-
-    def classify(self, error: BaseException) -> str | None:
-        """Return the violation if the platform raised `error` to stop the app, otherwise None.
-
-        If `error` must end the firmware, as Ctrl-C does, the platform sees to that.
-        """
-        ...
-
-    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
-        """Return (file, line) for each frame in the traceback of `error`, innermost last."""
-        ...
-
-    def suspended_at(self, task: Any) -> list[tuple[str, int]]:
-        """Return the frames in which `task` waits, like `traceback`. It need not survive that."""
-        ...
-
-    def print_line(self, text: str) -> None:
-        """Print a line on the console."""
-        ...
-
-    def rtc_memory(self, *data: bytes) -> Any:
-        """Read or write bytes that survive a restart, like machine.RTC().memory."""
-        ...
-
-    def force_restart(self, why: str) -> None:
-        """Release all pins at once, and restart the node. This never returns."""
-        ...
-
-    def reset(self) -> None:
-        """Reset the chip, like machine.reset."""
-        ...
-
-    def deepsleep(self, *time_ms: int) -> None:
-        """Enter deep sleep, like machine.deepsleep."""
-        ...
-
-    def log(self, error: BaseException, prefix: str) -> Iterable[object]:
-        """Print `error`, and return the steps that write it to the crash log."""
-        ...
-
-    def log_line(self, text: str) -> None:
-        """Write `text` to the crash log, if there is one."""
-        ...
-
-    def on_stable(self) -> None:
-        """Called when the app has run for a minute without a failure."""
-        ...
-
-
-class CrashCounter(Protocol):
-    """What a node remembers of its crashes and resets: firmware.board.crashes.Crashes."""
-
-    def record_app_reset(self, backoff_s: int) -> None: ...
-    def take_app_reset(self) -> int: ...
-    def forget(self) -> None: ...
-    def is_last_try(self) -> bool: ...
 
 
 class LogView(Protocol):

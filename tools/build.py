@@ -20,7 +20,10 @@ IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 # The interfaces are for type checkers, and RawNode is for users of the core as a library.
-HOST_ONLY = ("raft/raw_node.py", *(folder + "/interfaces.py" for folder in FOLDERS))
+HOST_ONLY = (
+    "raft/raw_node.py",
+    *(folder + "/interfaces.py" for folder in (*FOLDERS, "firmware/api")),
+)
 _LIBRARY = "/raftnow/raft/__init__.py"  # it only exports RawNode, so a node gets an empty file
 
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an

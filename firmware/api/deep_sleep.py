@@ -10,8 +10,8 @@ from raftnow.raft.message import NOBODY, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from raftnow.firmware.api.interfaces import CrashCounter, Platform
     from raftnow.firmware.api.run import SleepRequest
-    from raftnow.firmware.interfaces import CrashCounter, Platform
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 

@@ -13,7 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from raftnow.firmware.interfaces import CrashCounter, Platform
+    from raftnow.firmware.api.interfaces import CrashCounter, Platform
     from raftnow.firmware.services.apps import AppManager
 
 # These are not the app's fault, so they are neither logged nor reported, and cause no backoff.

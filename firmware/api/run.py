@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
+    from raftnow.firmware.api.interfaces import Platform
     from raftnow.firmware.api.lock import Lock
-    from raftnow.firmware.interfaces import Platform
     from raftnow.firmware.node.replica import Replica
 
 # The violations for which a platform stops an app, besides lock_guard.LOCK_OVERDUE.

@@ -51,7 +51,7 @@ from raftnow.raft.message import const
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.api.deep_sleep import DeepSleep
-    from raftnow.firmware.interfaces import CrashCounter, Platform
+    from raftnow.firmware.api.interfaces import CrashCounter, Platform
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 

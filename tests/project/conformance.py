@@ -5,6 +5,7 @@ a `return` whose value lacks a method of the protocol or has a different signatu
 """
 
 from raftnow.firmware import interfaces
+from raftnow.firmware.api.interfaces import CrashCounter
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.board.hardware import Board
 from raftnow.firmware.interfaces import Radio, Storage
@@ -30,5 +31,5 @@ def hardware(implementation: Board) -> interfaces.Hardware:
     return implementation
 
 
-def crash_counter(implementation: Crashes) -> interfaces.CrashCounter:
+def crash_counter(implementation: Crashes) -> CrashCounter:
     return implementation
