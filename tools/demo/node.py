@@ -57,8 +57,8 @@ class DemoNode(AppNode):
         self._input_tokens[pin] = object()
         if self.circuit.controls.get(pin, {}).get("latching"):
             if value:
-                self.set_input(pin, not self.circuit.hands[pin])
-        elif value or not self.circuit.hands.get(pin):
+                self.set_input(pin, not self.circuit.user_inputs[pin])
+        elif value or not self.circuit.user_inputs.get(pin):
             self.set_input(pin, value)
         else:  # delay the release, so that an app that polls its button sees the click
             self.world.at(self.world.now_us + 1000 * CLICK_MS, release, self._input_tokens[pin])

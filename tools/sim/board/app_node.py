@@ -103,7 +103,7 @@ class AppNode(SimulatedNode):
         return self.circuit.outputs.get(pin, {}).get("level", 0)
 
     def set_input(self, pin: int, value: float) -> None:
-        self.circuit.hands[pin] = float(value)
+        self.circuit.user_inputs[pin] = float(value)
         self._check_inputs()
 
     def poll_inputs(self) -> None:

@@ -116,8 +116,8 @@ class SimulatedPlatform:
         circuit = self._circuit
         parts = self._wake_buttons if self.chip is None else self.chip.parts
         return [
-            part | {"value": circuit.hands[part["pin"]]}
-            if part["pin"] in circuit.hands and part["kind"] not in _OUTPUT_KINDS
+            part | {"value": circuit.user_inputs[part["pin"]]}
+            if part["pin"] in circuit.user_inputs and part["kind"] not in _OUTPUT_KINDS
             else part
             for part in [*(parts[pin] for pin in sorted(parts)), *circuit.controls.values()]
         ]

@@ -23,7 +23,7 @@ class Circuit:
 
     Attributes:
         chip: A key of MODELS.
-        hands: Maps a pin to the input value set by the user; 1 while a button is pressed.
+        user_inputs: Maps a pin to the input value set by the user; 1 while a button is pressed.
         controls: The user's own buttons and sliders, as parts. Their pins are negative.
         drivers: Maps a pin to the user's function that returns its value, or None.
         i2c: The user's I2C devices, by address.
@@ -41,7 +41,7 @@ class Circuit:
 
     def __init__(self) -> None:
         self.chip = "ESP32"
-        self.hands: dict[int, float] = {}
+        self.user_inputs: dict[int, float] = {}
         self.controls: dict[int, dict] = {}
         self.drivers: dict[int, Callable[[], float | None]] = {}
         self.i2c: dict[int, Any] = {}
@@ -69,7 +69,7 @@ class Circuit:
         if pin in self.drivers:
             driven = self.driven(pin)
             return pull if driven is None else int(driven >= 0.5)
-        return pull ^ bool(self.hands.get(pin))
+        return pull ^ bool(self.user_inputs.get(pin))
 
     def driven(self, pin: int) -> float | None:
         """Return the result of the user's function for `pin`. Raises TypeError if it is invalid."""

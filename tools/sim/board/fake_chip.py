@@ -120,7 +120,7 @@ class FakeChip:
         if pin in self.circuit.drivers:
             value = self.circuit.driven(pin)
             return usual if value is None else value
-        value = type(usual)(self.circuit.hands.get(pin, usual))
+        value = type(usual)(self.circuit.user_inputs.get(pin, usual))
         self._put(kind, pin, value=value)
         return value
 

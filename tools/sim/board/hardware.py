@@ -113,14 +113,14 @@ class Board:
             raise ValueError(text % (self._circuit.chip, pin))
 
     def _add_control(self, name: str, value: float, **how: object) -> Callable[[], float]:
-        controls, hands = self._circuit.controls, self._circuit.hands
+        controls, user_inputs = self._circuit.controls, self._circuit.user_inputs
         if not isinstance(name, str) or not name:
             raise TypeError("the name of a control must be a string, not %r" % (name,))
         if any(control["name"] == name for control in controls.values()):
             raise ValueError("%s already has a control named %r" % (self.name, name))
         pin = -1 - len(controls)
-        controls[pin], hands[pin] = {"pin": pin, "name": name, **how}, value
-        return lambda: hands[pin]
+        controls[pin], user_inputs[pin] = {"pin": pin, "name": name, **how}, value
+        return lambda: user_inputs[pin]
 
 
 def load(file: str | PathLike[str]) -> Callable[[Board], object]:
