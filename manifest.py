@@ -11,6 +11,6 @@ metadata(description="A replicated key-value store for ESP32 boards: Raft over E
 # A higher optimisation level would remove the assertions, which are the core's safety checks.
 module("raftnow/__init__.py", opt=0)
 for folder in ("raft", "firmware", "collector"):
-    unused = {pathlib.Path(folder, "interfaces.py"), pathlib.Path("raft", "raw_node.py")}
-    sources = set(pathlib.Path(folder).rglob("*.py")) - unused
+    paths = pathlib.Path(folder).rglob("*.py")
+    sources = [path for path in paths if path.name not in ("interfaces.py", "raw_node.py")]
     package("raftnow", files=sorted(source.as_posix() for source in sources), opt=0)
