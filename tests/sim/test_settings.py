@@ -343,7 +343,7 @@ def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
     site.world.run_until(25_000)
     for node in site.world.nodes.values():
         node.cut_in = 0
-    site.repair()
+    site.world.repair()
     site.settled()
     assert set(site.roll_out(5)) == {5}
     demand_no_rollback(site.world, SETTINGS)
