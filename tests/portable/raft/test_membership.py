@@ -72,6 +72,23 @@ def test_configuration_takes_effect_when_appended():
     assert network[1].commit_index == network[1].log.last_index
 
 
+def test_new_leader_changes_no_member_before_it_has_committed_in_its_term():
+    """Ongaro 2015. A majority has answered it, but lacks its first entry."""
+    network = with_leader()
+    network.run_heartbeats(1)
+    network.win_election(2)
+    network.tick(0, [2])
+    raft = network[2]
+    assert raft.configuration_index <= raft.commit_index == raft.log.last_index - 1
+    ack = make_message(ACK, 1, raft.term, flags=SUCCESS, dst_epoch=1, acked_seq=raft.append_seq)
+    ack.index = raft.commit_index
+    raft.step(ack, network.now_ms)
+    raises(ChangePending, change_role, raft, 3, REMOVED)
+    ack.index = raft.log.last_index
+    raft.step(ack, network.now_ms)
+    change_role(raft, 3, REMOVED)
+
+
 def test_configuration_is_reverted_when_its_entry_is_truncated():
     """Thesis 4.1: the server falls back to the previous configuration in its log."""
     network = with_leader(5)
