@@ -40,16 +40,10 @@ def test_store_operations_take_as_long_as_published():
     assert found == pytest.approx(published, rel=TIME_SLACK, abs=0.3), "run 'make ram'"
 
 
-class IdleFollower(Everyday):
-    def _play(self):
-        self.observed = {}
-        yield from self._idle("follower")
-
-
 @pytest.mark.needs("images")
 def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
     table = costs().observed
-    found = IdleFollower(table["mhz"], lambda text: None).observed
+    found = Everyday(table["mhz"], lambda text: None).observed
     published = {name: table[name] for name in found}
     assert found == pytest.approx(published, rel=TIME_SLACK), "run 'make costs'"
 

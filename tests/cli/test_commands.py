@@ -312,7 +312,8 @@ def test_a_misspelled_command_gets_a_suggestion():
 @pytest.mark.parametrize(
     "words, unused",
     [
-        (["--version"], r"raftnow\.(firmware\.node|tools\.(boards|sim|demo))|cryptography|rich"),
+        (["--version"], r"raftnow\.firmware\.(?!auth\b|frame_types\b)\w+"),  # all but the codec
+        (["--version"], r"raftnow\.tools\.(boards|sim|demo)|cryptography|rich"),
         (["set", "--cluster", "none", "a", "1"], r"raftnow\.tools\.sim|textual|PyQt6|esptool"),
     ],
 )
