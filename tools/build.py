@@ -20,10 +20,7 @@ IN_CLONE = (ROOT / "Makefile").exists()
 DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 # The interfaces are for type checkers, and RawNode is for users of the core as a library.
-HOST_ONLY = (
-    "raft/raw_node.py",
-    *(folder + "/interfaces.py" for folder in (*FOLDERS, "firmware/api")),
-)
+HOST_ONLY = ("interfaces.py", "raw_node.py")
 _LIBRARY = "/raftnow/raft/__init__.py"  # it only exports RawNode, so a node gets an empty file
 
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an
@@ -57,9 +54,8 @@ def firmware_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
     files = start_files(root) | {"/raftnow/__init__.py": pathlib.Path(raftnow.__file__)}
     for folder in FOLDERS:
         for source in sorted((root / folder).rglob("*.py")):
-            name = source.relative_to(root).as_posix()
-            if name not in HOST_ONLY:
-                files["/raftnow/" + name] = source
+            if source.name not in HOST_ONLY:
+                files["/raftnow/" + source.relative_to(root).as_posix()] = source
     return files
 
 

@@ -16,7 +16,7 @@ BOARD_FILES = [ROOT / "boot.py"] + sorted(
     path
     for folder in FOLDERS
     for path in (ROOT / folder).glob("**/*.py")
-    if path.relative_to(ROOT).as_posix() not in HOST_ONLY
+    if path.name not in HOST_ONLY
 )
 
 
