@@ -17,7 +17,7 @@ from hashlib import sha256
 
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.raft.message import const
-from raftnow.raft.wire import TYPE_AT
+from raftnow.raft.wire import FRAME_MAX, TAG_SIZE, TYPE_AT
 
 try:
     from cryptolib import aes
@@ -32,8 +32,6 @@ _HASH_BLOCK = const(64)
 _BLOCK = const(16)
 _ECB = const(1)
 _CBC = const(2)
-_TAG_SIZE = const(8)
-_FRAME_MAX = const(250)
 _ZEROS = bytes(_BLOCK)
 _DISCOVERY = const(16)  # added to a secret number to index its seal for Discover and Announce
 
@@ -77,7 +75,7 @@ class Authenticator:
 
     def sign(self, view: memoryview, end: int) -> None:
         """Write the 8-byte tag of `view[:end]` to `view[end:end + 8]`."""
-        view[end : end + _TAG_SIZE] = self.digest(view[:end])[:_TAG_SIZE]
+        view[end : end + TAG_SIZE] = self.digest(view[:end])[:TAG_SIZE]
 
     def verify(self, view: memoryview, end: int) -> bool:
         """Return True if `view[:end]` is followed by its tag. The comparison is constant-time."""
@@ -87,7 +85,7 @@ class Authenticator:
 def _is_same_tag(received: "Buffer", expected: "Buffer") -> bool:
     """Compare the first 8 bytes of both, in constant time."""
     wrong = 0
-    for i in range(_TAG_SIZE):
+    for i in range(TAG_SIZE):
         wrong |= received[i] ^ expected[i]
     return wrong == 0
 
@@ -152,7 +150,7 @@ class _Seal:
         """Return the tag of `sealed`, as a part of `scratch`, which has the same size."""
         scratch[:] = sealed
         self._cmac.digest_in_place(scratch)
-        return scratch[-_BLOCK:-_TAG_SIZE]
+        return scratch[-_BLOCK:-TAG_SIZE]
 
 
 class SecretRing:
@@ -176,7 +174,7 @@ class SecretRing:
         self._only_discovery = only_discovery
         self._secrets = {}
         self._seals = {}  # secret number (+ _DISCOVERY) -> _Seal, created on first use
-        self._scratch = memoryview(bytearray(_FRAME_MAX))
+        self._scratch = memoryview(bytearray(FRAME_MAX))
         self.add(secret_number, secret)
 
     def add(self, secret_number: int, secret: bytes) -> None:
@@ -214,7 +212,7 @@ class SecretRing:
         sealed = memoryview(buf)[:end]
         seal = self._seal_for(buf[TYPE_AT], self.secret_number)
         seal.encrypt(sealed)
-        buf[end : end + _TAG_SIZE] = seal.tag(sealed, self._scratch[:end])
+        buf[end : end + TAG_SIZE] = seal.tag(sealed, self._scratch[:end])
 
     def open(self, frame: "Buffer", end: int, secret_number: int) -> memoryview | None:
         """Authenticate and decrypt a frame.

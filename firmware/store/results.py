@@ -1,4 +1,4 @@
-"""The result codes that the store adds to those of `raft.message`, and a text for each result."""
+"""The result codes that the store adds to those of `raft.message`, and a message for each."""
 
 from raftnow.raft import message
 from raftnow.raft.message import const

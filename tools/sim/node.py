@@ -66,7 +66,7 @@ def chip_of(mac: bytes) -> int:
 
 
 def describe_error(error: BaseException) -> str:
-    """Return a text like "KeyError in tick: 3"."""
+    """Return a string like "KeyError in tick: 3"."""
     *_, (frame, _) = walk_tb(error.__traceback__)
     return "%s in %s: %s" % (type(error).__name__, frame.f_code.co_name, error)
 

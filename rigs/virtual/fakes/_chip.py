@@ -114,8 +114,9 @@ def memory_left():
     if in_use > _most_in_use:
         gc.collect()
         in_use = _heap_in_use()
-    for _most_in_use, left in heap.GROWTH_STEPS:
-        if in_use <= _most_in_use:
+    for most, left in heap.GROWTH_STEPS:
+        _most_in_use = most
+        if in_use <= most:
             return left
     return _LEFT_AT_LAST
 

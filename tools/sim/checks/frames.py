@@ -56,7 +56,7 @@ class FrameChecks(Observer[SimulatedNode]):
         self._reads += 1
 
     def sending(self, node: SimulatedNode, frame: bytes) -> None:
-        # A frame's age is judged by its `seq`. In a burst, that grows although no time passes.
+        # A frame's age is computed from its `seq`. In a burst, that grows although no time passes.
         codec = node.running.transport.codec
         self._lead_us = max(self._lead_us, 1000 * (codec.seq - codec.clock(codec.now_ms)))
         if original_of(frame) != frame:
