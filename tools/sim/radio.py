@@ -19,6 +19,7 @@ class SimulatedRadio:
 
     Attributes:
         original: The frame that was read last; for a relayed copy, its original.
+        read_us: When it was read, counted from the start of the node's present work.
         is_silent: As in EspNowRadio. Only tests set it.
         is_mute: A fault: while this returns True, nobody receives the node.
         misses: A fault: the node does not receive a frame for which this returns True.
@@ -30,6 +31,7 @@ class SimulatedRadio:
     ) -> None:
         self.frame = bytearray(FRAME_MAX)
         self.original = b""
+        self.read_us = 0
         self.rssi = 0
         self.received = 0
         self.channel = 0
@@ -77,7 +79,7 @@ class SimulatedRadio:
             return 0
         frame, self.rssi = self._rxbuf.popleft()
         self.received += 1
-        self.original = original_of(frame)
+        self.original, self.read_us = original_of(frame), self._clock.elapsed_us
         length = len(frame)
         self._rxbuf_bytes -= length + RXBUF_OVERHEAD
         self.frame[:length] = frame

@@ -31,6 +31,22 @@ def test_each_property_is_the_killer_of_a_mutant():
     assert {killer.violates for killer in killers if killer.violates} == documented
 
 
+def test_age_of_a_frame_counts_only_until_it_is_read(monkeypatch):
+    """No node can know how long it will take to decode a frame, such as with a collection."""
+    world = led(nodes=3)
+    follower = world.nodes[world.leader() % 3 + 1]
+    codec = follower.running.transport.codec
+
+    def decode_slowly(*arguments):
+        monkeypatch.undo()
+        follower.clock.elapsed_us += 400_000
+        return codec.decode(*arguments)
+
+    monkeypatch.setattr(codec, "decode", decode_slowly)
+    world.run(1000)
+    assert codec.decode is not decode_slowly
+
+
 def isolated_leader(seed, drift_ppm):
     """Make lease reads on an isolated leader while the others elect a new one and write."""
     world = led(seed, 3, drift_ppm=drift_ppm)

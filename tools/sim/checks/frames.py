@@ -75,7 +75,8 @@ class FrameChecks(Observer[SimulatedNode]):
     def accepted(self, node: SimulatedNode, frame: bytes, message: Message) -> None:
         """Check that a `frame` accepted by `node` is neither too old nor a duplicate."""
         sent_us, receivers = self._sent_at.get(frame, (-_CLIENT_AGE_US, set()))
-        age_us = self._world.real_us + node.clock.elapsed_us - sent_us
+        # The age counts until the frame is read: the work after that can take any time.
+        age_us = self._world.real_us + node.radio.read_us - sent_us
         drift_us = 2 * self._drift_ppm * min(self._world.now_us, _KNOWN_US) // 1_000_000
         limit_us = 1000 * node.config.settings.election_max_ms + _ROUNDING_US
         if age_us - drift_us - self._jumped_us - self._lead_us > (
