@@ -75,15 +75,11 @@ def assemble(
         inject = radio.inject
     channels = Channels(replica, codec, hardware.radio, identity.keep_channel)
 
-    # TimeOfDay comes early too, because Joining reports other nodes' HELLOs to it.
-    status = Status(replica, raft, hardware.free_heap)
-    time_of_day = TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc)
-
     # What a node needs to elect and commit. Each part depends only on those above it.
+    status = Status(replica, raft, hardware.free_heap)
     persistence = Persistence(replica, raft, journal, identity, lost)
     peers = Peers(codec, settings.election_max_ms, raft.random_below)
-    on_peer = channels.postpone_scan, time_of_day.on_peer
-    joining = Joining(replica, raft, peers, persistence, join_state, identity.chip, on_peer)
+    joining = Joining(replica, raft, peers, persistence, join_state, identity.chip)
     airtime = Airtime(settings.airtime_percent, radio.rate)
     neighbours = Neighbours()
     replica.on_poll(admin.NEIGHBOURS, neighbours.encode)
@@ -116,8 +112,8 @@ def assemble(
     replica.add(apps)
     replica.add(SettingsManager(replica, apps, config, identity.numbers, restart))
     replica.add(Restarts(replica, restart))
-    replica.add(time_of_day)
-    replica.on_first_lease, replica.on_first_timer = add_leases, add_expiry
+    replica.add(TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc))
+    replica.on_demand += add_leases, add_expiry
     router, nodes = hardware.new_router(), config.gateway_nodes
     if router is not None and config.gateway is not None:
         from raftnow.firmware.services.gateway.gateway import Gateway

@@ -31,8 +31,6 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
     from raftnow.firmware.node.peers import Peers
     from raftnow.firmware.node.persistence import Persistence
     from raftnow.firmware.node.replica import Replica
@@ -58,7 +56,6 @@ class Joining:
         persistence: The writer of the node's journal.
         state: The initial state according to the journal: NEW, LOST or JOINED.
         chip: The 30-bit chip id.
-        on_peer: Functions that are called with the time for each HELLO of another node.
 
     Attributes:
         is_participating: True if the core may vote, ack and follow a leader: in READY and JOINED.
@@ -75,7 +72,6 @@ class Joining:
         persistence: "Persistence",
         state: int,
         chip: int,
-        on_peer: "Sequence[Callable[[int], object]]",
     ) -> None:
         settings, bytes_max = raft.settings, persistence.journal.bytes_max
         self._settings = bytes_max, settings.election_min_ms, settings.drift_percent
@@ -85,7 +81,6 @@ class Joining:
         self.raft = raft
         self._peers = peers
         self._persistence = persistence
-        self._on_peer = on_peer
         self.state = state
         self.is_participating = state == frame_types.JOINED
         self.chip = chip
@@ -156,8 +151,8 @@ class Joining:
         if message.src >= codes.FIRST_CLIENT_ID:
             return  # it has only completed a client's handshake
         now_ms = self.raft.now_ms
-        for on_peer in self._on_peer:
-            on_peer(now_ms)
+        for handler in self._replica.hello_handlers:
+            handler(now_ms)
         self._replica.schedule(self)
         is_from_leader = message.src == self.raft.leader
         self._clock.on_hello(message.time_ms, message.base_term, is_from_leader, now_ms)

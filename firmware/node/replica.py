@@ -8,7 +8,6 @@ a caller need not know whether it runs within a step or between two.
 from raftnow.firmware import frame_types
 from raftnow.firmware.node.admin import FIRST_FOR_ANY_NODE
 from raftnow.firmware.node.cluster_clock import ClusterClock
-from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft import member_timers, progress
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
@@ -22,6 +21,7 @@ if TYPE_CHECKING:
     from typing import Any, TypeVar
 
     from raftnow.firmware.interfaces import RaftView, Service
+    from raftnow.firmware.store.kvstore import KeyValueStore
     from raftnow.raft.core import Raft
     from raftnow.raft.interfaces import Answer
     from raftnow.raft.message import Message
@@ -62,8 +62,9 @@ class Replica:
         logs_polled_ms: When a client last asked for this node's logs; 0: never.
         admits_read: None, or a function that is called with the identity of each follower that asks
             for a read index. If it returns False, the request is dropped.
-        on_first_lease: None, or a function that is called once, when the store has a key lease.
-        on_first_timer: The same kind of function, for the first key that expires.
+        hello_handlers: Functions that are called with the time for each HELLO of another node.
+        on_demand: Functions that add a service if the store's contents need it. Each is called
+            with this replica whenever entries have been applied, until it returns True.
     """
 
     generation = 1
@@ -74,13 +75,11 @@ class Replica:
     # commit of `_awaited_index`, which was the leader's last index at `_awaited_ms`.
     _committed_ms = _awaited_index = _awaited_ms = 0
     admits_read: "Callable[[int], bool] | None" = None
-    on_first_lease: "Callable[[Replica], object] | None" = None
-    on_first_timer: "Callable[[Replica], object] | None" = None
 
     def __init__(
         self,
         raft: "Raft",
-        state_machine: KeyValueStore,
+        state_machine: "KeyValueStore",
         now_ms: "Callable[[], int]",
         nonce: int = 0,
     ) -> None:
@@ -90,6 +89,8 @@ class Replica:
         self.cluster_clock = ClusterClock()
         self.started_ms = 0
         self.names: dict[int, str] = {}
+        self.hello_handlers: list[Callable[[int], object]] = []
+        self.on_demand: list[Callable[[Replica], bool]] = []
         # The rest is for firmware.node.
         self.proposals = Proposals(raft, nonce)
         self.reads = ReadQueue(raft)
@@ -178,15 +179,11 @@ class Replica:
                     self.schedule(service)
 
     def _notice_applied(self) -> int:
-        raft, store = self._core, self.state_machine
+        raft = self._core
         self._applied_index = raft.applied_index
-        if isinstance(store, KeyValueStore):
-            if self.on_first_lease and store.has_leases():
-                load, self.on_first_lease = self.on_first_lease, None
-                load(self)
-            if store.deadlines and self.on_first_timer:
-                load, self.on_first_timer = self.on_first_timer, None
-                load(self)
+        for add in self.on_demand[:]:
+            if add(self):
+                self.on_demand.remove(add)
         if raft.sessions.metadata is self._metadata and self._applied_term == raft.term:
             return APPLIED
         self._metadata = raft.sessions.metadata

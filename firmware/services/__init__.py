@@ -9,18 +9,24 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
 
 
-def add_leases(replica: "Replica") -> None:
+def add_leases(replica: "Replica") -> bool:
     """Every node follows the leases, because it must expire them if it becomes the leader."""
+    if not replica.state_machine.has_leases():
+        return False
     from raftnow.firmware.services.leases import Leases
 
     replica.find_or_add(Leases)
+    return True
 
 
-def add_expiry(replica: "Replica") -> None:
+def add_expiry(replica: "Replica") -> bool:
     """Every node runs the timers of the keys that expire, so that an election restarts none."""
+    if not replica.state_machine.deadlines:
+        return False
     from raftnow.firmware.services.expiry import Expiry
 
     replica.find_or_add(Expiry)
+    return True
 
 
 def check_seconds(name: str, seconds: object) -> None:

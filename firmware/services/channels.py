@@ -103,6 +103,7 @@ class Channels:
         self._extended = 0  # `_scan_position` of the last visit that was extended
         self._visit_ms = now_ms + first_ms  # when the next visit begins, or this one ends
         self.collector_ms = None  # when a collector was last seen on our channel
+        replica.hello_handlers.append(self.postpone_scan)
         self._asked = None  # echo of the DISCOVER to answer at `_answer_ms`, or None
         self._answer_ms = 0
         self._requested_channel = 0  # the channel to request from the leader, or 0

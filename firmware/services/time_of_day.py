@@ -91,6 +91,7 @@ class TimeOfDay:
         replica.route(frame_types.STATUS, FROM_NODES, self._on_status)
         replica.on_poll(admin.TIME, self._encode)
         replica.on_admin(admin.ADMIN_SET_TIME, self.set)
+        replica.hello_handlers.append(self._on_hello)
 
     def unix_ms(self) -> int | None:
         """Return the Unix time in ms, or None if it is unknown."""
@@ -142,7 +143,7 @@ class TimeOfDay:
         self._adopt(pack(SETTING, serial, source, seconds), now_ms - ago_ms)
         self._replica.schedule(self, self._send_ms)
 
-    def on_peer(self, now_ms: int) -> None:
+    def _on_hello(self, now_ms: int) -> None:
         """As leader, send the time soon, because the node that was just heard may lack it."""
         if self._setting and self._replica.raft.role == codes.LEADER:
             self._send_ms = min(self._send_ms, now_ms + _SOON_MS)

@@ -221,7 +221,7 @@ def test_uncommitted_identity_is_not_assigned_again():
     replica.names[1] = ""
     peers = Peers(network.members[1].codec, 300, lambda n: 0)
     persistence = Persistence(replica, raft, Journal(MemoryStorage()), MemoryIdentity(1), None)
-    joining = Joining(replica, raft, peers, persistence, JOINED, 1, ())
+    joining = Joining(replica, raft, peers, persistence, JOINED, 1)
 
     def greets():
         joining.on_hello(make_message(HELLO, 4, state=LOST, chip=77))
