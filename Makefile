@@ -161,6 +161,9 @@ $(VENV)/stubs.installed: requirements/stubs.txt $(VENV)/base.installed
 	@$(call PROGRESS,installing $<) $(PIP) --upgrade --target build/stubs --requirement $<
 	@touch $@
 
+# A lock file omits the packages of those that are installed before it.
+$(VENV)/test.installed: $(VENV)/viewer.installed $(VENV)/flash.installed $(VENV)/web.installed
+$(VENV)/docs.installed: $(VENV)/flash.installed
 $(VENV)/%.installed: requirements/%.txt $(VENV)/base.installed
 	@$(call PROGRESS,installing $<) $(PIP) --no-compile --no-build-isolation --requirement $<
 	@touch $@
@@ -180,12 +183,13 @@ qt: $(VENV)/viewer.installed
 		|| (set -x; apt-get update -qq && xargs apt-get install -qq --no-install-recommends <host_ui/viewer/debian-packages.txt)
 
 EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-default-groups
+WITHOUT = $$(sed -n 's/^\([^ ]*\)==.*/--no-emit-package \1/p' $(1:%=requirements/%.txt))
 lock: ## update requirements/ from pyproject.toml; needs uv
 	$(EXPORT) --group build --output-file requirements/base.txt
-	for extra in viewer flash web; do $(EXPORT) --extra $$extra --output-file requirements/$$extra.txt; done
-	$(EXPORT) --all-extras --group test --output-file requirements/test.txt
-	$(EXPORT) --extra flash --group docs --output-file requirements/docs.txt
-	for group in lint stubs; do $(EXPORT) --only-group $$group --output-file requirements/$$group.txt; done
+	for extra in viewer flash web; do $(EXPORT) --extra $$extra $(call WITHOUT,base) --output-file requirements/$$extra.txt; done
+	$(EXPORT) --only-group test $(call WITHOUT,base viewer flash web) --output-file requirements/test.txt
+	$(EXPORT) --only-group docs $(call WITHOUT,base flash) --output-file requirements/docs.txt
+	for group in lint stubs; do $(EXPORT) --only-group $$group $(call WITHOUT,base) --output-file requirements/$$group.txt; done
 
 clean: ## delete build/
 	rm -rf build
