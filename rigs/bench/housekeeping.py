@@ -40,7 +40,7 @@ class _Pusher:
     def _advance(self, steps) -> None:
         self.is_done = next(steps, True)
         if not self.is_done:
-            self._world.at(self._world.now_us + POLL_US, self._advance, steps)
+            self._world.after(POLL_US, self._advance, steps)
 
     def _push(self, viewer: Viewer):
         world, client = self._world, viewer.client

@@ -39,13 +39,13 @@ class Viewer:
         self.collector = Collector(self, self, key, clusters, random_bytes, None, self.is_serial)
         self._is_open = True
         world.add_listener(lambda frame: self._is_open and self._overhear(frame))
-        self._poll(None)
+        self._poll()
 
     def close(self) -> None:
         """Switch off the host and the collector."""
         self._is_open = False
 
-    def _poll(self, _) -> None:
+    def _poll(self) -> None:
         self.ticks_ms = now_ms = int(self._world.now_ms)
         self.client.tick(now_ms)
         self.client.received()  # otherwise they pile up
@@ -53,7 +53,7 @@ class Viewer:
             self._to_collector(datagram)
         self._step_collector()
         if self._is_open:
-            self._world.at(self._world.now_us + POLL_US, self._poll, None)
+            self._world.after(POLL_US, self._poll)
 
     def _overhear(self, frame: bytes) -> None:
         self._frames.append(frame)

@@ -152,7 +152,11 @@ class Everyday(Workload):
         yield from self._write(5, batch=1)
 
     def _usual_work(self, role: str) -> Script:
-        yield from self._idle(role)
+        self._on_progress("as a " + role)
+        began_us, busy_us = self._world.now_us, self.chip.busy_us
+        yield from self._pause(3000)
+        load = (self.chip.busy_us - busy_us) / (self._world.now_us - began_us)
+        self.observed[role + "_idle_percent"] = round(100 * load, 1)
         yield from self._app_writes(1, 15)
         yield from self._app_writes(12, 2)
         yield from self._write(10, batch=1)
@@ -160,14 +164,6 @@ class Everyday(Workload):
         for _ in range(5):
             self._world.read(self._peer().id)
             yield from self._pause(60)
-
-    def _idle(self, role: str) -> Script:
-        self._on_progress("as a " + role)
-        chip, world = self.chip, self._world
-        began_us, busy_us = world.now_us, chip.busy_us
-        yield from self._pause(3000)
-        load = (chip.busy_us - busy_us) / (world.now_us - began_us)
-        self.observed[role + "_idle_percent"] = round(100 * load, 1)
 
 
 class Snapshots(Workload):

@@ -10,7 +10,6 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from functools import partial
 from random import Random
 
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
@@ -109,7 +108,7 @@ class LiveCluster(Observer[DemoNode]):
         self._followed_s: float | None = None  # the caller's clock at the last call of advance()
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last one chosen
         world.at(0, self._write_first_values, NO_APP)
-        world.at(1000 * spread_ms, self._set_time_of_host, None)
+        world.at(1000 * spread_ms, self._set_time_of_host)
 
     def hardware_failed(self, node: DemoNode, error: Exception) -> None:
         node.announce("its simulated inputs are disconnected: one raised %r" % error)
@@ -127,7 +126,7 @@ class LiveCluster(Observer[DemoNode]):
         """Set the simulated seconds per real second, at most SPEED_MAX. 0 stops time."""
         self.speed = min(max(0.0, float(speed)), SPEED_MAX)
 
-    def _set_time_of_host(self, _: None) -> None:
+    def _set_time_of_host(self) -> None:
         if FIRST_S <= time.time() < END_S:
             self.world.set_time(round(time.time()))
 
@@ -179,7 +178,7 @@ class LiveCluster(Observer[DemoNode]):
         ]
         self._example = name, self.world.own_app
         if not is_edit:
-            self.world.at(self.world.now_us + 1000 * _STOPS_MS, self._clear_store, name)
+            self.world.after(1000 * _STOPS_MS, self._clear_store, name)
 
     def _clear_store(self, name: str) -> None:
         """Delete what the previous app has left, if there is a leader, and write first values."""
@@ -206,9 +205,7 @@ class LiveCluster(Observer[DemoNode]):
         if leader is not None:
             codes = self._propose(leader, update_command(values, expect=dict.fromkeys(values)))
             wait_ms = _RETRY_MS
-        self.world.at(
-            self.world.now_us + 1000 * wait_ms, partial(self._write_first_values, codes=codes), name
-        )
+        self.world.after(1000 * wait_ms, self._write_first_values, name, codes)
 
     def _propose(self, node_id: int, command: bytes) -> list[int]:
         """Propose `command`, and return a list that later receives its result code."""

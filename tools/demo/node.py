@@ -61,4 +61,4 @@ class DemoNode(AppNode):
         elif value or not self.circuit.user_inputs.get(pin):
             self.set_input(pin, value)
         else:  # delay the release, so that an app that polls its button sees the click
-            self.world.at(self.world.now_us + 1000 * CLICK_MS, release, self._input_tokens[pin])
+            self.world.after(1000 * CLICK_MS, release, self._input_tokens[pin])

@@ -78,4 +78,4 @@ def flood(world: World, random: Random, ms: float, per_second: float) -> None:
 
     if numbers:
         for number in random.choices(numbers, k=int(per_second * ms / 1000)):
-            world.at(world.now_us + random.randrange(int(1000 * ms)), play, number)
+            world.after(random.randrange(int(1000 * ms)), play, number)

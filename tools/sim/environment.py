@@ -13,7 +13,7 @@ from hashlib import blake2b
 from heapq import heappop, heappush
 from random import Random
 from struct import pack
-from typing import Any, TypeVar
+from typing import TypeVar, TypeVarTuple
 
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.config import Config
@@ -27,6 +27,7 @@ OUTSIDER = b"\x02client"[:6]
 _REMEMBERED = 100_000  # frames kept for replay attacks: about an hour's worth
 _NEW_YEAR_S = 1_767_225_600  # 2026-01-01
 T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 
 class Violation(Exception):
@@ -104,7 +105,7 @@ class Environment:
         self._listeners: list[Callable[[bytes], object]] = []
         self._air_us: int | None = None  # when to call air.advance() next
         self._sequence = 0
-        self._queue: list[tuple[int, int, Callable[[Any], object], object]] = []
+        self._queue: list[tuple[int, int, Callable[..., object], tuple]] = []
         self._hash = blake2b(digest_size=16)
 
     # Time
@@ -118,10 +119,14 @@ class Environment:
         """The time including `skipped_us`, as a perfect clock would show it."""
         return self.now_us + self.skipped_us
 
-    def at(self, time_us: int, function: Callable[[T], object], argument: T) -> None:
-        """Call `function(argument)` at `time_us`."""
+    def at(self, time_us: int, function: Callable[[*Ts], object], *arguments: *Ts) -> None:
+        """Call `function(*arguments)` at `time_us`."""
         self._sequence += 1
-        heappush(self._queue, (time_us, self._sequence, function, argument))
+        heappush(self._queue, (time_us, self._sequence, function, arguments))
+
+    def after(self, delay_us: int, function: Callable[[*Ts], object], *arguments: *Ts) -> None:
+        """Call `function(*arguments)` when `delay_us` have passed."""
+        self.at(self.now_us + delay_us, function, *arguments)
 
     def run_until(self, ms: float) -> None:
         """Run until `ms` milliseconds after the start."""
@@ -141,9 +146,9 @@ class Environment:
     def _run(self, end_us: int, is_over: Callable[[], object]) -> None:
         queue = self._queue
         while not is_over() and queue and queue[0][0] <= end_us:
-            self.now_us, _, function, argument = heappop(queue)
+            self.now_us, _, function, arguments = heappop(queue)
             self.events += 1
-            function(argument)
+            function(*arguments)
 
     # Reproducing a run
 

@@ -265,10 +265,9 @@ class RandomFaults:
         """Call `action` at random intervals with mean `mean_ms`; `draws` produce its arguments."""
         due_us = self.world.now_us + int(1000 * self.random.expovariate(1 / mean_ms)) + 1
         if due_us < self._end_us:
-            self.world.at(due_us, self._recur, (mean_ms, action, draws))
+            self.world.at(due_us, self._recur, mean_ms, action, draws)
 
-    def _recur(self, what: tuple) -> None:
-        mean_ms, action, draws = what
+    def _recur(self, mean_ms: float, action: Callable[..., object], draws: tuple) -> None:
         action(*[draw() for draw in draws])
         self._every(mean_ms, action, *draws)
 
@@ -348,14 +347,14 @@ class RandomFaults:
         self._attacker.deliver_late(self._any_node())
 
     def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
-        self.world.at(self.world.now_us + delay_us, lambda given: function(*given), arguments)
+        self.world.after(delay_us, function, *arguments)
 
     def _before_the_end(
         self, delay_us: int, function: Callable[..., object], *arguments: object
     ) -> None:
         """Like `_later`, for a change of the links: after the faults, they belong to `settle`."""
         if self.world.now_us + delay_us < self._end_us:
-            self._later(delay_us, function, *arguments)
+            self.world.after(delay_us, function, *arguments)
 
     def _random_position(self) -> tuple[float, float]:
         side_m = self._side_m
@@ -529,8 +528,7 @@ class AssumedFaults(RandomFaults):
             super()._pause()
 
     def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
-        if self.world.now_us + delay_us < self._end_us:
-            super()._later(delay_us, function, *arguments)
+        self._before_the_end(delay_us, function, *arguments)
 
     def _propose(self, node_id: int) -> None:
         pass

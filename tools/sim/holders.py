@@ -52,9 +52,9 @@ class _Retention(Observer[SimulatedNode]):
         self._led_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
         self._watch()
 
-    def _watch(self, _: None = None) -> None:
+    def _watch(self) -> None:
         self._look()
-        self._world.at(self._world.now_us + 1000 * CHECK_MS, self._watch, None)
+        self._world.after(1000 * CHECK_MS, self._watch)
 
     def _look(self) -> None:
         for node in self._world.nodes.values():
@@ -129,7 +129,7 @@ class Holder:
             if node.running.idle_ms() <= 0:
                 world.touch(node.id, lambda raft: None)
         if repeats and self.keeps_running:
-            world.at(world.now_us + 1000 * CHECK_MS, self._poll, True)
+            world.after(1000 * CHECK_MS, self._poll, True)
 
     def _run(self, leases: Leases) -> None:
         claim, now_us = self._claim, self._world.real_us

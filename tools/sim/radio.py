@@ -88,18 +88,15 @@ class SimulatedRadio:
     def send(self, view: Buffer) -> bool:
         """Transmit a frame once the work so far is done, unless the power is cut first."""
         if not self.is_mute():
-            frame, world = bytes(view), self._world
+            frame = bytes(view)
             self._on_send(frame)
             if self._clock.elapsed_us:
-                world.at(
-                    world.now_us + self._clock.elapsed_us, self._leave, (self._power_cuts, frame)
-                )
+                self._world.after(self._clock.elapsed_us, self._leave, self._power_cuts, frame)
             else:
-                self._leave((self._power_cuts, frame))
+                self._leave(self._power_cuts, frame)
         return True
 
-    def _leave(self, waiting: tuple[int, bytes]) -> None:
-        power_cuts, frame = waiting
+    def _leave(self, power_cuts: int, frame: bytes) -> None:
         if power_cuts == self._power_cuts:
             self._world.transmit(self._mac[-1], self._mac, frame)
 

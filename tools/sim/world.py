@@ -416,11 +416,11 @@ class World(Environment, Generic[Node]):
             operations = self.nodes[raft.id].running.replica.operations
             operations[operation](FIRST_CLIENT_ID, message.digest)
 
-        def request(_: None) -> None:
+        def request() -> None:
             if not self._on_leader(activate) and self.now_us < until_us:
-                self.at(self.now_us + _AGAIN_US, request, None)
+                self.after(_AGAIN_US, request)
 
-        request(None)
+        request()
 
     def _on_leader(self, give: Callable[[Raft], object]) -> bool:
         leader = self.leader()
