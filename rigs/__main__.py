@@ -11,11 +11,21 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.cli.common import fail, has_screen, progress
 
-group = typer.Typer(add_completion=False, no_args_is_help=True, pretty_exceptions_enable=False)
+group = typer.Typer(
+    help="Each campaign ends with one line of JSON.",
+    add_completion=False,
+    no_args_is_help=True,
+    pretty_exceptions_enable=False,
+)
 
 ProfileName = Annotated[
     str, typer.Option(help="The kind of run, from rigs/fuzz/profiles.py; empty: the seed chooses.")
 ]
+Nodes = Annotated[
+    int, typer.Option(min=0, max=20, help="The number of nodes; 0: the seed chooses.")
+]
+Seconds = Annotated[float, typer.Option(min=0.1, help="Simulated seconds with faults in a run.")]
+FirstSeed = Annotated[int, typer.Option(min=0, help="The first seed; 0: a new one each time.")]
 
 
 def report(result: dict) -> NoReturn:
@@ -27,10 +37,8 @@ def report(result: dict) -> NoReturn:
 @group.command()
 def sim(
     seed: Annotated[int, typer.Option(help="The same seed gives exactly the same run.")] = 1,
-    nodes: Annotated[
-        int, typer.Option(min=0, max=20, help="The number of nodes; 0: the seed chooses.")
-    ] = 0,
-    seconds: Annotated[float, typer.Option(min=0.1, help="Simulated seconds with faults.")] = 30,
+    nodes: Nodes = 0,
+    seconds: Seconds = 30,
     record: Annotated[str, typer.Option(help="Record the run to this new file.")] = "",
     only: Annotated[
         str, typer.Option(help="Only these kinds of faults, for example: replays,loss")
@@ -39,8 +47,7 @@ def sim(
 ):
     """Run the simulator once, with random faults and all checkers.
 
-    With --only replays --seconds 3600, an attacker replays old frames for an
-    hour. The last line is a JSON object.
+    With --only replays --seconds 3600, an attacker replays old frames for an hour.
     """
     from rigs.fuzz import campaign
 
@@ -53,21 +60,14 @@ def sim(
 @group.command()
 def fuzz(
     runs: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 200,
-    nodes: Annotated[
-        int, typer.Option(min=0, max=20, help="The number of nodes; 0: the seed chooses.")
-    ] = 0,
-    seconds: Annotated[
-        float, typer.Option(min=1, help="Simulated seconds with faults in each run.")
-    ] = 30,
-    seed: Annotated[
-        int, typer.Option(min=0, help="The seed of the first run; 0: a new one each time.")
-    ] = 0,
+    nodes: Nodes = 0,
+    seconds: Seconds = 30,
+    seed: FirstSeed = 0,
     profile: ProfileName = "",
 ):
     """Run the simulator with many seeds, until an invariant is violated.
 
-    With 100 runs or more, every kind of event must occur in 30 % of them. The
-    last line is a JSON object.
+    With 100 runs or more, every kind of event must occur in 30 % of them.
     """
     from rigs.fuzz import campaign
 
@@ -83,19 +83,16 @@ def fuzz(
 def flaky(
     paths: Annotated[list[str] | None, typer.Argument(help="Only these files or folders.")] = None,
     runs: Annotated[int, typer.Option(min=1, help="The number of seeds.")] = 3,
-    seed: Annotated[int, typer.Option(min=0, help="The first seed; 0: a new one.")] = 0,
+    seed: FirstSeed = 0,
 ):
     """Run the fast tests with other seeds and in shuffled order.
 
-    The last line is a JSON object, with the command that repeats each failure.
+    The report has the command that repeats each failure.
     """
     from rigs.flaky import hunt
 
     seed = seed or int(time.time())
-    try:
-        report(hunt(range(seed, seed + runs), paths or (), progress))
-    except ValueError as error:
-        fail(str(error))
+    report(hunt(range(seed, seed + runs), paths or (), progress))
 
 
 @group.command()
@@ -120,13 +117,10 @@ def explore(
     states: Annotated[int, typer.Option(min=1, help="Stop after this many states.")] = 1_500_000,
     seconds: Annotated[float, typer.Option(min=1, help="Stop after this many seconds.")] = 600,
 ):
-    """Visit every state that three nodes can reach, up to a limit.
-
-    The last line is a JSON object.
-    """
+    """Visit every state that three nodes can reach, up to a limit."""
     from rigs.explore.search import explore as run
 
-    report(run(states, seconds))
+    report(run(states, seconds, on_progress=progress))
 
 
 @group.command()
@@ -135,13 +129,10 @@ def spec(
         list[str] | None,
         typer.Argument(help="Any of: quick thorough simulations controls guards traces mutants."),
     ] = None,
-    seed: Annotated[int, typer.Option(min=0, help="The first seed; 0: a new one.")] = 0,
+    seed: FirstSeed = 0,
     save: Annotated[bool, typer.Option("--save", help="Keep the results for the docs.")] = False,
 ):
-    """Model-check the TLA+ specification, and validate runs of the code against it.
-
-    The last line is a JSON object.
-    """
+    """Model-check the TLA+ specification, and validate runs of the code against it."""
     from rigs.spec import campaign
 
     if not set(parts or ()) <= set(campaign.PARTS):
@@ -153,17 +144,10 @@ def spec(
 def mutants(
     only: Annotated[str, typer.Option(help="Only those with this text in their name.")] = "",
 ):
-    """Apply known bugs one at a time: the tests must detect each.
-
-    It prints a line for each mutant. The last line is a JSON object.
-    """
-    from raftnow.tools.sim.mutants import CatalogueError
+    """Apply known bugs one at a time: the tests must detect each."""
     from rigs.mutants.campaign import mutants as run
 
-    try:
-        report(run(only))
-    except CatalogueError as error:
-        fail(str(error))
+    report(run(only, progress))
 
 
 @group.command()
@@ -171,10 +155,7 @@ def powercuts(
     seeds: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 200,
     first_seed: Annotated[int, typer.Option(min=0, help="The seed of the first run.")] = 1,
 ):
-    """Cut the power before and during every write to flash: no data may be lost.
-
-    The last line is a JSON object.
-    """
+    """Cut the power before and during every write to flash: no data may be lost."""
     from rigs import powercuts as campaign
 
     report(campaign.run(seeds, first_seed, progress))
@@ -191,15 +172,11 @@ def bench(
 ):
     """Measure latency, load, airtime and recovery in the simulator, and check the goals.
 
-    Each benchmark prints a table, and writes build/bench/NAME.json. The last
-    line is a JSON object.
+    Each benchmark prints a table, and writes build/bench/NAME.json.
     """
     from rigs.bench import report as benchmarks
 
-    try:
-        report(benchmarks.bench(name or (), minutes=minutes))
-    except ValueError as error:
-        fail(str(error))
+    report(benchmarks.bench(name or (), minutes=minutes))
 
 
 @group.command()
@@ -208,7 +185,7 @@ def costs(
 ):
     """Measure the simulator's cost table with the official MicroPython. It needs a C compiler.
 
-    It writes tools/sim/costs.json. The last line is a JSON object.
+    It writes tools/sim/costs.json.
     """
     from rigs.costs import table
 
@@ -222,10 +199,7 @@ def ram(
         typer.Option(help="Only this measurement, like 'gateway', 'overload' or 'basics'."),
     ] = "",
 ):
-    """Measure how much of a board's memory is left for an app, with the official MicroPython.
-
-    The last line is a JSON object; `ok` is false if something needs too much.
-    """
+    """Measure how much of a board's memory is left for an app, with the official MicroPython."""
     from rigs.ram import measure
 
     report(measure.measure(progress, [name] if name else measure.NAMES))
@@ -242,13 +216,10 @@ def soak(
         bool, typer.Option("--calm", help="Without faults: then the leader must not change.")
     ] = False,
 ):
-    """Run virtual boards with random faults, and check the clients' history.
+    """Run virtual boards with random faults, and check the clients' history."""
+    from rigs.virtual.soak.soak import run
 
-    It prints a line for each fault. The last line is a JSON object.
-    """
-    from rigs.virtual import soak as soak_module
-
-    report(soak_module.run(minutes, None if seed < 0 else seed, progress, nodes, calm))
+    report(run(minutes, None if seed < 0 else seed, progress, nodes, calm))
 
 
 @group.command()
@@ -260,8 +231,7 @@ def home_assistant(
 ):
     """Test virtual boards with a real Home Assistant.
 
-    CONTRIBUTING.md says how to install it and mosquitto. The last line is a
-    JSON object.
+    CONTRIBUTING.md says how to install it and mosquitto.
     """
     from rigs.virtual import home_assistant as home_assistant_rig
 
@@ -295,12 +265,9 @@ def screenshots():
         os.environ["QT_QPA_PLATFORM"] = "offscreen"
     from rigs.docs import browsing, film, screenshots
 
-    try:
-        screenshots.take(screenshots.FOLDER)
-        film.shoot(screenshots.FOLDER / film.NAME)
-        browsing.take(screenshots.FOLDER)
-    except (browsing.NoBrowser, screenshots.ScreenshotError) as error:
-        fail(str(error))
+    screenshots.take(screenshots.FOLDER)
+    film.shoot(screenshots.FOLDER / film.NAME)
+    browsing.take(screenshots.FOLDER)
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterable, Sequence
 
+from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
 
 _PYTEST = sys.executable, "-m", "pytest", "-m", "not slow"
@@ -43,5 +44,5 @@ def _failures(seed: int, *arguments: str) -> list[str]:
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
     failed = list(dict.fromkeys(_FAILED.findall(done.stdout)))
     if done.returncode and not failed:
-        raise ValueError("pytest could not run the tests:\n" + done.stdout + done.stderr)
+        raise UserError("pytest could not run the tests:\n" + done.stdout + done.stderr)
     return failed

@@ -12,9 +12,8 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
 from rigs.memory_broker import MemoryBroker, MemoryRouter
 
-GATEWAY_SETTINGS: dict = {
-    "gateway": gateway_settings("10.0.0.5", 1883)
-}  # every node may be the gateway
+# Every node may be the gateway.
+GATEWAY_SETTINGS: dict = {"gateway": gateway_settings("10.0.0.5", 1883)}
 
 
 class Wifi(Observer[SimulatedNode]):

@@ -7,6 +7,7 @@ import pathlib
 from rich.console import Console
 from rich.table import Table
 
+from raftnow.host_ui.client.errors import UserError
 from rigs.bench import (
     benchmarks,
     catching_up,
@@ -93,7 +94,7 @@ def _markdown(lines):
     return markup.table(lines[0], [line.values() for line in lines])
 
 
-def bench(names=(), folder=FOLDER, console=None, **options):
+def bench(names=(), folder=FOLDER, **options):
     """Run the benchmarks with these `names`, or all, and save their rows in `folder`/NAME.json.
 
     Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
@@ -102,13 +103,13 @@ def bench(names=(), folder=FOLDER, console=None, **options):
         {"ok": True, name: its summary}.
 
     Raises:
-        ValueError: There is no benchmark of such a name.
+        UserError: There is no benchmark of such a name.
     """
     unknown = sorted(set(names) - set(BENCHMARKS))
     if unknown:
         text = "there is no benchmark '%s': choose from %s"
-        raise ValueError(text % (unknown[0], ", ".join(BENCHMARKS)))
-    console = console or Console(stderr=True)
+        raise UserError(text % (unknown[0], ", ".join(BENCHMARKS)))
+    console = Console(stderr=True)
     result: dict[str, object] = {"ok": True}
     for name in names or BENCHMARKS:
         parameters = inspect.signature(BENCHMARKS[name]).parameters

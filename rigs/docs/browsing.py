@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
@@ -30,15 +31,11 @@ SHOTS = {
 }
 
 
-class NoBrowser(Exception):
-    """No browser is installed. The message says what to do."""
-
-
 @contextlib.contextmanager
 def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
-    """Start headless Chromium, which writes its output to `log`. Raises NoBrowser."""
+    """Start headless Chromium, which writes its output to `log`. Raises UserError."""
     if CHROMIUM is None:
-        raise NoBrowser("cannot find Chromium: install it, or set CHROMIUM to its path")
+        raise UserError("cannot find Chromium: install it, or set CHROMIUM to its path")
     # Imported here, because the fast tests are collected without it.
     from playwright.sync_api import sync_playwright
 
@@ -108,9 +105,7 @@ def leader(page: "Page", other_than: int = 0) -> int:
 
 
 def take(folder: pathlib.Path) -> None:
-    """Save the screenshots in `folder`, with all lamps on and the first leader off. Raises
-    NoBrowser.
-    """
+    """Save the screenshots in `folder`, with all lamps on and the first leader off."""
     modules = {APP.stem: APP.read_bytes()}
     file = DATA / "screenshots" / "cluster.toml"
     with chromium() as browser, Demo(app=modules, file=file) as demo:

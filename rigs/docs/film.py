@@ -18,7 +18,7 @@ INK = "#1b2027"
 
 
 def shoot(path: pathlib.Path) -> None:
-    """Run the demo, and save the film as `path`. Raises ScreenshotError."""
+    """Run the demo, and save the film as `path`. Raises UserError."""
     shots, words = [], ""
     with window_of(theme.LIGHT, SIZE) as (_, window):
         model, topology = window.model, window.topology

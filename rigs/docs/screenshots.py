@@ -8,6 +8,7 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtTest import QTest
 from PyQt6.QtWidgets import QApplication
 
+from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.examples import FIRST
 from raftnow.host_ui.viewer import qt, theme
@@ -25,12 +26,8 @@ LESSON = "figure_8"
 WAIT_MS = 20000
 
 
-class ScreenshotError(Exception):
-    """A screenshot could not be taken. The message says why."""
-
-
 def take(folder: pathlib.Path) -> None:
-    """Save all screenshots in `folder`. Raises ScreenshotError."""
+    """Save all screenshots in `folder`. Raises UserError."""
     with window_of() as (_, window):
         write(window, "lamp", "false")
         write(window, "lamp", "true")
@@ -100,7 +97,7 @@ def photograph(window, path):
     wait(lambda: window.topology.painted > painted + 15, "the newest state")
     pause(700)
     if not window.grab().save(str(path)):
-        raise ScreenshotError("could not save %s" % path)
+        raise UserError("could not save %s" % path)
 
 
 def pause(ms: int) -> None:
@@ -115,7 +112,7 @@ def wait(condition, what):
         if condition():
             return
         pause(20)
-    raise ScreenshotError("the demo took too long: waited for %s. Try again" % what)
+    raise UserError("the demo took too long: waited for %s. Try again" % what)
 
 
 def write(window, key, value):
@@ -135,7 +132,7 @@ def write(window, key, value):
         form.again.click()
         wait(lambda: form.command.finished, "the second result")
     if form.command.state != "committed":
-        raise ScreenshotError(form.command.text)
+        raise UserError(form.command.text)
     columns = [model.node_ids().index(node) for node in reachable]
     wait(lambda: {shown(window, key)[at] for at in columns} == {str(value)}, "all columns")
     pause(1200)

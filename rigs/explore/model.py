@@ -257,7 +257,7 @@ class StateSpace:
                 core.saved()
                 self._cuts.append(("after the write", self._durable, list(self._sent)))
             outbox.drain(self._send(core), True)
-            core.apply(_applied)
+            core.apply(lambda *_: None)
             if core.deadline_ms() > 0:
                 break
 
@@ -291,10 +291,6 @@ class StateSpace:
         if packed != before:
             past = self._checker.step(nodes, node_id, before, *past)
         return nodes, frames, spent, *past
-
-
-def _applied(index, entry, result):
-    pass
 
 
 def pack(core):

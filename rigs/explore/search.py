@@ -4,7 +4,6 @@ It records the first transition into each state, so a violation comes with a sho
 """
 
 import functools
-import sys
 import time
 from hashlib import blake2b
 
@@ -22,7 +21,7 @@ BUDGET = {
 }
 
 
-def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=None):
+def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=print):
     """Explore until `states` states are visited, `seconds` have passed, or no state is left.
 
     Returns:
@@ -30,7 +29,6 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=N
         counts the states that follow an election, two proposals and a restart. If `ok` is false,
         there is a `violation` with its `path`.
     """
-    on_progress = on_progress or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     root = StateSpace(budget).initial()
     # key -> (key of the predecessor, index of the action, index of the successor)

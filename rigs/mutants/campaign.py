@@ -57,7 +57,7 @@ def catalogue() -> list[Mutant]:
     return [mutant for path in CATALOGUES for mutant in read_catalogue(path)]
 
 
-def mutants(only="", on_progress=None):
+def mutants(only="", on_progress=print):
     """Run all mutants, or those with `only` in their name.
 
     Returns:
@@ -67,7 +67,6 @@ def mutants(only="", on_progress=None):
     Raises:
         CatalogueError: A mutant does not apply to the current sources.
     """
-    on_progress = on_progress or (lambda text: print(text, file=sys.stderr, flush=True))
     began_s = time.perf_counter()
     chosen = [mutant for mutant in catalogue() if only in mutant.name]
     killers = {killer for mutant in chosen for killer in mutant.killers}

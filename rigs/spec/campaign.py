@@ -152,12 +152,8 @@ def unneeded_guard_rows() -> list[tuple]:
 def traces_text() -> str:
     """Return the saved results of trace validation, as Markdown."""
     saved = json.loads(RESULTS.read_text())
-    text = ""
-    if "traces" in saved:
-        text += "All %(events)d events of %(scenarios)d scenarios and %(runs)d fuzz runs"
-        text = (text + " (from seed %(first_seed)d) were accepted.\n\n") % saved["traces"]
-    if "mutants" not in saved:
-        return text + "The mutants have not been counted yet.\n"
+    text = "All %(events)d events of %(scenarios)d scenarios and %(runs)d fuzz runs"
+    text = (text + " (from seed %(first_seed)d) were accepted.\n\n") % saved["traces"]
     detected = saved["mutants"]["detected"]
     text += "Trace validation alone detects %d of the core's %d mutants:\n\n"
     text %= len(detected), saved["mutants"]["mutants"]

@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from types import ModuleType
 
+from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
 
 FOLDERS = ("raft", "firmware")
@@ -33,7 +34,7 @@ _CHANGE = re.compile(r"in ([\w.]+)\n- (.+)\n((?:\+ .+\n)+)")
 _MUTANT = re.compile(r"(.+)\nsource: (.+)\nkillers: (.+)\n((?:%s)+)\n*" % _CHANGE.pattern)
 
 
-class CatalogueError(Exception):
+class CatalogueError(UserError):
     """A catalogue is malformed, or a mutant no longer applies. The message names the line."""
 
 

@@ -1,8 +1,1 @@
-"""A soak test of virtual boards under random faults, with a linearizability check.
-
-See docs/design/reliability.md.
-"""
-
-from rigs.virtual.soak.soak import run
-
-__all__ = ["run"]
+"""A soak test of virtual boards under random faults (docs/design/reliability.md)."""
