@@ -14,6 +14,7 @@ from functools import partial
 from raftnow.firmware.storage.base import FULL, SNAPSHOT, JournalDamaged
 from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.storage.reader import SIZES, Recovered
+from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot, snapshot_digest
@@ -22,15 +23,18 @@ from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_p
 from rigs.rng import Rng
 from rigs.workers import workers
 
-# The recorded events: (kind, number, bytes).
-_PROGRAM = 1
-_ERASE = 2
-_STATE = 3  # a new state: after a power cut, the node may recover it or an earlier one
-_SYNCED = 4  # the newest state is synced: from now on, the node must recover it
-_CHECKPOINT = 5  # power cuts start after this event; the events before it fill the flash
+# The recorded events are (kind, value).
+_OPERATION = 1  # a write or an erase, as in tools.sim.memory_flash
+_STATE = 2  # a new state: after a power cut, the node may recover it or an earlier one
+_SYNCED = 3  # the newest state is synced: from now on, the node must recover it
+_CHECKPOINT = 4  # power cuts start after this event; the events before it fill the flash
 NO_SNAPSHOT = Snapshot(0, 0)
 FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]  # the most snapshot data in one record
 _CHUNK = 1000  # larger than in a frame, so that a transfer ends within a run
+_SECTORS = 8
+_PAST_ACTIONS = 60  # at most this many fill the flash first
+_ACTIONS = 8  # the power is cut during these
+_FURTHER_CUTS = 2  # after the first one
 _DAMAGES = 6  # corruptions that are tried at the end of a run, one at a time
 _AGAIN = "make powercuts SEED=%d SEEDS=1"
 
@@ -39,42 +43,24 @@ class DataLost(Exception):
     """A node restarted without what it had synced, or could not restart."""
 
 
-class JournalOnFlash:
-    """An in-memory flash chip that holds a journal."""
-
-    sectors = 8
-    past = 60  # at most this many actions fill the flash first
-    actions = 8  # the power is cut during these
-    again = 2  # further power cuts after the first one
-
-    def __init__(self, chip):
-        self.chip = chip
-
-    def open(self):
-        """Open the journal's storage on the chip's current contents."""
-        from raftnow.firmware.storage.ring_storage import RingStorage
-
-        return RingStorage(self.chip)
-
-    def damage(self, rng):
-        """Flip a bit or destroy a sector, and return a description of the corruption."""
-        chip = self.chip
-        used = [s for s in range(chip.sectors) if chip.image[s * SECTOR + 12] not in (0, 0xFF)]
-        sector = rng.pick(used or [0])
-        how = rng.below(6)
-        if how == 0:
-            chip.unreadable = {sector}
-            return "sector %d cannot be read" % sector
-        if how == 1:
-            what = rng.pick((0, 0x55, 0xFF))
-            chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([what]) * SECTOR
-            return "sector %d holds nothing but %d" % (sector, what)
-        used = SECTOR
-        while used > 32 and chip.image[sector * SECTOR + used - 1] == 0xFF:
-            used -= 1
-        at = sector * SECTOR + rng.below(used)
-        chip.image[at] ^= 1 << rng.below(8)
-        return "a bit of byte %d of sector %d flips" % (at % SECTOR, sector)
+def damage(chip, rng):
+    """Flip a bit or destroy a sector, and return a description of the corruption."""
+    used = [s for s in range(chip.sectors) if chip.image[s * SECTOR + 12] not in (0, 0xFF)]
+    sector = rng.pick(used or [0])
+    how = rng.below(6)
+    if how == 0:
+        chip.unreadable = {sector}
+        return "sector %d cannot be read" % sector
+    if how == 1:
+        what = rng.pick((0, 0x55, 0xFF))
+        chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([what]) * SECTOR
+        return "sector %d holds nothing but %d" % (sector, what)
+    used = SECTOR
+    while used > 32 and chip.image[sector * SECTOR + used - 1] == 0xFF:
+        used -= 1
+    at = sector * SECTOR + rng.below(used)
+    chip.image[at] ^= 1 << rng.below(8)
+    return "a bit of byte %d of sector %d flips" % (at % SECTOR, sector)
 
 
 def summarize(found):
@@ -100,15 +86,15 @@ def summarize(found):
 class JournalUser:
     """Uses a journal as the driver does, with operations in random order.
 
-    It calls `report(kind, text)` for each new state. The state that it recovers from `medium` must
+    It calls `report(kind, text)` for each new state. The state that it recovers from `storage` must
     be one of `states`; otherwise it raises DataLost.
     """
 
-    def __init__(self, medium, rng, report, states):
+    def __init__(self, storage, rng, report, states):
         self._rng = rng
         self._tell = report
-        self._journal = Journal(medium.open())
-        self._spool = self._journal.storage.spool
+        self._journal = Journal(storage)
+        self._spool = storage.spool
         self._in_transit = b""  # the snapshot that the spool is for
         self._missing = []  # the offsets of its chunks that are not in the spool yet
         try:
@@ -260,10 +246,10 @@ class JournalUser:
         self._tell(_SYNCED, "")
 
 
-def use_journal(medium, rng, report, states, actions):
+def use_journal(open_storage, rng, report, states, actions):
     """Boot a node and perform `actions` operations, with restarts at random and after errors."""
     while actions > 0:
-        member = JournalUser(medium, rng, report, states)
+        member = JournalUser(open_storage(), rng, report, states)
         try:
             member.boot()
             while actions > 0:
@@ -285,12 +271,11 @@ class EventRecorder:
         self.states = []
 
     def append(self, operation):
-        at, data = operation
-        self.events.append((_ERASE if data is None else _PROGRAM, at, data or b""))
+        self.events.append((_OPERATION, operation))
 
     def __call__(self, kind, text):
         follow(self.states, kind, text)
-        self.events.append((kind, 0, text))
+        self.events.append((kind, text))
 
 
 def follow(states, kind, text):
@@ -304,16 +289,16 @@ def follow(states, kind, text):
 def record_run(make, seed):
     """Run the workload of `seed` on a journal, and return (bad sectors, events)."""
     rng = Rng(seed)
-    bad = set([s for s in range(make.sectors) if rng.one_in(40)][:2])
+    bad = set([s for s in range(_SECTORS) if rng.one_in(40)][:2])
     recorder = EventRecorder()
-    chip = MemoryFlash(make.sectors)
+    chip = MemoryFlash(_SECTORS)
     chip.log = recorder
     chip.bad = bad
-    medium = make(chip)
+    open_storage = partial(make, chip)
     recorder(_STATE, summarize(Recovered()))
-    use_journal(medium, rng, recorder, recorder.states, rng.below(make.past))
+    use_journal(open_storage, rng, recorder, recorder.states, rng.below(_PAST_ACTIONS))
     recorder(_CHECKPOINT, "")
-    use_journal(medium, rng, recorder, recorder.states, make.actions)
+    use_journal(open_storage, rng, recorder, recorder.states, _ACTIONS)
     return bad, recorder.events
 
 
@@ -324,7 +309,7 @@ class PowerCutChecker:
         self._make = make
         self._bad = bad
         self._rng = Rng(seed)
-        self._image = bytearray(ERASED * make.sectors)  # the flash after the events so far
+        self._image = bytearray(ERASED * _SECTORS)  # the flash after the events so far
         self._states = []
         self._trial = bytearray(len(self._image))
         self._base = bytearray(len(self._image))
@@ -332,23 +317,22 @@ class PowerCutChecker:
         self.operations = 0
         self.cuts = 0
 
-    def observe(self, kind, number, data):
+    def observe(self, kind, value):
         """Process the next recorded event. Raises DataLost."""
         if kind == _CHECKPOINT:
             self._counts = True
-        elif kind == _STATE or kind == _SYNCED:
-            follow(self._states, kind, data)
+        elif kind != _OPERATION:
+            follow(self._states, kind, value)
         else:
-            operation = (number, None if kind == _ERASE else data)
             if self._counts:
                 self.operations += 1
                 self._trial[:] = self._image
                 self._restart(self._states, {}, 0)
                 self._trial[:] = self._image
                 weak = {}
-                do_partly(self._trial, operation, self._rng, weak)
-                self._restart(self._states, weak, self._make.again)
-            do(self._image, operation)
+                do_partly(self._trial, value, self._rng, weak)
+                self._restart(self._states, weak, _FURTHER_CUTS)
+            do(self._image, value)
 
     def end(self):
         """Check that the journal detects corruption, and that a new node can then start on the
@@ -362,16 +346,16 @@ class PowerCutChecker:
         good = (self._states[-1], summarize(Recovered()))
         for _ in range(_DAMAGES):
             self._trial[:] = self._image
-            medium = self._make(MemoryFlash(image=self._trial))
-            what = medium.damage(self._rng)
-            journal = Journal(medium.open())
+            chip = MemoryFlash(image=self._trial)
+            what = damage(chip, self._rng)
+            journal = Journal(self._make(chip))
             try:
                 text = summarize(journal.recover())
                 if text not in good:
                     raise DataLost("%s: %s, not %s" % (what, text, good[0]))
             except JournalDamaged:
                 journal.reset(3, 9, 77)
-                journal = Journal(medium.open())
+                journal = Journal(self._make(chip))
                 if journal.recover().identity != (3, 9, 77):
                     raise DataLost("%s, and then no new node can start on this flash" % what)
 
@@ -388,29 +372,27 @@ class PowerCutChecker:
         chip.weak = weak
         recorder = EventRecorder()
         chip.log = recorder
-        medium = self._make(chip)
         if not again:
-            JournalUser(medium, rng, recorder, states)
+            JournalUser(self._make(chip), rng, recorder, states)
             return
-        use_journal(medium, rng, recorder, states, 1 + rng.below(3))
-        ends = rng.below(sum(kind in (_PROGRAM, _ERASE) for kind, _, _ in recorder.events) + 1)
+        use_journal(partial(self._make, chip), rng, recorder, states, 1 + rng.below(3))
+        ends = rng.below(sum(kind == _OPERATION for kind, _ in recorder.events) + 1)
         self._trial[:] = self._base
         states = list(states)
-        for kind, number, data in recorder.events:
-            if kind in (_PROGRAM, _ERASE):
-                operation = (number, None if kind == _ERASE else data)
-                if not ends:
-                    do_partly(self._trial, operation, rng, before)
-                    break
+        for kind, value in recorder.events:
+            if kind != _OPERATION:
+                follow(states, kind, value)
+            elif ends:
                 ends -= 1
-                do(self._trial, operation, before)
+                do(self._trial, value, before)
             else:
-                follow(states, kind, data)
+                do_partly(self._trial, value, rng, before)
+                break
         self._restart(states, before, again - 1)
 
 
 def check_run(make, seed):
-    """Cut the power at every point of the run of `seed`.
+    """Cut the power at every point of the run of `seed`, on the storage `make(chip)`.
 
     Returns:
         (flash operations, power cuts, a description of the lost data or None).
@@ -439,7 +421,7 @@ def run(seeds, first=1, report=print):
     began = time.monotonic()
     counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
     with workers() as pool:
-        runs = pool.map(partial(check_run, JournalOnFlash), range(first, first + seeds))
+        runs = pool.map(partial(check_run, RingStorage), range(first, first + seeds))
         for seed, (operations, cuts, text) in enumerate(runs, first):
             counts["operations"] += operations
             counts["cuts"] += cuts

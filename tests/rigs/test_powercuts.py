@@ -46,9 +46,5 @@ class ErasesAtOnce(RingStorage):
     "storage,says", [(MarksFirst, "damaged"), (LeavesNothing, "not "), (ErasesAtOnce, "not ")]
 )
 def test_faulty_storage_is_detected(storage, says):
-    class MutatedRing(powercuts.JournalOnFlash):
-        def open(self):
-            return storage(self.chip)
-
-    lost = [powercuts.check_run(MutatedRing, seed)[2] or "" for seed in range(1, 9)]
+    lost = [powercuts.check_run(storage, seed)[2] or "" for seed in range(1, 9)]
     assert any(says in text for text in lost), lost
