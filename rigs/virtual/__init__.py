@@ -10,7 +10,6 @@ The boards, their air and the host's code share the simulated time of rigs/clock
     port.py         a board's serial port
     startup.py      a board's boot sequence, which runs before the MicroPython REPL
     fakes/          replacements for the ESP32's built-in modules
-    heap.py         the measured growth of MicroPython's heap on a chip
     image.py        creates and edits flash images, by running installer.py in MicroPython
     nor.py          a NOR flash chip backed by an image file
     air.py          the radio medium, which boards reach through airlink.py

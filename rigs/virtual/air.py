@@ -10,11 +10,10 @@ import socket
 from raftnow.tools.sim.air import Air
 from rigs.clock import NEVER, Clock
 from rigs.virtual import airlink
-from rigs.virtual.image import VirtualBoardError
 
 
 class VirtualAir:
-    """The radio medium, a task of `clock`. Methods may raise VirtualBoardError.
+    """The radio medium, a task of `clock`.
 
     Args:
         clock: The boards' clock.
@@ -41,29 +40,21 @@ class VirtualAir:
         self._clock.remove(self)
         self._socket.close()
 
-    def call(self, name: str, *args, **keywords):
+    def call(self, name: str, *args):
         """Call the method `name` of this class or of tools.sim.air.Air, at the current time."""
         with self._clock.lock:
             self.run()
-            try:
-                return (getattr(self, name, None) or getattr(self._air, name))(*args, **keywords)
-            except (ValueError, LookupError, TypeError) as error:
-                raise VirtualBoardError("the radio rejected %s: %s" % (name, error)) from None
+            return (getattr(self, name, None) or getattr(self._air, name))(*args)
 
     def partition(self, groups: list[list[str]]) -> None:
         """Deliver frames only within each group. A board may be in several groups, or in none."""
         with self._clock.lock:
-            self._air.partition([[self._mac(name) for name in group] for group in groups])
+            self._air.partition([[self._macs[name] for name in group] for group in groups])
 
     def heal(self) -> None:
         """Remove the partition."""
         with self._clock.lock:
             self._air.heal()
-
-    def _mac(self, name: str) -> bytes:
-        if name not in self._macs:
-            raise VirtualBoardError("there is no board %s" % name)
-        return self._macs[name]
 
     # --- for `call` ---
 

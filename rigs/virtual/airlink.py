@@ -23,7 +23,7 @@ WAKE = 5
 # Flags. The bits above RADIO hold the ESP-NOW rate constant; 0 is the default rate.
 RADIO = 1
 RATE_SHIFT = 1
-RATES = {1: 2, 2: 5.5, 3: 11, 9: 24, 10: 12, 11: 6, 12: 54, 41: 0.25, 42: 0.5}
+RATES = {11: 6, 41: 0.25}
 
 MAX_PAYLOAD = 1470
 SEND_HEADER = 9

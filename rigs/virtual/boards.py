@@ -87,11 +87,6 @@ class VirtualBoards:
             board.end()
             board.port.close()
 
-    def _board(self, name):
-        if name not in self._boards:
-            raise VirtualBoardError("there is no board %s" % name)
-        return self._boards[name]
-
     # --- boards and their flash ---
 
     def add(self, name, config=None, mac=None, files=None, layout="raft", modules=None, **options):
@@ -147,11 +142,11 @@ class VirtualBoards:
 
         `modules` is {"raftnow/raft/core.py": .mpy data}, as returned by tools.build.modules().
         """
-        self._board(name).modules = image.freeze(self.directory, modules) if modules else ""
+        self._boards[name].modules = image.freeze(self.directory, modules) if modules else ""
 
     def image(self, name) -> Path:
         """Return the path of a board's flash image. Change it only while the board is off."""
-        return self._board(name).image
+        return self._boards[name].image
 
     def write_files(self, name, files, remove=()):
         """Write files to the flash of a board that is off."""
@@ -168,7 +163,7 @@ class VirtualBoards:
 
     def mac(self, name) -> bytes:
         """Return a board's Wi-Fi MAC, 6 bytes."""
-        return self._board(name).mac
+        return self._boards[name].mac
 
     # --- state ---
 
@@ -178,35 +173,35 @@ class VirtualBoards:
 
     def state(self, name) -> str:
         """Return "off", "on", or "dead" if the board's process exited by itself."""
-        return self._board(name).state
+        return self._boards[name].state
 
     def boots(self, name) -> int:
         """Return how often the board has booted, including its own resets."""
-        return self._board(name).boots
+        return self._boards[name].boots
 
     def level(self, name, pin) -> int:
         """Return 1 while the board drives `pin` high, for example for its LED, and otherwise 0."""
-        return self._board(name).pins.get(pin, 0)
+        return self._boards[name].pins.get(pin, 0)
 
     def pid(self, name) -> int | None:
         """Return the board's process id, or None if it is off."""
-        process = self._board(name).process
+        process = self._boards[name].process
         return None if process is None else process.pid
 
     # --- serial port ---
 
     def log(self, name) -> Path:
         """Return the path of the board's console log."""
-        return self._board(name).log
+        return self._boards[name].log
 
     def port(self, name) -> str:
         """Return the path of the board's serial port, for mpremote and similar tools."""
-        return self._board(name).port.path
+        return self._boards[name].port.path
 
     def unplug(self, name):
         """Unplug and replug the USB cable. The board keeps running, and gets a new port."""
         with self._lock:
-            board = self._board(name)
+            board = self._boards[name]
             board.port.close()
             board.plug()
 
@@ -216,7 +211,7 @@ class VirtualBoards:
         The REPL reads it once main.py has exited. Ctrl-C interrupts main.py.
         """
         with self._lock:
-            board = self._board(name)
+            board = self._boards[name]
             if board.process is None:
                 raise VirtualBoardError("%s is off" % name)
             board.type(text.encode())
@@ -250,7 +245,7 @@ class VirtualBoards:
         """Switch a board on, if it is not on already."""
         with self._lock:
             if self.state(name) in ("off", "dead"):
-                self._board(name).start()
+                self._boards[name].start()
 
     def start_all(self):
         for name in self.names:
@@ -259,7 +254,7 @@ class VirtualBoards:
     def kill(self, name):
         """Cut the power. Everything outside flash is lost, including RTC memory."""
         with self._lock:
-            self._board(name).end()
+            self._boards[name].end()
 
     def restart(self, name):
         """Cut the power and switch on again."""
@@ -269,7 +264,7 @@ class VirtualBoards:
 
     def hold(self, name, *pins):
         """Hold down the buttons at `pins`, and no others, from the next boot on."""
-        self._board(name).options["held"] = pins
+        self._boards[name].options["held"] = pins
 
     def move_router(self, channel):
         """Move all routers to another channel.

@@ -14,15 +14,10 @@ BUILD = DATA / "virtual"
 COLLECTOR = "collector"
 
 
-def free_port(port: int = 0) -> int:
-    """Return UDP `port`, or any free port if it is 0. Raise VirtualBoardError if it is in use."""
+def free_port() -> int:
+    """Return a free UDP port."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            raise VirtualBoardError(
-                "UDP port %d is in use: stop the other program, or choose another port" % port
-            ) from None
+        probe.bind(("127.0.0.1", 0))
         return probe.getsockname()[1]
 
 
@@ -32,7 +27,6 @@ class VirtualCluster:
     Args:
         name: The cluster's name. Its files are in BUILD / name, which is wiped first.
         nodes: The number of nodes.
-        port: The collector's UDP port, or 0 for any free port.
         root: The source tree with the firmware.
         seed: The random seed of the radio medium.
         settings: Overrides for raft.settings.
@@ -51,7 +45,6 @@ class VirtualCluster:
         self,
         name: str,
         nodes: int = 5,
-        port: int = 0,
         root: Path = ROOT,
         seed: int | None = None,
         settings: dict | None = None,
@@ -64,11 +57,10 @@ class VirtualCluster:
         directory = BUILD / name
         if is_running(directory / "cluster.toml"):
             raise VirtualBoardError("the cluster %s is running already: stop it first" % name)
-        port = free_port(port)
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         self.cluster = ClusterConfig.create(
-            name, range(1, nodes + 1), port=port, faults=True, gateway=gateway or {}
+            name, range(1, nodes + 1), port=free_port(), faults=True, gateway=gateway or {}
         )
         if voters is not None:
             self.cluster.settings["planned_voters"] = voters

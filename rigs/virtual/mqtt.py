@@ -58,14 +58,14 @@ class MqttUser(MqttClient):
         told: {topic: all payloads received}. Topics lack the prefix "raftnow/CLUSTER/".
     """
 
-    def __init__(self, broker: Mosquitto, cluster_name: str, told: dict | None = None):
+    def __init__(self, broker: Mosquitto, cluster_name: str):
         stream = Stream("127.0.0.1", broker.port)
         until(stream.is_open)
         will = "somebody", "has gone"
         super().__init__(stream, "somebody", ("", ""), will, 1, self._now_ms())
         self._base = "raftnow/%s/" % cluster_name
         self._number = 0
-        self.told = {} if told is None else told
+        self.told = {}
         self.until(self.has_space)
         self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
 
@@ -83,18 +83,11 @@ class MqttUser(MqttClient):
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
         self._enqueue(0x32, body + b"\0" + text.encode())
 
-    def process(self, seconds=0.0):
-        """Receive messages from the broker for `seconds`."""
-        end = time.monotonic() + seconds
-        while True:
-            received = self.poll(self._now_ms())
-            if received is not None:
-                topic, data, _ = received
-                self.told.setdefault(topic.removeprefix(self._base), []).append(data.decode())
-            elif time.monotonic() >= end:
-                return
-            else:
-                time.sleep(0.002)
+    def process(self):
+        """Take the messages that the broker has sent."""
+        while (received := self.poll(self._now_ms())) is not None:
+            topic, data, _ = received
+            self.told.setdefault(topic.removeprefix(self._base), []).append(data.decode())
 
     def until(self, is_done, seconds=WAIT_S) -> float:
         """Receive until `is_done()`, and return the seconds that took, or raise TimeoutError."""

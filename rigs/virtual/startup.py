@@ -105,7 +105,7 @@ def install(settings):
         network.restore(*wlan)
     sys.modules["micropython"] = Interruptible(_chip)
     sys.modules["gc"] = ScaledGc(_chip)
-    for name in ("startup", "_chip", "heap", "nor", "airlink"):
+    for name in ("startup", "_chip", "nor", "airlink"):
         del sys.modules[name]
     sys.atexit(soft_reboot)  # as Ctrl-D and sys.exit() do at a chip's prompt
     reserve_names()

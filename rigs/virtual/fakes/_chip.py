@@ -10,9 +10,11 @@ import select
 import socket
 
 import airlink
-import heap
 import utime
 
+# The heap grows in large steps when a garbage collection frees too little. Each pair is (maximum
+# bytes in use, bytes left for ESP-IDF), measured with the official image.
+_GROWTH_STEPS = ((51_000, 98_304), (112_000, 41_000))
 _LEFT_AT_LAST = 100
 _TIMERS = 4
 # One byte of a chip's heap takes about three here: pointers are twice as wide, and a chip keeps
@@ -114,7 +116,7 @@ def memory_left():
     if in_use > _most_in_use:
         gc.collect()
         in_use = _heap_in_use()
-    for most, left in heap.GROWTH_STEPS:
+    for most, left in _GROWTH_STEPS:
         _most_in_use = most
         if in_use <= most:
             return left
@@ -123,7 +125,7 @@ def memory_left():
 
 def heap_free():
     """Return a chip's gc.mem_free() on a node: that of both areas, and what a third could have."""
-    most, _ = heap.GROWTH_STEPS[-1]
+    most, _ = _GROWTH_STEPS[-1]
     third_area = max(0, memory_left() - in_frames)
     return max(0, most - _heap_in_use()) + third_area
 
