@@ -10,7 +10,6 @@ from rigs.bench.cluster import BenchCluster, spread
 
 NODES = (3, 5, 7, 10, 15)
 LOSSES = (0.0, 0.05, 0.1, 0.2)
-_GOAL_SIZE = 5  # results for this cluster size are compared with the goals
 _IDLE_MS = 20_000
 
 
@@ -20,34 +19,25 @@ def airtime(writes=100, nodes=NODES, losses=LOSSES):
     `floor` is the minimum: one data frame and the acks of a majority. `idle_share` is the channel
     utilization of an idle cluster.
     """
-    rows = []
-    for count in nodes:
-        for loss in losses:
-            cluster = BenchCluster(count, loss)
-            cluster.warm_up()
-            idle = _idle_share(cluster, _IDLE_MS)
-            cluster.cost_us(lambda cluster=cluster: cluster.write(cluster.world.leader()))
-            acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
-            floor_us = cluster.air_us(APPEND) + acks * cluster.air_us(ACK)
-            per_write_us = cluster.cost_us(
-                lambda cluster=cluster: [
-                    cluster.write(node_id) for node_id in cluster.proposers(writes)
-                ],
-                writes,
-            )
-            rows.append(
-                {
-                    "nodes": count,
-                    "loss": loss,
-                    "us_per_write": round(per_write_us),
-                    "floor_us": floor_us,
-                    "ratio_floor": round(per_write_us / floor_us, 3),
-                    "idle_share": round(idle, 4),
-                }
-            )
-    goal_rows = [row for row in rows if row["nodes"] == _GOAL_SIZE and not row["loss"]]
-    top = {"ratio_floor": goal_rows[0]["ratio_floor"]} if goal_rows else {}
-    return {**top, "rows": rows}
+    return {"rows": [_airtime(writes, count, loss) for count in nodes for loss in losses]}
+
+
+def _airtime(writes: int, nodes: int, loss: float) -> dict:
+    cluster = BenchCluster(nodes, loss)
+    cluster.warm_up()
+    idle = _idle_share(cluster, _IDLE_MS)
+    cluster.cost_us(lambda: cluster.write(cluster.world.leader()))
+    acks = cluster.world.nodes[cluster.leader()].raft.configuration.majority - 1
+    floor_us = cluster.air_us(APPEND) + acks * cluster.air_us(ACK)
+    write_us = cluster.cost_us(lambda: list(map(cluster.write, cluster.proposers(writes))), writes)
+    return {
+        "nodes": nodes,
+        "loss": loss,
+        "us_per_write": round(write_us),
+        "floor_us": floor_us,
+        "ratio_floor": round(write_us / floor_us, 3),
+        "idle_share": round(idle, 4),
+    }
 
 
 def failover(deaths=200, nodes=5, losses=(0.0, 0.05, 0.2)):
@@ -74,9 +64,7 @@ def failover(deaths=200, nodes=5, losses=(0.0, 0.05, 0.2)):
             cluster.settled()
             cluster.world.run(cluster.world.random.randrange(200))
         row = {"loss": loss, "deaths": deaths, "split": round(split / deaths, 4)}
-        for what, times_ms in (("leader", leads), ("write", writes)):
-            row |= spread(what, times_ms)
-        rows.append(row)
+        rows.append(row | spread("leader", leads) | spread("write", writes))
     return {"rows": rows}
 
 
@@ -88,28 +76,21 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
     for loss in losses:
         cluster = BenchCluster(nodes, loss)
         cluster.warm_up()
-        took_ms = {"stays": [], "leaves": []}
+        stays_ms, leaves_ms = [], []
         for number in range(2 * times):
             leader = cluster.leader()
-            writer = [node_id for node_id in cluster.world.nodes if node_id != leader][
-                number // 2 % (nodes - 1)
-            ]
+            writer = cluster.followers()[number // 2 % (nodes - 1)]
             leaves = number % 2
             if leaves:
                 cluster.world.touch(leader, lambda raft: raft.transfer_to_successor())
                 cluster.world.run(1)
             began_us = cluster.world.now_us
             cluster.write(writer)
-            took_ms["leaves" if leaves else "stays"].append(
-                (cluster.world.now_us - began_us) / 1000
-            )
+            (leaves_ms if leaves else stays_ms).append((cluster.world.now_us - began_us) / 1000)
             cluster.settled()
             cluster.world.run(cluster.world.random.randrange(200))
-        row = {"loss": loss}
-        for what, all_ms in took_ms.items():
-            row |= spread(what, all_ms)
-        rows.append(row)
-    return {"median_ms": rows[0]["leaves_median"], "rows": rows}
+        rows.append({"loss": loss} | spread("stays", stays_ms) | spread("leaves", leaves_ms))
+    return {"rows": rows}
 
 
 def jam(runs=10, nodes=5, seconds=10):
@@ -159,9 +140,7 @@ def catch_up(
                 cluster = BenchCluster(nodes, seed=seed)
                 cluster.fill(strings)
                 idle = _idle_share(cluster, 1000)
-                off = [
-                    node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()
-                ][:count]
+                off = cluster.followers()[:count]
                 for node_id in off:
                     cluster.world.crash(node_id)
                 for _ in range(missed):

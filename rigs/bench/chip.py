@@ -37,7 +37,7 @@ def latency(writes=60, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLASH_
     return {"rows": rows}
 
 
-def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, mhz=MHZ, flash_mhz=FLASH_MHZ):
+def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, flash_mhz=FLASH_MHZ):
     """Committed writes per second, when each node's app has `tasks` that write without a pause.
     `make ram` shows that eight such tasks fit into the heap of a node that is no gateway.
 
@@ -45,7 +45,7 @@ def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, mhz=MHZ, flash_mhz=FLASH_MH
     """
     rows = []
     for count in tasks:
-        cluster = BenchCluster(nodes, mhz=mhz, flash_mhz=flash_mhz)
+        cluster = BenchCluster(nodes, flash_mhz=flash_mhz)
         cluster.warm_up()
         before_us, terms = cluster.busy_us(), len(cluster.world.checks.leaders)
         done = cluster.keep_writing(list(cluster.world.nodes), count, seconds)
@@ -61,25 +61,25 @@ def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, mhz=MHZ, flash_mhz=FLASH_MH
     return {"most_committed": max(row["committed"] for row in rows), "rows": rows}
 
 
-def flash_speed(writes=60, seconds=10, nodes=5, mhz=MHZ):
+def flash_speed():
     """The figures of `latency`, and the `committed` writes per second of 8 tasks per node, without
     and with `fast_flash`.
     """
     rows = []
     for flash_mhz in FLASH_MHZ, FAST_FLASH_MHZ:
-        (times,) = latency(writes, (nodes,), mhz, flash_mhz)["rows"]
-        committed = throughput((8,), seconds, nodes, mhz, flash_mhz)["most_committed"]
+        (times,) = latency(nodes=(5,), flash_mhz=flash_mhz)["rows"]
+        committed = throughput((8,), flash_mhz=flash_mhz)["most_committed"]
         rows.append({"flash_mhz": flash_mhz} | times | {"committed": committed})
     return {"rows": rows}
 
 
-def full_store(minutes=60, nodes=5, mhz=MHZ):
+def full_store(minutes=60, nodes=5):
     """A full store, three apps that write without a pause, and a viewer.
 
     `longest_gap` is the longest time in ms between two heartbeats, of any leader. `elections`
     includes leadership transfers.
     """
-    cluster = BenchCluster(nodes, mhz=mhz)
+    cluster = BenchCluster(nodes)
     world = cluster.world
     cluster.warm_up()
     keys = cluster.fill_up()
@@ -98,7 +98,7 @@ def full_store(minutes=60, nodes=5, mhz=MHZ):
     return {"rows": [row]}
 
 
-def power_up(starts=20, sizes=((7, 7), (NODES_MAX, 5), (NODES_MAX, 7)), mhz=MHZ):
+def power_up(starts=20, sizes=((7, 7), (NODES_MAX, 5), (NODES_MAX, 7))):
     """All nodes are switched on together; the worst of `starts`.
 
     `first_leader` is in ms, and `gathered` is the seconds until all nodes have joined and are up to
@@ -107,14 +107,14 @@ def power_up(starts=20, sizes=((7, 7), (NODES_MAX, 5), (NODES_MAX, 7)), mhz=MHZ)
     """
     rows = []
     for nodes, voters in sizes:
-        runs = [_power_up(nodes, voters, seed, mhz) for seed in range(1, starts + 1)]
+        runs = [_power_up(nodes, voters, seed) for seed in range(1, starts + 1)]
         worst = {column: max(run[column] for run in runs) for column in runs[0]}
         rows.append({"nodes": nodes, "voters": voters, "starts": starts} | worst)
     return {"rows": rows}
 
 
-def _power_up(nodes: int, voters: int, seed: int, mhz: int) -> dict[str, float]:
-    cluster = BenchCluster(nodes, seed=seed, mhz=mhz, voters=voters)
+def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
+    cluster = BenchCluster(nodes, seed=seed, voters=voters)
     world = cluster.world
     row: dict[str, float] = {
         "first_leader": round(cluster.first_leader_ms),

@@ -60,7 +60,6 @@ class BenchCluster:
             kind=kind,
             observers=observers,
             boot_spread_ms=0,
-            drift_ppm=0,
             settings=settings,
             own_settings={node_id: {"rate": FAR} for node_id in slow},
             timing=Timing(mhz, flash_mhz=flash_mhz) if mhz else None,
@@ -224,15 +223,12 @@ class BenchCluster:
 
     def proposers(self, count):
         """Return `count` node ids, alternating between the leader and a follower."""
-        followers = 0
         for number in range(count):
-            leader = self.world.leader()
-            others = [node_id for node_id in self.world.nodes if node_id != leader]
+            leader, others = self.world.leader(), self.followers()
             if number % 2 == 0 or not others:
                 yield leader or others[0]
             else:
-                yield others[followers % len(others)]
-                followers += 1
+                yield others[number // 2 % len(others)]
 
 
 def spread(what, times_ms):

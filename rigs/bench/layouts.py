@@ -32,7 +32,7 @@ def layouts(minutes=60):
     """
     with Pool() as pool:
         rows = pool.starmap(_watch, [(name, minutes) for name in LAYOUTS], 1)
-    return {"changes_an_hour": max(row["changes_an_hour"] for row in rows[:-1]), "rows": rows}
+    return {"rows": rows}
 
 
 def _watch(name, minutes):

@@ -25,10 +25,8 @@ class Viewer:
     channel, rssi, ticks_ms, mac = 1, -50, 0, bytes(6)
 
     def __init__(self, world: World) -> None:
-        secret, random_bytes = (
-            bytes.fromhex(SECRET_HEX),
-            Random(world.seed + world.now_us).randbytes,
-        )
+        secret = bytes.fromhex(SECRET_HEX)
+        random_bytes = Random(world.seed + world.now_us).randbytes
         self.client = Client(CLUSTER, secret, random_bytes)
         self.frame = bytearray(FRAME_MAX)
         self._world = world

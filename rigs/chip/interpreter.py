@@ -86,7 +86,7 @@ class OfficialInterpreter:
         self._clock_us = 1000 * clock_ms
         self._hashes: dict[int, hashlib._Hash] = {}
         for address, data in Application(application).segments.items():
-            self._write(address, data)
+            self.put(address, data)
         for address, size in ((_TASK, 1), (_HEAP, heap_bytes), (_PERIPHERALS, 1)):
             self._map(address, size)
         self._stand_in()
@@ -106,7 +106,7 @@ class OfficialInterpreter:
         Raises:
             ProgramError: The script raised, or used more than `limit_s` seconds of CPU time.
         """
-        self._write(_PATH, module.replace(".", "/").encode() + b".py\0")
+        self.put(_PATH, module.replace(".", "/").encode() + b".py\0")
         self._printed.clear()
         if not self._call(functions.RUN_FROZEN, _PATH, 0, limit_s=limit_s):
             raise ProgramError(self.output())
@@ -155,7 +155,7 @@ class OfficialInterpreter:
             sizes = [_HEAP_BLOCK * len(free) for free in self._heap_map().split("#")]
             on_collection(sum(sizes), max(sizes))
 
-        self._write(_COLLECTED, _RET)
+        self.put(_COLLECTED, _RET)
         for address, hook in ((functions.COLLECT, on_begin), (_COLLECTED, on_end)):
             self._cpu.hook_add(unicorn.UC_HOOK_CODE, hook, begin=address, end=address)
 
@@ -184,10 +184,11 @@ class OfficialInterpreter:
         return blocks
 
     def put(self, at: int, data: bytes | bytearray) -> None:
-        """Write data outside the heap, at an address from 0x20000000 to 0x3BFFFFFF. Scripts read it
-        with `uctypes.bytearray_at`.
+        """Write to memory. The image does not use the addresses from 0x20000000 to 0x3BFFFFFF,
+        which scripts read with `uctypes.bytearray_at`.
         """
-        self._write(at, data)
+        self._map(at, len(data))
+        self._cpu.mem_write(at, bytes(data))
 
     def output(self) -> str:
         """Return what the last script has printed so far."""
@@ -198,7 +199,7 @@ class OfficialInterpreter:
         self._cpu.reg_write(riscv.UC_RISCV_REG_GP, functions.GLOBAL_POINTER)
         self._call(functions.START_THREADS, _STACK - _STACK_SIZE, _STACK_SIZE // 4)
         thread = self._call(functions.THIS_THREAD)
-        self._write(thread, struct.pack("<2I", _STACK, _STACK_SIZE - _STACK_RESERVE))
+        self.put(thread, struct.pack("<2I", _STACK, _STACK_SIZE - _STACK_RESERVE))
         self._call(functions.START_HEAP, _HEAP, _HEAP + heap_bytes)
         self._call(functions.START_PYTHON)
 
@@ -230,16 +231,12 @@ class OfficialInterpreter:
             self._cpu.mem_map(block * _BLOCK, _BLOCK)
         self._blocks |= blocks
 
-    def _write(self, address: int, data: bytes | bytearray) -> None:
-        self._map(address, len(data))
-        self._cpu.mem_write(address, bytes(data))
-
     def _stand_in(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
             distance = number << 12  # the ROM's jump table has space for one jump per entry
-            self._write(at, _jump(distance))
-            self._write(at + distance, bytes.fromhex(code))
+            self.put(at, _jump(distance))
+            self.put(at + distance, bytes.fromhex(code))
         for at, (form, function) in ARITHMETIC.items():
             self._replace(at, form, function)
         for at, is_in in PATHS.items():
@@ -249,7 +246,7 @@ class OfficialInterpreter:
         self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
         at = functions.PRINT
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, self._on_print, begin=at, end=at)
-        self._write(functions.WRITE, _jump(functions.DUPLICATE - functions.WRITE))
+        self.put(functions.WRITE, _jump(functions.DUPLICATE - functions.WRITE))
         self._replace(functions.CLOCK, ">Q", self._now_us)
         self._replace(functions.SLEEP, "I>I", self._sleep)
         self._replace(functions.WAIT, "8xI>I", self._wait)
@@ -276,7 +273,7 @@ class OfficialInterpreter:
             ):
                 cpu.reg_write(register, word)
 
-        self._write(address, _RET)
+        self.put(address, _RET)
         self._cpu.hook_add(unicorn.UC_HOOK_CODE, on_call, begin=address, end=address)
 
     def _span(self, is_in: bool, text: int, characters: int) -> int:
@@ -318,11 +315,11 @@ class OfficialInterpreter:
         return 0
 
     def _finish_hash(self, context: int, digest: int) -> int:
-        self._write(digest, self._hashes.pop(context).digest())
+        self.put(digest, self._hashes.pop(context).digest())
         return 0
 
     def _cipher_block(self, context: int, encrypts: int, data: int, out: int) -> int:
-        self._write(out, self._ciphered(context, encrypts, modes.ECB(), data, 16))
+        self.put(out, self._ciphered(context, encrypts, modes.ECB(), data, 16))
         return 0
 
     def _cipher_chain(
@@ -331,8 +328,8 @@ class OfficialInterpreter:
         before = bytes(self._cpu.mem_read(last, 16))
         encrypted = bytes(self._cpu.mem_read(data, size))
         result = self._ciphered(context, encrypts, modes.CBC(before), data, size)
-        self._write(last, (result if encrypts else encrypted)[-16:])
-        self._write(out, result)
+        self.put(last, (result if encrypts else encrypted)[-16:])
+        self.put(out, result)
         return 0
 
     def _ciphered(self, context: int, encrypts: int, mode, data: int, size: int) -> bytes:

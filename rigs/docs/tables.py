@@ -134,7 +134,7 @@ def app_environment_parts():
     tasks += " In a cluster of 15 nodes, it may hold %d KB less.\n"
     task_bytes = [_ram_results()["basics"][name] for name in ("task_bytes", "waiting_task_bytes")]
     return {
-        "size": table(head, [[str(cell) for cell in row] for row in rows]),
+        "size": table(head, rows),
         "tasks": tasks % (*task_bytes, chips.GATEWAY_TASKS, chips.FEW_TASKS_KB, fewer_kb),
         "bundle": "An app has at most %d KB of compiled code, libraries included.\n"
         % (packing.SIZE_MAX // 1024),
@@ -212,8 +212,7 @@ def hardware_parts():
     wakes = ("`wake_on_ext0`", "`wake_on_ext1`", "`wake_on_gpio`")
     example = (ROOT / "examples" / "host" / "weather_hardware.py").read_text()
     return {
-        "bme280": "```py\n%s```\n"
-        % example,  # not run as an app: tests/examples/test_weather.py runs it
+        "bme280": "```py\n%s```\n" % example,  # tests/examples/test_weather.py runs it
         "chips": table(("chip", "pins", "input only", "`ADC`", *wakes, "timers"), rows),
     }
 
