@@ -9,7 +9,7 @@
             sim.run_until(lambda: all(node.pin(2) for node in sim.nodes), timeout=1)
 
 The nodes run the real firmware, with a simulated radio, flash and pins. A simulation uses no
-threads, ports or files, and depends only on its seed. This module exists on hosts only.
+ports or files of the host, and depends only on its seed. This module exists on hosts only.
 """
 
 import warnings
@@ -86,6 +86,11 @@ class SimulationNode:
     def awake_seconds(self) -> float:
         """The total time with power and out of deep sleep, with 0.5 s for each wake-up's boot."""
         return self._node.awake_us() / 1_000_000
+
+    @property
+    def files(self) -> dict[str, bytes]:
+        """The node's files, by paths like `"data/log.csv"`. They survive power cuts."""
+        return self._node.files.contents
 
     def pin(self, number: int) -> float:
         """Return the level of an output: 0 or 1, or the duty cycle of a PWM output from 0 to 1.

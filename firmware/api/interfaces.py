@@ -10,11 +10,12 @@ from typing import Any, Protocol
 class Platform(Protocol):
     """What firmware.api.runner.Runner needs from a board or a simulated node."""
 
-    def load(self, number: int) -> list[str]:
+    def load(self, number: int) -> tuple[list[str], bool]:
         """Make app `number` importable, where 0 is the local app. Raises if it cannot be read.
 
         Returns:
-            The names of its modules, starting with the one that has `main`.
+            The names of its modules, starting with the one that has `main`, and whether its
+            bundle has other files.
 
         Raises:
             MemoryError: Its code does not fit into the heap.

@@ -19,6 +19,7 @@ app is stopped first. The details are in `run`, `lock_guard`, `restart_policy` a
     the app cannot be loaded, --> DISABLED --ten minutes have passed--> RETIRED
     or keeps crashing the node
 
+An app that has files passes through UNPACKING and UNPACKED before each run, while they are written.
 Between two runs, a diverged store leads to SUSPENDED, which lasts until the repair restarts the
 node. From any state, a new app leads to RETIRED. That state is final: a run that is still going on
 is stopped, and then a new Runner takes over.
@@ -44,12 +45,14 @@ between node steps and `check_sleep` until the time is over, and then begins a n
 
 from raftnow.firmware import unload
 from raftnow.firmware.api import lock_guard
-from raftnow.firmware.api.restart_policy import RestartPolicy
+from raftnow.firmware.api.restart_policy import RestartPolicy, describe
 from raftnow.firmware.api.run import ResetRequest, Run, SleepRequest
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from raftnow.firmware.api.deep_sleep import DeepSleep
     from raftnow.firmware.api.interfaces import CrashCounter, Platform
     from raftnow.firmware.node.replica import Replica
@@ -71,6 +74,8 @@ _BEFORE_SLEEP = const(5)
 _DISABLED = const(6)
 _SUSPENDED = const(7)
 _RETIRED = const(8)
+_UNPACKING = const(9)
+_UNPACKED = const(10)
 
 
 class Runner:
@@ -108,9 +113,9 @@ class Runner:
         self._sleep: DeepSleep | None = None  # in BEFORE_SLEEP
         self._free_bytes = 0  # for the app, when its current run began
         self._warned_ms: int | None = None  # of blocking; None if that was long ago
-        problem = None
+        self._has_files, problem = False, None
         try:
-            policy.modules = platform.load(self._number)
+            policy.modules, self._has_files = platform.load(self._number)
         except MemoryError as error:
             problem = "the heap is too small: %s" % error
         except Exception as error:  # whatever is in the file, the node keeps running
@@ -163,7 +168,10 @@ class Runner:
             self._begin_sleep()
         elif self._state == _DISABLED and now_ms >= self._until_ms:
             self.retire()
-        elif self._state == _WAITING and now_ms >= self._until_ms:
+        elif self._state == _WAITING and now_ms >= self._until_ms and self._has_files:
+            self._enter(_UNPACKING)
+            self._replica.defer(self._unpack())
+        elif self._state in (_WAITING, _UNPACKED) and now_ms >= self._until_ms:
             self._enter(_RUNNING, _STABLE_MS)
             self._warned_ms = None
             self._free_bytes = self._platform.free_memory()
@@ -171,6 +179,20 @@ class Runner:
             self._platform.open(self.run)
             self.run.create_task(self.run.main(self._policy.modules[0]))
         return self.run
+
+    def _unpack(self) -> "Iterator[None]":
+        """Write the app's files. This is a job, so the node does not miss a heartbeat."""
+        try:
+            from raftnow.firmware.storage.app_unpack import unpack
+
+            unload("storage.app_unpack")
+            yield from unpack(self._apps.files, self._number)
+        except Exception as error:
+            if not self.is_replaced():
+                text = "the files of %s cannot be written: %s"
+                self._disable(text % (self._policy.file, describe(error)))
+        if self._state == _UNPACKING:
+            self._enter(_UNPACKED)
 
     def _begin_sleep(self) -> None:
         sleep, self._sleep = self._sleep, None

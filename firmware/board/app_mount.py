@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 _FOLDER = "/raftnow-modules"  # where the modules that are not frozen are mounted
 
 
-def mount(files: "Files", number: int, free_bytes: int) -> list[str]:
-    """Make the modules of app `number` importable, and return their names.
+def mount(files: "Files", number: int, free_bytes: int) -> tuple[list[str], bool]:
+    """Make the modules of app `number` importable. Return their names, and whether it has files.
 
     Frozen code is in folders that are named by its digest. Only those that the app names get onto
     the path, so it can never import a module of another app.
@@ -31,7 +31,8 @@ def mount(files: "Files", number: int, free_bytes: int) -> list[str]:
         del sys.modules[app_files.FROZEN]
     except ImportError:
         index = None
-    folder = app_files.AppFileSystem(app_files.load(files, number), index.DIGESTS if index else ())
+    app = app_files.load(files, number)
+    folder = app_files.AppFileSystem(app, index.DIGESTS if index else ())
     if 0 < folder.heap_bytes <= free_bytes:
         vfs.mount(folder, _FOLDER)
         sys.path.insert(0, _FOLDER)
@@ -42,7 +43,7 @@ def mount(files: "Files", number: int, free_bytes: int) -> list[str]:
             raise MemoryError(text % (folder.names[0], folder.heap_bytes >> 10, free_bytes >> 10))
     for digest in folder.frozen:
         sys.path.insert(0, index.__path__ + "/" + digest)
-    return folder.names
+    return folder.names, folder.files_at < app.total
 
 
 def unmount(path: list[str]) -> None:

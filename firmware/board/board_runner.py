@@ -253,9 +253,9 @@ class BoardPlatform:
 
     # The Platform interface.
 
-    def load(self, number: int) -> list[str]:
+    def load(self, number: int) -> tuple[list[str], bool]:
         if not number and "app.py" in os.listdir("/"):
-            return ["app"]
+            return ["app"], False
         from raftnow.firmware.board.app_mount import mount
 
         unload("board.app_mount")

@@ -42,8 +42,18 @@ class Files:
     def open(self, name: str, mode: str) -> "Any":
         """Open a file. For writing, first create its folder if that is missing."""
         if mode != "rb" and "/" in name:
-            _make_folder(name.split("/")[0])
+            self.make_folder(name.split("/")[0])
         return open(name, mode)
+
+    def make_folder(self, folder: str) -> bool:
+        """Create `folder`. Return False if it exists already."""
+        try:
+            os.mkdir(folder)
+        except OSError as error:
+            if error.errno != EEXIST:
+                raise
+            return False
+        return True
 
     def size(self, name: str) -> int:
         """Return the size of a file in bytes, or 0 if there is none."""
@@ -61,7 +71,7 @@ class Files:
         """Refill the reserve while there is space. Each step yields the blocks it has added."""
         try:
             for folder in (APP_FOLDER, crashes.FOLDER, _RESERVE):  # a folder needs space too
-                if _make_folder(folder):
+                if self.make_folder(folder):
                     yield 0
             for number in range(_COUNT):
                 name = "%s/%d" % (_RESERVE, number)
@@ -104,17 +114,6 @@ def _paths(folder: str) -> list[str]:
         if error.errno != ENOENT:
             raise
         return []
-
-
-def _make_folder(folder: str) -> bool:
-    """Create `folder`. Return False if it exists already."""
-    try:
-        os.mkdir(folder)
-    except OSError as error:
-        if error.errno != EEXIST:
-            raise
-        return False
-    return True
 
 
 def has_local_app() -> bool:

@@ -2,11 +2,15 @@
 
 The number is derived from the SHA-256 of the bundle of modules that `raftnow app push` sends:
 
-    "lamp 1234:5e1f.. rooms 567:09c3.." newline | lamp.mpy, which has `main` | rooms.mpy
+    "lamp 1234:5e1f.. rooms 567:09c3.." newline | lamp.mpy, which has `main` | rooms.mpy | files
 
 Each module has a name, like "microdot/__init__" in a package, and a size. If a digest follows, a
 board that has frozen code with that digest runs it instead (docs/design/decisions/frozen-apps.md).
-Simulated nodes get source files.
+Simulated nodes get source files. Each of the app's other files follows with a line of its own:
+
+    "5 9c1185a5c5e9fc54 www/index.html" newline | its 5 bytes
+
+The second word is its stamp: the digests of its path and of its contents (app_unpack).
 
 Chunks are stored in their order of arrival, so that none is buffered in memory or written twice:
 
@@ -36,6 +40,7 @@ READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged f
 FLASHED = "raftnow-app.bundle"  # the file of app 0
 FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
 PREFIX = APP_FOLDER + "/"  # of an app's path, which ends with its number
+STAMP_DIGITS = const(8)  # of each of the two digests
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
 _IS_FILE = const(0x8000)
 _IS_FOLDER = const(0x4000)
@@ -121,6 +126,13 @@ class AppFile:
         self._file.seek(self._slots[at // APP_CHUNK_MAX] * APP_CHUNK_MAX + start)
         return self._file.read(min(APP_CHUNK_MAX - start, self.total - at))
 
+    def read_line(self, at: int) -> bytes:
+        """Return the bytes from offset `at` to the next newline, or to the end."""
+        line = b""
+        while b"\n" not in line and at + len(line) < self.total:
+            line += self.read(at + len(line)) or b"\n"  # a damaged file may be too short
+        return line.split(b"\n")[0]
+
     def close(self) -> None:
         self._file.close()
 
@@ -141,6 +153,7 @@ class AppFileSystem:
         names: The names of all modules.
         frozen: Those of the digests that the app uses.
         heap_bytes: About how much heap the other modules take once they are imported.
+        files_at: The offset at which the modules end, and the other files begin.
 
     Raises:
         ValueError: The app's header line is damaged.
@@ -148,12 +161,7 @@ class AppFileSystem:
 
     def __init__(self, app: "AppFile", frozen: tuple = ()) -> None:
         self._app = app
-        head = b""
-        for at in range(0, app.total, APP_CHUNK_MAX):
-            head += app.read(at)
-            if b"\n" in head:
-                break
-        head = head.split(b"\n")[0]
+        head = app.read_line(0)
         words = str(head, "utf8").split()
         if not words or len(words) % 2:
             raise ValueError("the app's header is invalid")
@@ -171,6 +179,7 @@ class AppFileSystem:
                 self._spans["/" + words[i] + ".mpy"] = at, end
                 self.heap_bytes += loaded_bytes(end - at)
             at = end
+        self.files_at = at
 
     def mount(self, readonly: bool, mkfs: bool) -> None:
         pass

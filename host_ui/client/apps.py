@@ -1,14 +1,15 @@
-"""What a node reports about its apps, and the modules in an app's file."""
+"""What a node reports about its apps, and the contents of an app's file."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from hashlib import sha256
 from struct import calcsize, unpack_from
 
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.services.apps import HEAD
-from raftnow.firmware.storage.app_files import AppFile, AppFileSystem, count_chunks
+from raftnow.firmware.storage.app_files import STAMP_DIGITS, AppFile, AppFileSystem, count_chunks
 from raftnow.host_ui.client.node_names import node_names
 
 
@@ -32,6 +33,23 @@ def read_modules(app: AppFile) -> dict[str, bytes]:
         name: bytes(buffer[: folder.open("/%s.mpy" % name, "rb").readinto(buffer)])
         for name in folder.names
     }
+
+
+def split_app(app: Mapping[str, bytes]) -> tuple[dict[str, bytes], bytes]:
+    """Return the modules of an app, and its other files as they follow them in a bundle.
+
+    Args:
+        app: {name of a module, or absolute path of a file: its contents}.
+    """
+    modules, files = {}, b""
+    for name, data in app.items():
+        if name.startswith("/"):
+            path = name[1:].encode()
+            stamp = "".join(sha256(part).hexdigest()[:STAMP_DIGITS] for part in (path, data))
+            files += b"%d %s %s\n%s" % (len(data), stamp.encode(), path, data)
+        else:
+            modules[name] = data
+    return modules, files
 
 
 @dataclass(slots=True, frozen=True)

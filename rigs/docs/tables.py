@@ -136,7 +136,7 @@ def app_environment_parts():
     return {
         "size": table(head, rows),
         "tasks": tasks % (*task_bytes, chips.GATEWAY_TASKS, chips.FEW_TASKS_KB, fewer_kb),
-        "bundle": "An app has at most %d KB of compiled code, libraries included.\n"
+        "bundle": "An app has at most %d KB of compiled code and files, libraries included.\n"
         % (packing.SIZE_MAX // 1024),
     }
 

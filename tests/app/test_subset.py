@@ -241,7 +241,6 @@ def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
         ("import machine; machine.DAC", "machine.DAC", "machine.DAC"),
         ("import asyncio; asyncio.start_server", "asyncio.start_server", "asyncio.start_server"),
         ("import machine; machine.UART(1).irq", "machine.UART.irq", "machine.UART"),
-        ("open('log')", "open", "builtins.open"),
     ],
 )
 def test_what_is_not_simulated_says_how_to_supply_it(tmp_path, line, path, supplied):

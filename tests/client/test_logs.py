@@ -139,7 +139,7 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     world.run(3500)  # until the applied index of the locks' entries is durable
 
     def wear() -> list:
-        return [(node.durable.writes, dict(node.files._contents)) for node in world.alive()]
+        return [(node.durable.writes, dict(node.files.contents)) for node in world.alive()]
 
     before, terms, replies = wear(), len(world.checks.leaders), []
     world.add_listener(lambda frame: replies.append(world.message_of(frame)))

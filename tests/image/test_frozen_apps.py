@@ -32,7 +32,7 @@ class Files:
         return io.BytesIO(uctypes.bytes_at(%d, size))
 
 path, loaded = sys.path[:], set(sys.modules)
-names = app_mount.mount(Files(), 0, 100_000)
+names, _ = app_mount.mount(Files(), 0, 100_000)
 %%s
 for name in set(sys.modules) - loaded:
     del sys.modules[name]

@@ -1,4 +1,4 @@
-"""An app in a folder, with packages and .mpy files, on a virtual board."""
+"""An app in a folder, with packages, .mpy files and a page, on a virtual board."""
 
 import pytest
 from typer.testing import CliRunner
@@ -12,21 +12,25 @@ from tests.support.app_folder import FILES, PRINTS, write
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
+PAGE = {"www/en/index.html": "flashed", "rooms/names.py": "LAMP = open('www/en/index.html').read()"}
+
 
 def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
     with VirtualCluster("test-app-folder", nodes=1) as site:
         name = site.board(1)
-        files = provision.compiled_app(write(tmp_path, FILES, compiled="lib/drivers"))
+        files = provision.compiled_app(write(tmp_path, FILES | PAGE, compiled="lib/drivers"))
         site.boards.wait_for(name, ", up")
         with SerialBoard(str(site.boards.directory / name / "port")) as board:
             provision.provision(board, files, provision.config_of(board))
             board.restart()
-            board.wait_for(PRINTS, WAIT_S)
+            board.wait_for(PRINTS.replace("lamp", "flashed"), WAIT_S)
         # Unless a soft reset unmounts the app, `raftnow flash` walks all folders like this.
         walks = "import os\nfor path in os.ilistdir('/'):\n  if path[1] & 0x4000:\n"
         walks += "    os.listdir(path[0])\n"
-        write(tmp_path, {"lib/web/defaults.py": walks + "PORT = 8\n"})
+        write(
+            tmp_path, {"lib/web/defaults.py": walks + "PORT = 8\n", "www/en/index.html": "pushed"}
+        )
         file = site.boards.directory / "cluster.toml"
         done = CliRunner().invoke(app, ["app", "push", str(tmp_path), "--cluster", str(file)])
         assert done.exit_code == 0 and "main.py" in done.output, done.output
-        site.boards.wait_for(name, "RESULT 1 8 21 6 lamp")
+        site.boards.wait_for(name, "RESULT 1 8 21 6 pushed")

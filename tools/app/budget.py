@@ -11,7 +11,7 @@ from typing import NamedTuple
 from raftnow.firmware.storage.app_files import loaded_bytes
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import node_names
-from raftnow.tools.app import chips, modules, mpy, packing
+from raftnow.tools.app import chips, files, modules, mpy, packing
 
 WARNING = "warning: "  # starts each line about something that will probably not work
 # Frozen code stays in flash. Its function objects, classes and global variables do not.
@@ -68,6 +68,10 @@ class Footprint:
         self._name = found[0].file.name
         self._compiled = {module.name: module.compiled() for module in found}
         self._digests = packing.freezable(self._compiled)
+        self._files = files.find(path, found)
+        if self._files.missed:
+            text = "%s is not sent with a single file: make the app a folder, and name that"
+            self._suspicions.append(text % ", ".join(self._files.missed))
         self._tls_import = modules.first_import(found, _TLS)
 
     @property
@@ -117,6 +121,7 @@ class Footprint:
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
+        yield from self._files.describe()
         yield from (WARNING + text for text in self._suspicions)
         excess = sum(sizes.values()) - target.app_bytes
         if 0 < excess <= 1024 * chips.FEW_TASKS_KB:

@@ -117,6 +117,20 @@ def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, 
     return None
 
 
+def nodes_of(found: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]]:
+    """Yield each piece of source code that a board may run, with its module."""
+    for module in found:
+        for node, _ in () if module.is_compiled else _walk(source.parsed(module.file)):
+            yield module, node
+
+
+def strings(found: list[AppModule]) -> Iterator[tuple[AppModule, int, str]]:
+    """Yield (module, line, text) of each literal string, and of each fixed part of an f-string."""
+    for module, node in nodes_of(found):
+        if isinstance(node, ast.Constant) and isinstance(node.value, str):
+            yield module, node.lineno, node.value
+
+
 def _main_module(path: Path) -> AppModule:
     files = sorted(path.glob("[!.]*.py")) if path.is_dir() else [path]
     mains = {

@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.storage.app_files import APP_CHUNKS_MAX, number_of
+from raftnow.host_ui.client.apps import split_app
 from raftnow.host_ui.client.errors import UserError
-from raftnow.tools.app import modules, mpy, source
+from raftnow.tools.app import files, modules, mpy, source
 
 SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # of a bundle, in bytes
 _DIGEST_DIGITS = 12
@@ -18,7 +19,7 @@ class PackedApp(NamedTuple):
 
     Attributes:
         name: The name of its main file.
-        bundle: All its modules, concatenated after a header line.
+        bundle: All its modules and files, concatenated after a header line.
         number: Its identifier on the nodes, derived from the bundle's hash.
     """
 
@@ -39,34 +40,44 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
         UserError: The nodes could not run the app. The message names the file and line.
     """
     if not is_source:
-        return _compile(modules.find(path))
+        found = modules.find(path)
+        return _compile(found, _files(path, found))
     app = _pack_app(sources(path))
     if len(app.bundle) > SIZE_MAX:
-        text = "%s: it has %.1f KB of source code, and simulated nodes accept %d KB by radio:"
+        text = "%s: it has %.1f KB as source code, and simulated nodes accept %d KB by radio:"
         text += " start it with 'raftnow demo --app'"
         raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024))
     return app
 
 
 def sources(path: Path) -> dict[str, bytes]:
-    """Check an app as `load` does, and return {module path: source} for simulated nodes."""
+    """Check an app as `load` does, and return its sources and files, as `pack` takes them."""
     found = modules.find(path)
     for module in found:
         if module.is_compiled:
             text = "%s: simulated nodes cannot run .mpy files: install it with 'mip install"
             raise UserError(text % module.file + " --no-mpy', or put its .py file next to it")
-    _compile(found)
-    return {module.name: source.read(module.file) for module in found}
+    sent = _files(path, found)
+    _compile(found, sent)
+    return {module.name: source.read(module.file) for module in found} | sent
 
 
-def _compile(found: list[modules.AppModule]) -> PackedApp:
+def _files(path: Path, found: list[modules.AppModule]) -> dict[str, bytes]:
+    return {"/" + name: data for name, data in files.find(path, found).sent.items()}
+
+
+def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedApp:
     compiled = {module.name: module.compiled() for module in found}
-    app = _pack_app(compiled)
+    app = _pack_app(compiled | sent)
     advice = "shorten its strings and tables, or remove some code"
     if len(found) > 1:
         largest = sorted(found, key=lambda module: -len(compiled[module.name]))[:3]
         sizes = ["%s (%.1f KB)" % (one.file, len(compiled[one.name]) / 1024) for one in largest]
         advice += ". Its largest modules are " + ", ".join(sizes)
+    if sent:
+        names = sorted(sent, key=lambda name: -len(sent[name]))[:3]
+        sizes = ["%s (%.1f KB)" % (name[1:], len(sent[name]) / 1024) for name in names]
+        advice += ". Its files count too, and the largest are " + ", ".join(sizes)
     source.check_size(app.name, len(app.bundle), SIZE_MAX, advice)
     return app
 
@@ -76,10 +87,11 @@ def _pack_app(contents: dict[str, bytes]) -> PackedApp:
 
 
 def pack(name: str, contents: dict[str, bytes]) -> PackedApp:
-    """Bundle modules, given as {module path: .mpy data}."""
+    """Bundle an app, given as {module path: .mpy data, absolute path of a file: its contents}."""
+    contents, packed_files = split_app(contents)
     digest = digests(contents)
     head = " ".join("%s %d:%s" % (one, len(data), digest[one]) for one, data in contents.items())
-    bundle = head.encode() + b"\n" + b"".join(contents.values())
+    bundle = head.encode() + b"\n" + b"".join(contents.values()) + packed_files
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
 
 

@@ -102,37 +102,55 @@ class MemoryStorage(WearCounters):
 
 
 class MemoryFiles:
-    """A fake `firmware.board.files.Files` with a capacity of `free_kb` KB."""
+    """A fake `firmware.board.files.Files` with a capacity of `free_kb` KB.
+
+    Attributes:
+        contents: {path: data} of all files. A path has no leading slash.
+        folders: The paths of all folders.
+    """
 
     def __init__(self, free_kb: int = 1000) -> None:
-        self._free_kb = free_kb
-        self._contents = {}
+        self.capacity_kb = free_kb
+        self.contents: dict[str, bytes] = {}
+        self.folders: set[str] = set()
 
     def names(self) -> "list[str]":
-        return [name for name in self._contents if name.startswith(APP_FOLDER)]
+        return [name for name in self.contents if name.startswith(APP_FOLDER)]
 
     def open(self, name: str, mode: str) -> "Any":
         if mode != "rb":
-            return _New(self._contents, name, self._contents.get(name, b"") * (mode == "ab"))
-        if name not in self._contents:
+            if "/" in name:
+                self.make_folder(name.split("/")[0])
+            return _New(self.contents, name, self.contents.get(name, b"") * (mode == "ab"))
+        if name not in self.contents:
             raise OSError(errno.ENOENT)
-        return io.BytesIO(self._contents[name])
+        return io.BytesIO(self.contents[name])
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file as a host does by USB, in none of the node's time."""
-        self._contents[name] = data
+        self.contents[name] = data
+
+    def make_folder(self, folder: str) -> bool:
+        is_new = folder not in self.folders and folder not in self.contents
+        if is_new:
+            self.folders.add(folder)
+        return is_new
 
     def size(self, name: str) -> int:
-        return len(self._contents.get(name, b""))
+        return len(self.contents.get(name, b""))
 
     def rename(self, name: str, new: str) -> None:
-        self._contents[new] = self._contents.pop(name)
+        self.contents[new] = self.contents.pop(name)
 
     def remove(self, name: str) -> None:
-        del self._contents[name]
+        del self.contents[name]
 
     def free_kb(self) -> int:
-        return self._free_kb - sum([len(data) for data in self._contents.values()]) // 1024
+        return -(-self.space() // 1024)
+
+    def space(self) -> int:
+        """Return the free bytes."""
+        return 1024 * self.capacity_kb - sum([len(data) for data in self.contents.values()])
 
     def keep_reserve(self) -> tuple:
         return ()

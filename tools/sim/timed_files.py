@@ -41,7 +41,7 @@ class TimedFiles(MemoryFiles):
 
     def open(self, name: str, mode: str) -> "_TimedFile":
         self.charge_read(_OPEN_READS)
-        if mode != "rb" and name not in self._contents:
+        if mode != "rb" and name not in self.contents:
             self.charge_commit(name)
         return _TimedFile(self, name, super().open(name, mode), mode)
 
@@ -69,7 +69,7 @@ class TimedFiles(MemoryFiles):
         self._clock.elapsed_us += ERASE_US
 
     def _scan(self, folder: str, reads: float) -> None:
-        files = sum(dirname(name) == folder for name in self._contents)
+        files = sum(dirname(name) == folder for name in self.contents)
         self.charge_read(reads * files * (files + self._commits[folder]))
 
     def charge_commit(self, name: str) -> None:

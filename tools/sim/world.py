@@ -110,8 +110,9 @@ class World(Environment, Generic[Node]):
         replay: The command that a Violation reports for reproducing the run.
 
     Attributes:
-        own_app: The app that is built into the firmware, as {module name: source}; its first
-            module defines `main`. An AppNode runs it until another one is deployed.
+        own_app: The app that is built into the firmware, as {module name: source, absolute path of
+            a file: contents}. Its first module defines `main`. An AppNode runs it until another one
+            is deployed.
         proposals: The history of all writes, for tools.sim.histories.
         readings: The history of all reads.
     """

@@ -9,6 +9,8 @@ from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.firmware.services.deploy import SPARE_KB
 from raftnow.firmware.storage import app_files
 from raftnow.firmware.storage.app_download import Download
+from raftnow.firmware.storage.app_unpack import unpack
+from raftnow.tools.sim.memory_flash import FlashPowerCut, MemoryFlash
 from rigs.rng import Rng
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
@@ -27,14 +29,22 @@ class AppFolder(TemporaryFolder):
             return super().__enter__()
         import vfs
 
-        from raftnow.tools.sim.memory_flash import MemoryFlash
-
         self._back = os.getcwd()
         self.disk = MemoryFlash(25)
         vfs.VfsLfs2.mkfs(self.disk)
         vfs.mount(vfs.VfsLfs2(self.disk), "/flash")
         os.chdir("/flash")
         return self
+
+    def mount(self, image):
+        """Boot from a copy of the flash contents `image`, and return the new `disk`."""
+        import vfs
+
+        self.disk = MemoryFlash(rng=Rng(5), image=bytearray(image))
+        vfs.umount("/flash")
+        vfs.mount(vfs.VfsLfs2(self.disk), "/flash")
+        os.chdir("/flash")
+        return self.disk
 
     def __exit__(self, *_):
         super().__exit__()
@@ -191,6 +201,62 @@ def test_an_empty_block_of_the_reserve_is_filled_again():
         assert sum(FILES.keep_reserve()) == FILES.reserve_kb() // 4
         open("raftnow-reserve/3", "wb").close()
         assert sum(FILES.keep_reserve()) == 1 and not sum(FILES.keep_reserve())
+
+
+OLD = {"same.json": b"1", "goal": b"21", "www/a b/index.html": b"old" * 50}
+NEW = {"same.json": b"1", "goal": b"22", "www/a b/index.html": b"new" * 50, "www/empty": b""}
+
+
+def with_files(files):
+    """Store an app that has `files`, and return its number."""
+    bundle = b"app 0\n"
+    for path, data in sorted(files.items()):
+        stamp = "".join([sha256(part).digest()[:4].hex() for part in (path.encode(), data)])
+        bundle += ("%d %s %s\n" % (len(data), stamp, path)).encode() + data
+    return arrive(bundle, Rng(4))
+
+
+def unpacked(number, paths):
+    """Unpack an app, and return {path: contents}."""
+    list(unpack(FILES, number))
+    contents = {}
+    for path in paths:
+        with open(path, "rb") as file:
+            contents[path] = file.read()
+    return contents
+
+
+def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones():
+    """That is so whichever app the node runs afterwards. What the app has saved is not touched."""
+    with AppFolder("apps") as folder:
+        apps = [(with_files(files), files | {"same.json": b"saved"}) for files in (OLD, NEW)]
+        assert unpacked(apps[0][0], OLD) == OLD
+        with open("same.json", "wb") as file:
+            file.write(b"saved")
+        before = folder.disk and folder.disk.image
+        for operation in range(1, 1000 if before else 0):
+            folder.mount(before).cut_at = operation
+            try:
+                list(unpack(FILES, apps[1][0]))
+                assert operation > 10
+                break
+            except FlashPowerCut:
+                after = folder.disk.image
+            for number, files in apps:
+                folder.mount(after)
+                assert unpacked(number, files) == files, operation
+        assert unpacked(apps[1][0], NEW) == apps[1][1]
+
+
+def test_file_that_does_not_fit_changes_nothing():
+    with AppFolder("apps") as folder:
+        old, new = with_files(OLD), with_files({"goal": bytes(3 * _BLOCK)})
+        unpacked(old, OLD)
+        if folder.disk:
+            use_all_space(folder)
+            raises(OSError, list, unpack(FILES, new))
+            assert "raftnow-new" not in os.listdir() and FILES.size("goal") == 2
+        assert unpacked(old, OLD) == OLD
 
 
 def use_all_space(folder):

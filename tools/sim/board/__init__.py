@@ -6,6 +6,7 @@ An app sees only what MicroPython has, and no clock but the simulated one.
     apps.py        runs the app of a node; app_thread.py lets it pause in time.sleep
     fake_chip.py   the modules and pins available to an app; fakes/ has `machine` and others
     circuit.py     the pins, wiring and sleep state of a board, which outlast its app
+    filesystem.py  `open` and `os`
     hardware.py    `attach(board)`, with which users add their own hardware
     part_names.py  the label of a part, from the app's name for it
     stdlib.py      MicroPython's standard library, made from CPython's

@@ -19,6 +19,8 @@ from typing import Any
 from raftnow.firmware.api.cluster import wake_tasks
 from raftnow.firmware.api.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
+from raftnow.firmware.storage import app_files
+from raftnow.host_ui.client.apps import split_app
 from raftnow.tools.sim.board import stdlib
 from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit
@@ -139,7 +141,7 @@ class SimulatedPlatform:
         """Run one step of the deployed app, or else of the node's built-in app.
 
         Args:
-            own: The built-in app as {module name: source}. Its first module defines `main`.
+            own: The built-in app, as in World.own_app.
         """
         self._seen = () if self._tasks else self._surroundings(own)  # a sleep wakes no other task
         self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
@@ -326,9 +328,16 @@ class SimulatedPlatform:
     def on_stable(self) -> None:
         pass
 
-    def load(self, number: int) -> list[str]:
-        self._sources = self._node.modules() if number else self._own
-        return list(self._sources)
+    def load(self, number: int) -> tuple[list[str], bool]:
+        files = self._node.files
+        if number:
+            self._sources, app = self._node.modules(), app_files.load(files, number)
+            return list(self._sources), app_files.AppFileSystem(app).files_at < app.total
+        # Only its files are flashed, because source code may be too large for a bundle.
+        self._sources, packed = split_app(self._own)
+        if packed:
+            files.put(app_files.FLASHED, app_files.file_data(b"app 0\n" + packed))
+        return list(self._sources), bool(packed)
 
     def open(self, run: Run) -> None:
         node, circuit = self._node, self._circuit
@@ -356,7 +365,7 @@ class SimulatedPlatform:
         self._can_pause = HAS_THREADS and any(map(_NAMES_TIME.search, self._sources.values()))
         self._handlers = {}
         self.chip = FakeChip(node.mac, circuit, lambda: node.clock.began_us, self._later)
-        self.chip.sleep_ms = self._sleep_ms
+        self.chip.sleep_ms, self.chip.files = self._sleep_ms, node.files
         self.chip.runner, self.chip.run_handlers = self._runner, lambda: self._run_handlers(run)
         self.chip.unix_offset_us = lambda: node.world.unix_offset_us
         self.chip.settings["uptime_us"] = node.clock.began_us - circuit.woke_us

@@ -17,7 +17,7 @@ from pathlib import Path
 from random import Random
 from traceback import walk_stack
 from types import CodeType, FrameType, ModuleType, SimpleNamespace
-from typing import Any, NoReturn
+from typing import Any
 
 from raftnow.firmware.api.lock_guard import LOCK_OVERDUE, WATCH_MS
 from raftnow.firmware.api.run import BLOCKED
@@ -26,7 +26,9 @@ from raftnow.tools.app import subset
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board import framebuf, stdlib
 from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.filesystem import FileSystem
 from raftnow.tools.sim.board.part_names import name_in_caller
+from raftnow.tools.sim.memory_storage import MemoryFiles
 
 FAKES = Path(__file__).parent / "fakes"
 _APP_TIME = ROOT / "firmware" / "board" / "app_time.py"
@@ -57,6 +59,7 @@ class FakeChip:
 
     Attributes:
         random: The source of the app's `random` module.
+        files: The node's files.
         on_output: Called with the message of `tell` after an output has changed.
         sources: The app, in which parts get their names.
         run_handlers: Runs the pin and timer handlers that are due, unless one is running.
@@ -75,6 +78,7 @@ class FakeChip:
         self.link = SimpleNamespace(mac=mac)
         self.rtc, self.rtc_time = circuit.rtc, circuit.rtc_time
         self.random = Random()
+        self.files = MemoryFiles()
         self.on_output: Callable[[dict], object] = lambda message: None
         self.sources: dict[str, bytes] = {}
         self.circuit, self.i2c, self.wake_sources = circuit, circuit.i2c, circuit.wake_sources
@@ -280,7 +284,8 @@ class Modules:
         self._chip = chip
         self._stdout = StandardOutput(on_output)
         self._supplied = chip.circuit.modules
-        own = {"__import__": self._import, "print": self._print, "open": _no_files}
+        self._files = FileSystem(chip.files, chip.sleep_us, lambda: chip.halted is None)
+        own = {"__import__": self._import, "print": self._print, "open": self._files.open}
         own[_CHECKPOINT] = chip.checkpoint
         self._builtins = stdlib.builtins_of_app() | own | self._supplied_in(subset.BUILTINS)
         clock = _module(
@@ -319,6 +324,10 @@ class Modules:
         """Return the contents of a module that needs no hardware, or {} if there is none."""
         if name == "framebuf":
             return stdlib.offered(name, vars(framebuf))
+        if name == "os":
+            names = {each: getattr(self._files, each) for each in dir(self._files)}
+            names |= {"urandom": self._chip.random.randbytes, "uname": lambda: stdlib.UNAME}
+            return stdlib.offered(name, names)
         names = stdlib.contents(name, self._chip.random, self._schedule, self._builtins)
         return names | {"stdout": self._stdout, "stderr": self._stdout} if name == "sys" else names
 
@@ -405,10 +414,6 @@ def _compile_app(source: bytes, file: str) -> CodeType:
     except SyntaxError as error:  # as for `await` in a generator; mpy-cross has accepted it
         text = "%s: only boards can run this module. Supply a fake %s"
         raise SyntaxError(text % (error.msg, stdlib.HOW_TO_SUPPLY), error.args[1]) from None
-
-
-def _no_files(*arguments: object, **options: object) -> NoReturn:
-    raise OSError(stdlib.not_simulated("builtins.open"))
 
 
 def _module(name: str, **names: object) -> ModuleType:

@@ -21,6 +21,10 @@ from typing import Any
 from raftnow.tools.app import subset
 
 HOW_TO_SUPPLY = "in your `attach(board)`: see docs/how-to/simulate-hardware.md"
+_RELEASE = "%d.%d.%d" % subset.version()
+UNAME = collections.namedtuple("uname", "sysname nodename release version machine")(
+    "esp32", "esp32", _RELEASE, "v" + _RELEASE, "Generic ESP32 module with ESP32"
+)
 _FREE_HEAP = 100_000
 # CPython's modules of these names behave as those of a board do.
 _ALIKE = ("array", "binascii", "cmath", "errno", "hashlib", "heapq", "io", "json", "math", "re")

@@ -1,0 +1,136 @@
+"""The files of an app: which are sent, and what simulated nodes do with them."""
+
+import pytest
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import UserError
+from raftnow.testing import Simulation
+from raftnow.tools.app import packing
+from raftnow.tools.app.budget import Footprint
+from raftnow.tools.sim.board.app_node import AppNode, Output
+from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.world import World
+from tests.support.app_folder import write
+
+MAIN = "async def main(cluster):\n    pass\n"
+FOLDER = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()
+
+
+def sent(folder) -> set[str]:
+    return {name[1:] for name in packing.sources(folder) if name.startswith("/")}
+
+
+@pytest.mark.parametrize(
+    "code, files",
+    [
+        ("'/', '', 'a', 'json', '/lib', '%s'", ""),
+        ("'a.json', './.env', 'www/a.html'", "a.json .env www/a.html"),
+        ("'/www'", "www/a.html www/en/b.css"),
+        ("'www/en/%s.css'", "www/en/b.css"),
+        ("lambda name: f'/www/en/{name}'", "www/en/b.css"),
+    ],
+)
+def test_file_is_sent_if_it_is_named_or_in_data(tmp_path, code, files):
+    write(tmp_path, dict.fromkeys(FOLDER, "x") | {"main.py": "NAMES = %s\n" % code + MAIN})
+    assert sent(tmp_path) == {"data/c.bin", *files.split()}
+
+
+def test_secret_and_the_files_of_the_firmware_are_never_sent(tmp_path):
+    names = "boot.py app.py raftnow-config.json raftnow-pushed/1 saved/1/wifi.dat".split()
+    clusters = ["cluster.toml", "data/garden.toml"]
+    write(tmp_path, dict.fromkeys([*names, "data/a"], "x"))
+    write(tmp_path, {"main.py": "NAMES = %r\n" % [*names, *clusters, "main.py"] + MAIN})
+    for name in clusters:
+        ClusterConfig.create("garden", [1]).save(tmp_path / name)
+    assert sent(tmp_path) == {"data/a"}
+    report = "\n".join(Footprint(tmp_path).forecast())
+    assert (
+        "its files (0.1 KB): data/a\nleft out: cluster.toml, data/garden.toml, raftnow-" in report
+    )
+
+
+def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):
+    write(tmp_path, {"main.py": "PAGE = 'a.html'\n" + MAIN, "a.html": "x" * 60_000})
+    with pytest.raises(UserError, match=r"accept 52 KB.* the largest are a.html \(58.6 KB\)"):
+        packing.load(tmp_path)
+    with pytest.warns(UserWarning, match="a.html is not sent with a single file"):
+        Simulation(tmp_path / "main.py")
+
+
+SAVES = """
+import asyncio, json, os
+async def main(cluster):
+    with open("config.json") as file:
+        config = json.load(file)
+    print(config["starts"], open("data/gone").read(), os.listdir("data"))
+    os.remove("data/gone")
+    with open("/config.json", "w") as file:
+        json.dump({"starts": config["starts"] + 1}, file)
+    log = open("log", "a")
+    log.write(b"flushed ")
+    log.flush()
+    log.write("lost")
+    await asyncio.sleep(100)
+"""
+
+
+def test_each_node_keeps_what_it_saves_and_gets_a_missing_file_again(tmp_path):
+    write(tmp_path, {"main.py": SAVES, "config.json": '{"starts": 0}', "data/gone": "back"})
+    with Simulation(tmp_path, nodes=2) as sim:
+        sim.run(2)
+        sim.restart(2)
+        sim.run(2)
+    first, second = sim.nodes
+    assert first.output == ["0 back ['gone']"] and second.output[1:] == ["1 back ['gone']"]
+    assert second.files["log"] == b"flushed flushed "
+
+
+READS = """
+import os
+async def main(cluster):
+    print(%r, [open(name).read(3) for name in ("data/page", "data/goal", "data/same")])
+    with open("data/same", "w") as file:
+        file.write("own")
+"""
+
+
+def app(version: str, size: int = 5000) -> bytes:
+    contents = {"app": READS % version, "/data/page": version * size, "/data/goal": version * 3}
+    contents["/data/same"] = "new"
+    return packing.pack("", {name: text.encode() for name, text in contents.items()}).bundle
+
+
+def with_an_app(nodes: int, **options) -> tuple[World, list]:
+    output = Output()
+    world = World(1, nodes, kind=AppNode, observers=[output], **options)
+    assert world.run_until_true(world.leader, 5000)
+    world.run(500)
+    world.push(app("a"))
+    assert world.run_until_true(lambda: len(output.lines) == nodes, 10_000)
+    output.lines.clear()
+    return world, output.lines
+
+
+@pytest.mark.parametrize("then", "ab")
+def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(then):
+    """While the node is off, the cluster may go back to the old app."""
+    for ms in range(0, 1000, 50):
+        world, lines = with_an_app(1)
+        world.push(app("b"))
+        world.run(ms)
+        world.crash(1)
+        world.restart(1)
+        world.push(app(then))
+        world.run(2000)
+        texts = [text for _, text in lines]
+        assert set(texts) <= {"a ['aaa', 'aaa', 'own']", "b ['bbb', 'bbb', 'own']"}, ms
+        assert texts[-1][0] == then
+        world.close()
+    assert len(texts) > 1, "the last cut came after the push"
+
+
+def test_writing_the_largest_files_causes_no_election():
+    world, lines = with_an_app(3, timing=Timing())
+    world.push(app("b", 50_000))
+    assert world.run_until_true(lambda: len(lines) == 3, 20_000) and len(world.checks.leaders) == 1
+    world.close()

@@ -1,0 +1,81 @@
+"""Finds the files of an app's folder that are sent with its modules, such as settings and pages."""
+
+import os
+import re
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from raftnow.tools.app import modules, source
+
+_DATA, _LIB = "data/", "lib/"
+_CODE = (".py", ".mpy", ".pyc")  # also keeps an app from replacing boot.py, main.py or app.py
+_SECRET = re.compile(rb"""(?m)^secret *= *["'][0-9a-fA-F]{32}""")  # in a copy of a cluster file
+_LISTED = 8
+
+
+class AppFiles(NamedTuple):
+    """The files of an app, by their paths on a board.
+
+    Attributes:
+        sent: {path: contents}.
+        left_out: The other files of the folder, except for code and hidden files.
+        missed: For an app that is one file: what it names of the files beside it.
+    """
+
+    sent: dict[str, bytes]
+    left_out: list[str]
+    missed: list[str]
+
+    def describe(self) -> Iterator[str]:
+        """Yield what is sent, and what is not."""
+        if self.sent:
+            size_kb = sum(map(len, self.sent.values())) / 1024
+            yield "its files (%.1f KB): %s" % (max(0.1, size_kb), ", ".join(self.sent))
+        if self.left_out:
+            more = len(self.left_out) - _LISTED
+            listed = ", ".join(self.left_out[:_LISTED]) + " and %d more" % more * (more > 0)
+            yield "left out: %s. To send a file, name it in a string, or put it in data/" % listed
+
+
+def find(path: Path, found: list[modules.AppModule]) -> AppFiles:
+    """Return the files of the app in the file or folder `path`, whose modules are `found`."""
+    named = {_path_in(text) for _, _, text in modules.strings(found)} - {"", _LIB}
+    if not path.is_dir():
+        beside = [name for name in os.listdir(path.parent) if name + "/" in named]
+        missed = [name for name in beside if (path.parent / name).is_file() and _may_send(name)]
+        return AppFiles({}, [], sorted(missed))
+    files = AppFiles({}, [], [])
+    for name in sorted(_walk(path, named)):
+        is_named = (name + "/").startswith((_DATA, *named)) and _may_send(name)
+        if is_named and not _SECRET.search(data := source.read(path / name)):
+            files.sent[name] = data
+        elif not name.startswith(_LIB):
+            files.left_out.append(name)
+    return files
+
+
+def _path_in(text: str) -> str:
+    """Return the file or folder that a string like "/www/%s.html" may name, with a final slash."""
+    pattern = re.sub(r"[^/]*[%{].*", "", text, flags=re.DOTALL) if len(text) < 256 else ""
+    return "".join(name + "/" for name in pattern.split("/") if name not in ("", "."))
+
+
+def _may_send(name: str) -> bool:
+    """Return False for code, for the names that the firmware uses, and for the cluster file."""
+    is_reserved = re.search(r"(?i)(^|/)(raftnow[-_/.]|cluster\.toml)|\n", name)
+    return not (is_reserved or name.endswith(_CODE))
+
+
+def _walk(folder: Path, named: Collection[str]) -> Iterator[str]:
+    """Yield the paths of the files in `folder`, except for code, and hidden ones without a name."""
+    for root, folders, names in os.walk(folder):
+        prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
+        if "pyvenv.cfg" in names:
+            folders[:] = names[:] = []
+        if "cluster.toml" in names and "saved" in folders:
+            folders.remove("saved")  # the copies of whole boards that `raftnow flash` makes
+        folders[:] = [name for name in folders if not name.startswith(".")]
+        for name in names:
+            if not (name.endswith(_CODE) or name[0] == "." and prefix + name + "/" not in named):
+                yield prefix + name

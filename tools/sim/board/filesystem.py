@@ -1,0 +1,205 @@
+"""`open` and `os` for an app on a simulated node. They use the files that its firmware has too.
+
+As with littlefs, a write is durable only after `flush` or `close`.
+"""
+
+import errno
+import io
+import posixpath
+from collections.abc import Callable, Iterator
+from typing import Any, Self
+
+from raftnow.tools.sim.memory_storage import MemoryFiles
+from raftnow.tools.sim.timing import ERASE_US
+
+_BLOCK = 4096
+_INLINE_MAX = 128  # a longer file has blocks of its own, each of which is erased before a write
+_IS_FILE, _IS_FOLDER = 0x8000, 0x4000
+_NOT_EMPTY = 39  # littlefs has its own error numbers, for some of which MicroPython has no name
+
+
+def os_error(number: int) -> OSError:
+    """Return an OSError that looks like MicroPython's, which has no subclasses."""
+    error = OSError(number)
+    error.errno, error.strerror = number, errno.errorcode.get(number, "")
+    return error
+
+
+class FileSystem:
+    """The file system in one run of an app. Its public methods are those of `os`, and `open`.
+
+    Args:
+        files: The node's files.
+        block: `block(us)` blocks the node.
+        has_power: Returns False once the run has ended, after which nothing is written.
+    """
+
+    sep = "/"
+
+    def __init__(
+        self, files: MemoryFiles, block: Callable[[int], object], has_power: Callable[[], bool]
+    ) -> None:
+        self._files, self._block, self._has_power = files, block, has_power
+        self._cwd = "/"
+
+    def _name(self, path: str | bytes) -> str:
+        path = path.decode() if isinstance(path, bytes) else path
+        return posixpath.normpath(posixpath.join(self._cwd, path)).lstrip("/")
+
+    def _kind(self, name: str) -> int:
+        if name in self._files.contents:
+            return _IS_FILE
+        if name == "" or name in self._files.folders:
+            return _IS_FOLDER
+        raise os_error(errno.ENOENT)
+
+    def _folder(self, name: str) -> str:
+        if self._kind(name) != _IS_FOLDER:
+            raise os_error(errno.ENOTDIR)
+        return name
+
+    def _is_new(self, name: str) -> bool:
+        self._folder(posixpath.dirname(name))
+        return name != "" and name not in self._files.contents and name not in self._files.folders
+
+    def _save(self, name: str, data: bytes, written: int) -> None:
+        if self._has_power() and name in self._files.contents:
+            self._files.put(name, data)
+            self._block(ERASE_US * -(-written // _BLOCK) * (len(data) > _INLINE_MAX))
+
+    def open(self, file: str, mode: str = "r", *ignored: object, **options: object) -> "File":
+        name = self._name(file)
+        if not self._is_new(name):
+            if "x" in mode:
+                raise os_error(errno.EEXIST)
+            if self._kind(name) == _IS_FOLDER:
+                raise os_error(errno.EISDIR)
+        elif not set(mode) & set("wax"):
+            raise os_error(errno.ENOENT)
+        elif self._has_power():
+            self._files.put(name, b"")
+        return File(self, name, mode)
+
+    def getcwd(self) -> str:
+        return self._cwd
+
+    def chdir(self, path: str) -> None:
+        self._cwd = "/" + self._folder(self._name(path))
+
+    def ilistdir(self, path: str = "") -> Iterator[tuple[str, int, int, int]]:
+        folder, files = self._folder(self._name(path)), self._files
+        names = sorted(
+            one for one in [*files.contents, *files.folders] if posixpath.dirname(one) == folder
+        )
+        sizes = [len(files.contents.get(name, b"")) for name in names]
+        kinds, zeros = [*map(self._kind, names)], [0] * len(names)
+        return zip(map(posixpath.basename, names), kinds, zeros, sizes, strict=True)
+
+    def listdir(self, path: str = "") -> list[str]:
+        return [entry[0] for entry in self.ilistdir(path)]
+
+    def stat(self, path: str) -> tuple[int, ...]:
+        name = self._name(path)
+        return self._kind(name), 0, 0, 0, 0, 0, len(self._files.contents.get(name, b"")), 0, 0, 0
+
+    def statvfs(self, path: str) -> tuple[int, ...]:
+        total, free = self._files.capacity_kb // 4, max(0, self._files.space()) // _BLOCK
+        return _BLOCK, _BLOCK, total, free, free, 0, 0, 0, 0, 255
+
+    def mkdir(self, path: str) -> None:
+        if not self._is_new(self._name(path)):
+            raise os_error(errno.EEXIST)
+        self._files.folders.add(self._name(path))
+
+    def remove(self, path: str) -> None:
+        name = self._name(path)
+        if self._kind(name) == _IS_FOLDER and self.listdir(path):
+            raise os_error(_NOT_EMPTY)
+        self._files.contents.pop(name, None)
+        self._files.folders.discard(name)
+
+    unlink = rmdir = remove
+
+    def rename(self, path: str, new_path: str) -> None:
+        old, new, files = self._name(path), self._name(new_path), self._files
+        kind = self._kind(old)
+        if not self._is_new(new) and old != new:
+            if self._kind(new) != kind:
+                raise os_error(errno.EISDIR)
+            self.remove(new_path)
+
+        def moved(name: str) -> str:
+            return new + name[len(old) :] if (name + "/").startswith(old + "/") else name
+
+        for name in list(files.contents):
+            files.contents[moved(name)] = files.contents.pop(name)
+        files.folders = set(map(moved, files.folders))
+
+    def sync(self) -> None:
+        pass
+
+
+class File:
+    """An open file. As in MicroPython, it takes strings and bytes in any mode."""
+
+    def __init__(self, system: FileSystem, name: str, mode: str) -> None:
+        self._system, self._name, self._mode = system, name, mode
+        self._data = io.BytesIO(b"" if "w" in mode else system._files.contents.get(name, b""))
+        self._written = int("w" in mode)  # bytes since the last flush; truncating counts
+        self.seek, self.tell, self.readinto = self._data.seek, self._data.tell, self._data.readinto
+        if "a" in mode:
+            self.seek(0, io.SEEK_END)
+
+    def _decoded(self, data: bytes) -> Any:
+        return data if "b" in self._mode else data.decode()
+
+    def read(self, size: int = -1) -> Any:
+        if "b" not in self._mode and size > 0:  # it counts characters
+            ahead = self._data.getvalue()[self.tell() :][: 4 * size]
+            size = len(ahead.decode(errors="replace")[:size].encode())
+        return self._decoded(self._data.read(size))
+
+    def readline(self, size: int = -1) -> Any:
+        return self._decoded(self._data.readline(size))
+
+    def readlines(self) -> list:
+        return list(self)
+
+    def __iter__(self) -> Iterator:
+        return self
+
+    def __next__(self) -> Any:
+        if not (line := self.readline()):
+            raise StopIteration
+        return line
+
+    def write(self, data: Any) -> int:
+        data = data.encode() if isinstance(data, str) else bytes(memoryview(data))
+        if not set(self._mode) & set("wax+"):
+            raise os_error(errno.EBADF)
+        if self._written + len(data) > self._system._files.space():
+            raise os_error(errno.ENOSPC)
+        if "a" in self._mode:
+            self.seek(0, io.SEEK_END)
+        self._written += len(data)
+        return self._data.write(data)
+
+    def flush(self) -> None:
+        written, self._written = self._written, 0
+        if written:
+            self._system._save(self._name, self._data.getvalue(), written)
+
+    def close(self) -> None:
+        self.flush()
+        self._data.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        """Save a file that was not closed, as a board does at its next garbage collection."""
+        if self._written:
+            self._system._save(self._name, self._data.getvalue(), 0)
