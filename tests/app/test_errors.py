@@ -57,7 +57,6 @@ def test_an_app_that_boards_could_not_run_is_rejected(tmp_path, source, why, is_
         ("print(cluster.me)", "there is no `cluster.me`: use `cluster.node.id`"),
         ("cluster.on_change(print)", "there is no `cluster.on_change`: use `async for"),
         ("print(cluster.term)", "there is no `cluster.term`: use one of add, cas,"),
-        ("from raftnow.raft.message import STALE", "`STALE` is not part of the API: use"),
         (
             "def pressed(pin): cluster.add(0, 1)",
             "`cluster.add(...)` does nothing here: use `asyncio.create_task(cluster.add(...))`",

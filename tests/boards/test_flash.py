@@ -415,8 +415,8 @@ def test_used_board_is_erased_only_after_confirmation(mock, small, monkeypatch):
 
 
 @pytest.fixture
-def earlier_layout(mock, monkeypatch):
-    """(Port, Chip) of a board with an old raftnow table, and data at the current addresses."""
+def other_layout(mock, monkeypatch):
+    """(Port, Chip) of a board with another partition table, and data at the current addresses."""
     monkeypatch.setattr(writer, "firmware_image", lambda official, modules: official)
     port = mock("esp32")
     board = Chip(port)
@@ -428,35 +428,35 @@ def earlier_layout(mock, monkeypatch):
     board.close()
 
 
-def test_flash_erases_stale_data_of_an_earlier_layout_after_asking(earlier_layout, small):
-    port, board = earlier_layout
+def test_flash_erases_stale_data_of_another_layout_after_asking(other_layout, small):
+    port, board = other_layout
     reporter = FakeReporter()
     ImageWriter(NO_FILE, reporter, small).write(port, board, is_saved=True)
-    assert "has an earlier partition table of raftnow" in reporter.lines[0]
+    assert "was used for something else" in reporter.lines[0]
     assert board.holds(*images.get(ESP32, small).table)
     assert all(board.holds(address, b"\xff" * len(STALE)) for address in DATA_ADDRESSES)
 
 
-def test_update_never_erases_a_journal(earlier_layout, small, monkeypatch):
+def test_update_never_erases_a_journal(other_layout, small, monkeypatch):
     """Otherwise, with --yes, it would erase one voter after another."""
-    port, board = earlier_layout
+    port, board = other_layout
     monkeypatch.setattr(flash, "SerialBoard", lambda name: contextlib.nullcontext())
     monkeypatch.setattr(
         provision, "identify", unittest.mock.Mock(side_effect=serial.NotRunning(""))
     )
     monkeypatch.setattr(flash, "Chip", lambda port: contextlib.nullcontext(board))
     monkeypatch.setattr(flash, "connect", lambda port: pytest.fail("the board was written"))
-    with pytest.raises(BoardError, match="earlier partition table.*'raftnow flash'"):
+    with pytest.raises(BoardError, match="cannot be updated.*'raftnow flash'"):
         flash.Flasher(NO_FILE, FakeReporter(), small).update(port)
     assert all(board.holds(address, STALE) for address in DATA_ADDRESSES)
 
 
 @pytest.mark.parametrize("is_stale", [False, True])
 def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
-    earlier_layout, small, tmp_path, is_stale
+    other_layout, small, tmp_path, is_stale
 ):
     """Plain esptool leaves stale data there when it writes our image over another layout."""
-    port, board = earlier_layout
+    port, board = other_layout
     board._write(*images.get(ESP32, small).table)
     if not is_stale:
         virtual_image.create(tmp_path / "flash", {"/main.py": "pass"})  # formatted by MicroPython

@@ -21,13 +21,6 @@ _HINTS = {
     "put": "use `await cluster.set(key, value)`",
     "propose": "use `await cluster.update({key: value})`",
     "on_change": "use `async for key, value in cluster.watch()`",
-    "on_leader": "check `cluster.leader`",
-    "on_quorum": "check `cluster.has_quorum`",
-    "on_quorum_lost": "check `cluster.has_quorum`",
-}
-_IMPORT_HINTS = {
-    "STALE": "use `await cluster.get(key, stale=True)`",
-    "NoLeader": "catch `raftnow.Unavailable`",
 }
 # A coroutine that is a direct child of one of these AST nodes can never be awaited.
 _NEVER_AWAITED = (ast.Expr, ast.If, ast.While, ast.Assert, ast.FormattedValue)
@@ -99,12 +92,6 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.stmt | ast.expr, str]]:
     parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
     attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
     known = {*dir(Cluster), *(node.attr for node in attributes if isinstance(node.ctx, ast.Store))}
-    for node in ast.walk(tree):
-        if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("raftnow"):
-            for alias in node.names:
-                if alias.name in _IMPORT_HINTS:
-                    text = "`%s` is not part of the API: %s"
-                    yield node, text % (alias.name, _IMPORT_HINTS[alias.name])
     yield from _misplaced_awaits(tree, parents)
     for node in attributes:
         functions = [outer for outer in _ancestors(node, parents) if isinstance(outer, _FUNCTIONS)]

@@ -171,11 +171,6 @@ class Chip:
             for sector in (start, start + _SECTOR)
         )
 
-    def has_journal(self) -> bool:
-        """Return whether the partition table has a raftnow journal, at any address."""
-        table = partitions.unpack(self.read(TABLE_ADDRESS, partitions.TABLE_BYTES))
-        return any(partition.label == partitions.JOURNAL.label for partition in table)
-
     def write(
         self, image: images.Image, keep_data: bool, progress: Callable[[int, int], object]
     ) -> None:

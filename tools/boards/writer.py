@@ -92,12 +92,9 @@ class ImageWriter:
         has_our_table = chip.holds(*image.table)
         keep_data = has_our_table and chip.can_mount()
         if not keep_data and not chip.is_free():
-            if has_our_table:
-                problem = "has a damaged file system"
-            elif chip.has_journal():
-                problem = "has an earlier partition table of raftnow"
-            else:
-                problem = "was used for something else"
+            problem = (
+                "has a damaged file system" if has_our_table else "was used for something else"
+            )
             if not may_erase:
                 raise BoardError(
                     "the board at %s %s, so it cannot be updated: save the data with 'raftnow"

@@ -48,7 +48,7 @@ def flash(
         typer.Option(exists=True, help="An app to freeze into the image: a file or a folder."),
     ] = None,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", "--dry", help="Only show what would be installed.")
+        bool, typer.Option("--dry-run", help="Only show what would be installed.")
     ] = False,
     yes: Yes = False,
     cluster: Annotated[

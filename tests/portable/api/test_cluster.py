@@ -83,7 +83,7 @@ async def together(*coroutines):
 def test_every_public_name_can_be_imported():
     for name in raftnow.__all__:
         assert getattr(raftnow, name).__name__ == name
-    assert not hasattr(raftnow, "NoLeader")
+    assert not hasattr(raftnow, "NoSuchName")
     assert issubclass(raftnow.StoreFull, raftnow.Rejected)
     for kind in (raftnow.Unavailable, raftnow.Indeterminate, raftnow.Rejected):
         assert issubclass(kind, raftnow.Error)
