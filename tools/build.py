@@ -59,31 +59,6 @@ def firmware_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
     return files
 
 
-def runtime_imports(source: str) -> set[str]:
-    """Find what a module may import when it runs, also inside functions.
-
-    Args:
-        source: The text of the module.
-
-    Returns:
-        Dotted names, without those under `if TYPE_CHECKING:`. `from a import b` gives both `a` and
-        `a.b`, as `b` may be a module.
-    """
-    names = set()
-    pending: list[ast.AST] = [ast.parse(source)]
-    while pending:
-        node = pending.pop()
-        if isinstance(node, ast.Import):
-            names |= {alias.name for alias in node.names}
-        elif isinstance(node, ast.ImportFrom):
-            names |= {node.module, *("%s.%s" % (node.module, alias.name) for alias in node.names)}
-        elif isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
-            pending += node.orelse
-        else:
-            pending += ast.iter_child_nodes(node)
-    return names
-
-
 def modules(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
     """Compile all board code except start_files(), to {"raftnow/raft/core.py": .mpy data}."""
     sources = inlined_sources(root)

@@ -1,10 +1,11 @@
 """What board code may import at run time. `lint-imports` checks the layers (pyproject.toml)."""
 
+import ast
 import graphlib
 
 import pytest
 
-from raftnow.tools.build import FOLDERS, HOST_ONLY, ROOT, firmware_files, runtime_imports
+from raftnow.tools.build import FOLDERS, HOST_ONLY, ROOT, firmware_files
 
 # Modules of MicroPython that the core may use: none has a clock, a radio, files or random numbers.
 # CPython has them, too, except for `cryptolib`, for which raftnow has a replacement.
@@ -18,6 +19,23 @@ BOARD_FILES = [ROOT / "boot.py"] + sorted(
     for path in (ROOT / folder).glob("**/*.py")
     if path.name not in HOST_ONLY
 )
+
+
+def runtime_imports(source: str) -> set[str]:
+    """Return what a module may import when it runs. `from a import b` gives `a` and `a.b`."""
+    names = set()
+    pending: list[ast.AST] = [ast.parse(source)]
+    while pending:
+        node = pending.pop()
+        if isinstance(node, ast.Import):
+            names |= {alias.name for alias in node.names}
+        elif isinstance(node, ast.ImportFrom):
+            names |= {node.module, *("%s.%s" % (node.module, alias.name) for alias in node.names)}
+        elif isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
+            pending += node.orelse
+        else:
+            pending += ast.iter_child_nodes(node)
+    return names
 
 
 def foreign_imports(text: str, allowed: set[str]) -> set[str]:

@@ -5,6 +5,7 @@ library costs only the parts that the app uses.
 """
 
 import ast
+import contextlib
 import io
 import os
 import re
@@ -14,7 +15,7 @@ from typing import NamedTuple
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
-from raftnow.tools.app import portability, source, subset
+from raftnow.tools.app import mpy, portability, source, subset
 from raftnow.tools.app.portability import Reach
 
 _LIB = "lib"
@@ -303,22 +304,13 @@ def _checked_mpy(file: Path) -> bytes:
 
 def _names_in_mpy(data: bytes) -> set[str]:
     """Return the names in the qstr table of .mpy `data`, except MicroPython's built-in ones."""
-    stream = io.BytesIO(data[4:])
-
-    def read_uint() -> int:
-        value = 0
-        while byte := stream.read(1):
-            value = value << 7 | byte[0] & 0x7F
-            if byte[0] < 0x80:
-                break
-        return value
-
-    if data[2] & 0x40:
-        read_uint()  # architecture flags
-    count, _ = read_uint(), read_uint()
-    names = set()
-    for _ in range(min(count, len(data))):
-        size, is_built_in = divmod(read_uint(), 2)
-        if not is_built_in:
-            names.add(stream.read(size + 1)[:-1].decode(errors="replace"))
+    file, names = io.BytesIO(data[4:]), set()
+    with contextlib.suppress(ValueError):  # the file is truncated
+        if data[2] & 0x40:
+            mpy.read_number(file)  # architecture flags
+        count, _ = mpy.read_number(file), mpy.read_number(file)
+        for _ in range(count):
+            size, is_built_in = divmod(mpy.read_number(file), 2)
+            if not is_built_in:
+                names.add(file.read(size + 1)[:-1].decode(errors="replace"))
     return names

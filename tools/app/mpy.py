@@ -8,6 +8,16 @@ Constant = None | bool | int | float | str | bytes | tuple["Constant", ...]
 Code = tuple[bytes, list["Code"]]  # bytecode, and the code of each nested function
 
 
+def read_number(file: io.BytesIO) -> int:
+    """Read an unsigned integer of variable length. Raises ValueError at the end of the file."""
+    value = 0
+    while True:
+        (byte,) = file.read(1)
+        value = value << 7 | byte & 0x7F
+        if byte < 0x80:
+            return value
+
+
 class Module:
     """A parsed .mpy file. The constructor raises ValueError if it cannot be frozen.
 
@@ -28,21 +38,13 @@ class Module:
         if features >> 2:  # the architecture of its native code
             raise ValueError("%s has machine code, which cannot be frozen" % path)
         self.texts = {path}  # an import interns it, for `__file__`
-        strings, constants = self._number(), self._number()
+        strings, constants = read_number(self._file), read_number(self._file)
         self.strings = [self._string() for _ in range(strings)]
         self.constants = [self._constant() for _ in range(constants)]
         self.code = self._code()
 
-    def _number(self) -> int:
-        value = 0
-        while True:
-            (byte,) = self._file.read(1)
-            value = value << 7 | byte & 0x7F
-            if byte < 0x80:
-                return value
-
     def _string(self) -> int | str:
-        size = self._number()
+        size = read_number(self._file)
         if size & 1:
             return size >> 1
         text = self._file.read((size >> 1) + 1)[:-1].decode()
@@ -55,7 +57,7 @@ class Module:
             return (None, False, True)[kind - 1]
         if kind not in (5, 6, 7, 8, 10):
             raise ValueError("%s has `...` or a complex number, which cannot be frozen" % self.path)
-        size = self._number()
+        size = read_number(self._file)
         if kind == 10:
             return tuple([self._constant() for _ in range(size)])
         data = self._file.read(size)
@@ -66,6 +68,6 @@ class Module:
         return {5: bytes.decode, 6: bytes, 7: int, 8: float}[kind](data)
 
     def _code(self) -> Code:
-        head = self._number()
+        head = read_number(self._file)
         bytecode = self._file.read(head >> 3)
-        return bytecode, [self._code() for _ in range(self._number() if head & 4 else 0)]
+        return bytecode, [self._code() for _ in range(read_number(self._file) if head & 4 else 0)]

@@ -69,6 +69,8 @@ def _files(path: Path, found: list[modules.AppModule]) -> dict[str, bytes]:
 def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedApp:
     compiled = {module.name: module.compiled() for module in found}
     app = _pack_app(compiled | sent)
+    if len(app.bundle) <= SIZE_MAX:
+        return app
     advice = "shorten its strings and tables, or remove some code"
     if len(found) > 1:
         largest = sorted(found, key=lambda module: -len(compiled[module.name]))[:3]
@@ -78,8 +80,8 @@ def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedAp
         names = sorted(sent, key=lambda name: -len(sent[name]))[:3]
         sizes = ["%s (%.1f KB)" % (name[1:], len(sent[name]) / 1024) for name in names]
         advice += ". Its files count too, and the largest are " + ", ".join(sizes)
-    source.check_size(app.name, len(app.bundle), SIZE_MAX, advice)
-    return app
+    text = "%s: it has %.1f KB when compiled, and boards accept %d KB: %s"
+    raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024, advice))
 
 
 def _pack_app(contents: dict[str, bytes]) -> PackedApp:

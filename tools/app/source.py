@@ -49,21 +49,13 @@ def compiled(path: Path, name: str) -> bytes:
         UserError: The file is unreadable or has an error. The message names the line.
     """
     try:
-        # Keep assertions, as the board's own compiler would.
-        return build.compiled(name, read(path), "-O0")
+        return build.compiled(name, read(path))
     except ValueError as error:  # MicroPython does not support all of Python
         line = re.search(r"line (\d+)", str(error))
         what = str(error).splitlines()[-1]
         if "invalid arch" in what:
             what = "native code depends on the chip: compile it to .mpy with `mpy-cross -march=...`"
         raise error_at(path, line and int(line[1]), what) from None
-
-
-def check_size(name: str, size: int, most: int, instead: str) -> None:
-    """Raise UserError, with the advice `instead`, if `size` exceeds `most` bytes."""
-    if size > most:
-        text = "%s: it has %.1f KB when compiled, and boards accept %d KB: %s"
-        raise UserError(text % (name, size / 1024, most // 1024, instead))
 
 
 def parsed(path: Path) -> ast.Module:
@@ -87,7 +79,7 @@ def error_at(path: Path, line: int | None, what: str) -> UserError:
     return UserError("%s%s: %s" % (path, ", line %s" % line if line else "", what))
 
 
-def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.stmt | ast.expr, str]]:
+def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
     """Yield (where, what to do) for each use of the API that cannot work."""
     parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
     attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]

@@ -73,10 +73,10 @@ class BrowserReporter:
             raise BoardError("nothing was changed")
 
 
-def compiled(name: str, source: bytes, level: str = "-O0") -> bytes:
+def compiled(name: str, source: bytes) -> bytes:
     """Replace tools.build.compiled, using the page's mpy-cross."""
     file = Path(name).name  # the compiler's file system has no folders
-    mpy, output = run_sync(page.compile(file, source.decode(), to_js([level, "-s", name])))
+    mpy, output = run_sync(page.compile(file, source.decode(), to_js(["-O0", "-s", name])))
     if not mpy:
         raise ValueError(output)
     return mpy.to_bytes()
