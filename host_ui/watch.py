@@ -5,7 +5,6 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import TextIO
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import echo, printable
@@ -51,15 +50,23 @@ def watch(
         record: The path of a new recording to write, if any.
         with_output: Show what the nodes print among the events.
         hints: Lines that have been printed, which the terminal UI shows because it covers them.
+
+    Raises:
+        LinkError: If the collector's address is unusable.
+        RecordingError: If the recording cannot be written.
     """
     # Textual draws on standard error.
-    if plain or not all(one.isatty() for one in (sys.stdin, sys.stdout, sys.stderr)):
-        watch_lines(cluster, seconds, record=record, with_output=with_output)
-        return
-    from raftnow.host_ui.terminal import Terminal
+    if not plain and all(one.isatty() for one in (sys.stdin, sys.stdout, sys.stderr)):
+        from raftnow.host_ui.terminal import Terminal
 
-    with Watch(cluster, record, with_output) as watching:
-        Terminal(watching, seconds, hints).run()
+        with Watch(cluster, record, with_output) as watching:
+            Terminal(watching, seconds, hints).run()
+        return
+    with quietly(), Watch(cluster, record, with_output) as watching:
+        while not seconds or watching.link.now_ms() - watching.started_ms < seconds * 1000:
+            for event in watching.poll():
+                echo(line(event, watching.started_ms, watching.live.model.label), sys.stdout)
+            time.sleep(POLL_S)
 
 
 def invariant_report(history: History) -> Iterator[str]:
@@ -73,31 +80,3 @@ def invariant_report(history: History) -> Iterator[str]:
             at_s = (claim.source.at_ms - history.first_ms) / 1000
             yield "    node %d, %.3f s, %s: %s" % (claim.node, at_s, claim.frame, claim.text)
     yield "%d frames were checked, and %d missed" % (checker.frames, checker.missed)
-
-
-def watch_lines(
-    cluster: ClusterConfig,
-    seconds: float = 0,
-    out: TextIO | None = None,
-    record: str | None = None,
-    with_output: bool = False,
-) -> None:
-    """Print the events of `cluster`, one per line.
-
-    Args:
-        cluster: The cluster to watch.
-        seconds: How long to run; 0 until Ctrl+C or a broken pipe.
-        out: Where to print; standard output by default.
-        record: The path of a new recording to write, if any.
-        with_output: Print what the nodes print, too.
-
-    Raises:
-        LinkError: If the collector's address is unusable.
-        RecordingError: If the recording cannot be written.
-    """
-    out = out or sys.stdout
-    with quietly(), Watch(cluster, record, with_output) as watching:
-        while not seconds or watching.link.now_ms() - watching.started_ms < seconds * 1000:
-            for event in watching.poll():
-                echo(line(event, watching.started_ms, watching.live.model.label), out)
-            time.sleep(POLL_S)

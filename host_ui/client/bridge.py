@@ -14,16 +14,13 @@ import serial
 
 from raftnow.collector.protocol import DATAGRAM_MAX
 from raftnow.collector.serial import END, unwrap, wrap
+from raftnow.host_ui.client.errors import UserError
 
 BAUD = 115200
 _WAIT_S = 0.005  # wait for a datagram this long before polling the serial port again
 _REOPEN_S = 0.2
 _SILENT_S = 10
 _TEXT_MAX = 65536
-
-
-class BridgeError(RuntimeError):
-    """The bridge cannot run; the message says what to do."""
 
 
 def run(
@@ -43,19 +40,19 @@ def run(
         until: Called in each iteration; the bridge stops when it returns True.
 
     Raises:
-        BridgeError: If a port cannot be opened, or the board does not respond like a collector.
+        UserError: If a port cannot be opened, or the board does not respond like a collector.
     """
     with contextlib.ExitStack() as stack:
         try:
             line = stack.enter_context(serial.Serial(port, BAUD, timeout=0, write_timeout=1))
         except OSError as error:
             why = os.strerror(error.errno) if error.errno else error
-            raise BridgeError("cannot open %s: %s" % (port, why)) from error
+            raise UserError("cannot open %s: %s" % (port, why)) from error
         udp = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
         try:
             udp.bind((host, udp_port))
         except OSError as error:
-            raise BridgeError("UDP port %d: %s" % (udp_port, error.strerror)) from error
+            raise UserError("UDP port %d: %s" % (udp_port, error.strerror)) from error
         udp.settimeout(_WAIT_S)  # select cannot wait for a serial port on Windows
         pending, last, asked_s = b"", b"", None
         while not until():
@@ -89,4 +86,4 @@ def run(
                     on_progress(chunk.decode(errors="replace").strip())
             if not last and asked_s and time.monotonic() - asked_s > _SILENT_S:
                 text = 'nothing but text comes from %s: is it a collector with link = "serial"?'
-                raise BridgeError(text % port)
+                raise UserError(text % port)

@@ -336,7 +336,7 @@ def test_without_a_screen_a_lesson_can_be_played_as_text(monkeypatch):
 
 def test_unplugged_collector_gives_a_one_line_error(garden):
     code, output = raftnow("bridge", "--serial", "/dev/ttyNONE")
-    assert (code, output) == (1, "raftnow: cannot open /dev/ttyNONE: No such file or directory\n")
+    assert (code, output) == (1, "cannot open /dev/ttyNONE: No such file or directory")
 
 
 def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):

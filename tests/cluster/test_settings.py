@@ -1,7 +1,5 @@
 """`raftnow config push`, and what `raftnow status` says about settings."""
 
-import io
-
 import pytest
 
 from raftnow.firmware.storage import settings_files
@@ -11,7 +9,7 @@ from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model import frames
-from raftnow.host_ui.watch import watch_lines
+from raftnow.host_ui.watch import watch
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cluster import settings
 from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings
@@ -105,16 +103,16 @@ def test_edit_during_the_question_is_not_overwritten(garden, monkeypatch):
     assert (saved.settings["led"], saved.revision) == (2, 1)
 
 
-def test_events_call_a_node_by_its_name(garden):
+def test_events_call_a_node_by_its_name(garden, capsys):
     garden.world.own_app = {
         "app": b"import asyncio\nasync def main(cluster):\n    await asyncio.sleep(2)\n"
         b"    async with cluster.lock(cluster.node.name):\n        await asyncio.sleep(9)\n"
     }
     garden.world.at(garden.world.now_us + 3_000_000, garden.kill, 1)
-    out = io.StringIO()
-    watch_lines(garden.cluster, 6, out)
-    assert 'shed acquires lock "shed"' in out.getvalue() and "node 2 acquires" in out.getvalue()
-    assert "node 1" not in out.getvalue().split("shed acquires")[1]
+    watch(garden.cluster, 6, plain=True)
+    out = capsys.readouterr().out
+    assert 'shed acquires lock "shed"' in out and "node 2 acquires" in out
+    assert "node 1" not in out.split("shed acquires")[1]
 
 
 def mute_at_the_lowest_power(garden):

@@ -1,7 +1,6 @@
 """Recordings: they are lossless, and corruption loses only the affected lines."""
 
 import contextlib
-import io
 import json
 import os
 
@@ -22,7 +21,7 @@ from raftnow.host_ui.model.recording import (
     pack,
 )
 from raftnow.host_ui.model.timeline import Live, apply, load_history
-from raftnow.host_ui.watch import watch_lines
+from raftnow.host_ui.watch import watch
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from rigs.fuzz import campaign
 from tests.support.demo_cluster import DemoCluster
@@ -190,22 +189,21 @@ def test_lines_that_go_back_in_time_are_skipped(tmp_path):
     assert [event.at_ms for event in load_history(path).events] == [10, 20, 20, 30]
 
 
-def test_watch_can_record(tmp_path):
+def test_watch_can_record(tmp_path, capsys):
     path = tmp_path / "watched.raftlog"
-    out = io.StringIO()
     with DemoCluster() as cluster:
-        watch_lines(cluster.cluster, 1.5, out, path)
+        watch(cluster.cluster, 1.5, plain=True, record=path)
     history = load_history(path)
     assert history.model.leader() == 1 and len(history.model.nodes) == 5
     assert all(
         node.store.values == dict.fromkeys("01234", 0) for node in history.model.nodes.values()
     )
-    printed = [line.split(maxsplit=3)[-1] for line in out.getvalue().splitlines()]
+    printed = [line.split(maxsplit=3)[-1] for line in capsys.readouterr().out.splitlines()]
     assert len(printed) == len(history.events) > 5
     for text, event in zip(printed, history.events, strict=True):
         assert text.endswith(event.text)
     with pytest.raises(RecordingError, match="exists already"):
-        watch_lines(cluster.cluster, 1, out, path)
+        watch(cluster.cluster, 1, plain=True, record=path)
 
 
 def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch):

@@ -9,9 +9,9 @@ import typer
 from raftnow.firmware.node.admin import ADMIN_MOVE, ADMIN_REMOVE
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
-from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import read_node
-from raftnow.host_ui.client.printing import echo, node_label
+from raftnow.host_ui.client.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import (
     ClusterFile,
@@ -65,12 +65,9 @@ def radio(
 def transfer(node: Node, cluster: ClusterFile = "") -> None:
     """Transfer leadership to another node."""
     with connect(cluster) as link:
-        try:
-            node_id = link.node_id(node)
-            admin.transfer(link, node_id, ADMIN_TIMEOUT_S)
-        except ValueError as error:
-            fail(error)
-    echo("%s is the leader" % node_label(node_id, link.client.names.get(node_id)))
+        (node_id,) = node_ids(link, [node])
+        admin.transfer(link, node_id, ADMIN_TIMEOUT_S)
+    echo("%s is the leader" % link.client.label(node_id))
 
 
 @group.command()
@@ -102,21 +99,13 @@ def set_time(cluster: ClusterFile = "") -> None:
     echo(time_line(found, link.client.names) if found else "the time is set")
 
 
-def send_admin_request(what: int, about: int | str, cluster: str) -> None:
-    """Send an admin request to the leader, and print a confirmation. A string names a node."""
-    with connect(cluster) as link:
-        try:
-            target = link.node_id(about) if isinstance(about, str) else about
-            admin.request(link, what, target, ADMIN_TIMEOUT_S)
-        except ValueError as error:
-            fail(error)
-    echo("the leader begins to %s" % ADMIN_TEXTS[what])
-
-
 @members.command()
 def remove(node: Node, cluster: ClusterFile = "") -> None:
     """Remove a permanently lost node. If it returns, it rejoins."""
-    send_admin_request(ADMIN_REMOVE, node, cluster)
+    with connect(cluster) as link:
+        (node_id,) = node_ids(link, [node])
+        admin.request(link, ADMIN_REMOVE, node_id, ADMIN_TIMEOUT_S)
+    echo("the leader begins to %s" % ADMIN_TEXTS[ADMIN_REMOVE])
 
 
 @members.command()
@@ -127,11 +116,8 @@ def repair(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
     it is the only voter, it keeps its data, which are then the cluster's.
     """
     with connect(cluster) as link:
-        try:
-            node_id = link.node_id(node)
-        except ValueError as error:
-            fail(error)
-        label = node_label(node_id, link.client.names.get(node_id))
+        (node_id,) = node_ids(link, [node])
+        label = link.client.label(node_id)
         ConsoleReporter(yes).confirm("Replace the data of %s with the leader's?" % label)
         admin.repair(link, node_id, REPAIR_TIMEOUT_S)
     echo("%s is repaired" % label)
@@ -143,7 +129,9 @@ def move(
     cluster: ClusterFile = "",
 ) -> None:
     """Move all nodes and collectors to another radio channel."""
-    send_admin_request(ADMIN_MOVE, channel, cluster)
+    with connect(cluster) as link:
+        admin.request(link, ADMIN_MOVE, channel, ADMIN_TIMEOUT_S)
+    echo("the leader begins to %s" % ADMIN_TEXTS[ADMIN_MOVE])
 
 
 @members.command()
@@ -227,15 +215,8 @@ def destroy(
     if left and lost:
         pathlib.Path(cluster).unlink()
     elif left:
-        fail(
-            "nodes %s still hold its data: plug them in and run this again, or add --lost"
-            % _list(left)
-        )
-
-
-def _list(boards: list[BoardEntry]) -> str:
-    """List the boards by node id; a collector has none."""
-    return ", ".join(str(board.id or "the collector") for board in boards)
+        nodes = ", ".join(str(board.id or "the collector") for board in left)
+        fail("nodes %s still hold its data: plug them in and run this again, or add --lost" % nodes)
 
 
 group.add_typer(clock, name="time", help="Set the cluster's time of day.")

@@ -16,7 +16,6 @@ from raftnow.tools.cli.common import (
     Image,
     Ports,
     Yes,
-    fail,
     import_extra,
     progress,
 )
@@ -150,8 +149,5 @@ def bridge(
     """
     from raftnow.host_ui.client import bridge as bridges
 
-    try:
-        with quietly():
-            bridges.run(serial, host, port, progress)
-    except bridges.BridgeError as error:
-        fail(error)
+    with quietly():
+        bridges.run(serial, host, port, progress)
