@@ -19,7 +19,7 @@ only clients that have the secret, and a replayed datagram has no effect. Until 
 its address, no response is longer than its request, which prevents amplification attacks.
 
 `cluster` is the hash in the frame header. A frame that one subscriber sends is also delivered to
-the others as a record, because one of them may be a node.
+the others as a record, so that they see all of the traffic.
 
 A record is: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram
 sequence means loss between collector and host. The collector does not have the cluster secret, and

@@ -89,23 +89,12 @@ class AppStatus:
         size = calcsize(HEAD)
         if len(data) < size:
             raise ValueError("the app status is too short")
-        running_app, desired_app, before, incoming_app, since_s, free_kb, length = unpack_from(
-            HEAD, data
-        )
+        running, desired, before, incoming, since_s, free_kb, length = unpack_from(HEAD, data)
         bits = int.from_bytes(data[size : size + length], "little")
         missing = frozenset(APP_CHUNK_MAX * n for n in range(bits.bit_length()) if bits >> n & 1)
         module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
         name = module and module + ".py"
         return cls(
-            running_app,
-            desired_app,
-            before,
-            incoming_app,
-            missing,
-            free_kb,
-            since_s,
-            name,
-            error,
-            failed,
+            running, desired, before, incoming, missing, free_kb, since_s, name, error, failed
         )

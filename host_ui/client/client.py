@@ -494,7 +494,7 @@ class Client:
             elif message.type == RESULT:
                 to = (message.dst_incarnation, message.dst_epoch)
                 is_ours = to == (self.codec.incarnation, self.codec.epoch)
-                if is_ours and not self._reads.rejected(message, now_ms):
+                if is_ours and not self._reads.rejected(message):
                     self._commands.result(message, now_ms)
 
     def _note_commit(self, index: int, now_ms: int) -> None:

@@ -45,6 +45,6 @@ def save(folder: pathlib.Path, name: str, data: bytes) -> pathlib.Path:
     if folder not in path.parents:
         raise ValueError("%r leads out of %s" % (name, folder))
     path.parent.mkdir(parents=True, exist_ok=True)
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    with open_private(path) as file:
         file.write(data)
     return path

@@ -1,6 +1,5 @@
 """A client's copy of a range of one node's keys. firmware/store/pages.py is the node's side."""
 
-import copy
 from struct import unpack_from
 
 from raftnow.firmware.store import pages
@@ -32,16 +31,12 @@ class Mirror:
         cursor: The keys before this one have been received.
     """
 
-    def __init__(self, keys: KeyRange = pages.ALL_KEYS, boot: tuple | None = None) -> None:
+    def __init__(self, keys: KeyRange = pages.ALL_KEYS) -> None:
         self.keys = keys
-        self.boot = boot
+        self.boot: tuple | None = None
         self.cursor = keys[0]
         self._revision = 0
         self._records: dict[bytes, bytes] = {}
-
-    def copy(self) -> "Mirror":
-        """Return a mirror that continues independently of this one."""
-        return copy.deepcopy(self)
 
     def query(self) -> bytes:
         """Return the payload of the Poll that asks for what is missing or has changed."""

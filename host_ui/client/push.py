@@ -80,10 +80,7 @@ class Push:
             node, running = reading.node, reading.values_as(AppStatus)
             if running is None:
                 self._nodes.remove(node)
-                if reading.reason:
-                    self.silent.append(node)
-                else:
-                    self._count -= 1  # a client that acts as a node runs no apps
+                self.silent.append(node)
                 continue
             # The first chunk announces the app. The node may already have the other chunks.
             missing = running.missing if running.incoming_app == self._number else {0}

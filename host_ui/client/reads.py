@@ -5,6 +5,7 @@ changed is polled first, for the changes only; the others are polled round-robin
 """
 
 from collections.abc import Callable
+from copy import deepcopy
 from dataclasses import dataclass
 
 from raftnow.firmware.config.values import FAR
@@ -162,7 +163,7 @@ class ClientReads:
         reading.advanced_ms = now_ms
         if part == STORE:
             known = self.nodes[node].mirror if node in self.nodes and keys == ALL_KEYS else None
-            reading.mirror = known.copy() if known else Mirror(keys)
+            reading.mirror = deepcopy(known) if known else Mirror(keys)
         self._pending[reading.request] = reading
         self._ask(reading, now_ms)
         return reading
@@ -213,7 +214,7 @@ class ClientReads:
                 if reading.boot and reading.copies < PROMPT_COPIES:
                     text = "the store changes faster than %s can send it: try again later"
                     reading.reason = text % self._label(reading.node)
-                self._end(reading, STATE_REJECTED, now_ms)
+                self._end(reading, STATE_REJECTED)
             elif now_ms >= reading.due_ms and not reading.is_poll:
                 self._ask(reading, now_ms)
 
@@ -251,13 +252,13 @@ class ClientReads:
             if reading.node == node:
                 self._ask(reading, now_ms)
 
-    def rejected(self, message: Message, now_ms: int) -> bool:
+    def rejected(self, message: Message) -> bool:
         """Handle a RESULT. Return False if it does not belong to a pending read."""
         reading = self._pending.get(message.request)
         if reading is None or reading.node != message.src:
             return False
         reading.reason = ALL_RESULT_TEXTS.get(message.code, "code %d" % message.code)
-        self._end(reading, STATE_REJECTED, now_ms)
+        self._end(reading, STATE_REJECTED)
         return True
 
     def answered(self, message: Message, length: int, now_ms: int) -> bytes | None:
@@ -294,7 +295,7 @@ class ClientReads:
             reading.boot, reading.copies = (message.incarnation, message.epoch), 0
             self._ask(reading, now_ms)
         else:
-            self._finish(reading, _READ[reading.part](whole), message, now_ms)
+            self._finish(reading, _READ[reading.part](whole), message)
 
     def _on_page(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
         mirror, reply = reading.mirror, reading.chunks
@@ -312,19 +313,19 @@ class ClientReads:
             if mirror.cursor > reading.farthest:
                 reading.farthest, reading.advanced_ms = mirror.cursor, now_ms
             if is_complete:
-                return self._on_complete(reading, message, now_ms)
+                return self._on_complete(reading, message)
             reading.due_ms = now_ms + RESEND_MS  # on a slow link, a second reply would delay this
         if reply.moment and message.offset + len(message.data) == message.total:
             self._ask(reading, now_ms)
         return None
 
-    def _on_complete(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
+    def _on_complete(self, reading: Reading, message: Message) -> bytes | None:
         snapshot, moment = reading.mirror.snapshot(), (message.applied_index, message.digest)
         store, is_whole = store_of(snapshot), reading.mirror.keys == ALL_KEYS
         if is_whole and store.digest() != message.digest:
             self._start_over(reading, moment)  # corrupt: `tick` repeats the request
             return None
-        self._finish(reading, contents(store), message, now_ms)
+        self._finish(reading, contents(store), message)
         if not is_whole:
             return None
         seen = self.nodes[reading.node]
@@ -337,12 +338,11 @@ class ClientReads:
         reading.mirror, reading.boot = Mirror(reading.mirror.keys), None
         reading.chunks.moment = moment
 
-    def _finish(self, reading: Reading, values: object, message: Message, now_ms: int) -> None:
+    def _finish(self, reading: Reading, values: object, message: Message) -> None:
         reading.values, reading.applied_index = values, message.applied_index
         reading.boot = message.incarnation, message.epoch
-        self._end(reading, DONE, now_ms)
+        self._end(reading, DONE)
 
-    def _end(self, reading: Reading, state: str, now_ms: int) -> None:
+    def _end(self, reading: Reading, state: str) -> None:
         reading.state = state
-        reading.elapsed_ms = now_ms - reading.started_ms
         del self._pending[reading.request]

@@ -175,7 +175,6 @@ class Reading:
     values: object = None  # depends on `part`; MEMBERS: [(id, incarnation, role, chip)]
     applied_index: int = 0
     boot: tuple | None = None  # (incarnation, epoch) of the node that answered
-    elapsed_ms: int = 0
     reason: str = ""
     due_ms: int = 0
     copies: int = 0  # transmissions of the current query
