@@ -6,18 +6,22 @@ In safe mode, main.py does not start the firmware, and the board stays at the RE
 Nothing here may raise, or MicroPython would skip main.py, which reads `safe_mode`.
 """
 
+import sys
+
 safe_mode = True
+path = sys.path[:]
 try:
+    sys.path[:] = [folder for folder in path if folder not in ("", "/lib")]  # see supervisor.run
     from raftnow.firmware.board import supervisor
 
     safe_mode = supervisor.needs_safe_mode()
 except BaseException as error:
     try:
-        import sys
-
         print("raftnow: safe mode, the firmware does not start: 'raftnow flash' repairs it")
         sys.print_exception(error)
         with open("raftnow-boot.log", "w") as log:
             sys.print_exception(error, log)
     except BaseException:
         pass
+finally:
+    sys.path[:] = path  # after a soft reset by mpremote, the REPL follows instead of main.py

@@ -84,7 +84,7 @@ class SimulationNode:
 
     @property
     def awake_seconds(self) -> float:
-        """The total time with power and out of deep sleep, with 0.5 s for each wake-up's boot."""
+        """The total time with power and out of deep sleep, with 0.7 s for each wake-up's boot."""
         return self._node.awake_us() / 1_000_000
 
     @property

@@ -254,12 +254,16 @@ class BoardPlatform:
     # The Platform interface.
 
     def load(self, number: int) -> tuple[list[str], bool]:
-        if not number and "app.py" in os.listdir("/"):
-            return ["app"], False
-        from raftnow.firmware.board.app_mount import mount
+        loaded = ["app"], False
+        if number or "app.py" not in os.listdir("/"):
+            from raftnow.firmware.board.app_mount import mount
 
-        unload("board.app_mount")
-        return mount(self._files, number, max(0, self.free_memory()))
+            unload("board.app_mount")
+            loaded = mount(self._files, number, max(0, self.free_memory()))
+        # Unlike the firmware, an app imports from files too, as on plain MicroPython.
+        sys.path.insert(-len(self._path), "")
+        sys.path.append("/lib")
+        return loaded
 
     def open(self, run: "Run") -> None:
         loop = asyncio.new_event_loop()

@@ -76,7 +76,11 @@ def run(start: "Callable") -> None:
             reason) if the board must stay at the REPL.
     """
     get_crashes().record_start()
+    path = sys.path[:]
     try:
+        # Every import of a module like `struct` searches these folders first, which would take
+        # almost half of the boot. An app gets them back: see BoardPlatform.load.
+        sys.path[:] = [folder for folder in path if folder not in ("", "/lib")]
         run, why = start()
         if run is not None:
             run()
@@ -92,6 +96,7 @@ def run(start: "Callable") -> None:
         why = "stopped from the keyboard after a crash"
     # A host that wants the REPL may send Ctrl-C twice: ignore the second one.
     micropython.kbd_intr(-1)
+    sys.path[:] = path
     os.dupterm(None)
     get_crashes().record_clean_stop()
     _leave_watchdog(_DAY_MS)

@@ -243,7 +243,7 @@ def test_pin_ends_a_deep_sleep(simulate, chip, pull, call, presses, reason):
             sim.run(0.1)
             assert node.asleep and not node.pin(5)
             node.press(pin)
-        sim.run(0.6)
+        sim.run(0.8)
         assert node.output == ["1 0 b''", "4 %d b'kept'" % reason]
         sim.run_until(lambda: len(node.output) == 3)  # it is the level that wakes, not the edge
 
@@ -261,7 +261,7 @@ def test_timer_ends_a_deep_sleep_and_a_power_cut_erases_the_rtc(simulate):
         assert node.awake_seconds == pytest.approx(sim.now - 3)
         sim.restart(node)
         sim.run(0.05)
-        second = ["4 4 b'kept'", "%d 5" % (awake_s + 3.5)]
+        second = ["4 4 b'kept'", "%d 7" % (awake_s + 3.7)]
         assert node.output == ["1 0 b''", "0 0", *second, "1 0 b''", "0 0"]
 
 

@@ -18,7 +18,7 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
 
-BOOT_MS = 500  # from a reset or a wake-up to the first step
+BOOT_MS = 700  # from a reset or a wake-up to the first step, as on an emulated ESP32
 CLICK_MS = 150  # a button stays pressed for at least this time
 _POLL_MS = 10  # of the inputs that the user's hardware drives
 

@@ -1,0 +1,74 @@
+"""boot.py and main.py on the official image, where searching the files slows each import down."""
+
+import json
+import re
+
+import pytest
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.tools import build
+from raftnow.tools.boards import provision
+from raftnow.tools.image import firmware
+from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+
+STAND_INS = STUB_HARDWARE, build.ROOT / "tools" / "sim" / "memory_flash.py"
+INPUT_AT, INPUT_BYTES = 0x20000000, 8192
+APP = """\
+print("the app begins")
+__import__("mine")
+async def main(cluster):
+    __import__("sys").modules["raftnow.firmware.board.stopper"].send_ctrl_c()
+"""
+BOARD = """\
+import asyncio, micropython, os, sys, uctypes
+from memory_flash import MemoryFlash
+from stub_hardware import Fake, StubESPNow, nothing, put_files, put_modules
+
+class Radio(StubESPNow):
+    any = send = nothing
+    def stats(self):
+        return 0, 0, 0, 0, 0
+
+def stat(path):
+    if path.endswith(".py"):
+        print("searches", path)
+    return files.stat(path)
+
+disk, journal = MemoryFlash(16), MemoryFlash(16)
+contents, is_held = eval(uctypes.bytes_at(%d, %d))
+put_files(disk, contents)
+put_modules(bytes(6), journal, Radio, nothing)
+sys.modules["machine"].Pin = Fake(IN=0, PULL_UP=0, value=lambda: not is_held)
+os.umount("/")
+files = os.VfsLfs2(disk)
+os.mount(Fake(files, stat=stat), "/")
+micropython.kbd_intr(3)
+sys.path.append("/lib")
+for name in "boot.py", "main.py":
+    exec(open(name).read())
+    print("after", name, sys.path)
+""" % (INPUT_AT, INPUT_BYTES)
+
+
+def test_boot_searches_no_files_for_modules_but_the_app_and_the_repl_do(tmp_path):
+    (tmp_path / "app.py").write_text(APP)
+    flashed = provision.compiled_app(tmp_path / "app.py")
+    sources = {path.name: path.read_bytes() for path in STAND_INS}
+    frozen = firmware.app_modules(provision.modules_of(flashed))
+    image = with_firmware(sources | {"start.py": BOARD.encode()}, frozen)
+    files = {name: path.read_text() for name, path in build.start_files().items()}
+    files[provision.CONFIG] = json.dumps(ClusterConfig.create("alone", [1]).node_config(1))
+    files["mine.py"] = "print('a module from a file')"
+    for app, is_held, searched in (
+        (flashed, False, []),
+        ({"app.py": APP}, False, ["app.py"]),
+        (flashed, True, []),
+    ):
+        with OfficialInterpreter(image, 1 << 20) as board:
+            board.put(INPUT_AT, repr((files | app, is_held)).encode().ljust(INPUT_BYTES))
+            output = board.run("start")
+        assert re.findall(r"searches (\S+)", output.partition("the app begins")[0]) == searched
+        assert ("safe mode" if is_held else "a module from a file") in output
+        assert output.count(".py ['', '.frozen', '/lib']") == 2, "mpremote skips main.py"
