@@ -107,7 +107,7 @@ mutants: $(VENV)/test.installed ## put known bugs into the firmware: the tests m
 soak: $(VENV)/test.installed ## run virtual boards with faults for MINUTES=n
 	@$(RIGS) soak $(MINUTES:%=--minutes %) $(SEED:%=--seed %) $(NODES:%=--nodes %) $(ARGS)
 
-home-assistant: $(VENV)/test.installed ## test virtual boards with a real Home Assistant
+home-assistant: $(VENV)/test.installed $(VENV)/docs.installed libraries ## test virtual boards with a real Home Assistant
 	@$(RIGS) home-assistant $(ARGS)
 
 bench: $(VENV)/test.installed images ## measure airtime, latency and failover in the simulator

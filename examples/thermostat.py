@@ -1,7 +1,8 @@
 """One thermostat for the whole house: each board heats its room to the same temperature.
 
 Turn the knob of any board to set the temperature. A lamp represents each board's heater. A node
-that loses contact with the others keeps using the last temperature that was set.
+that loses contact with the others keeps using the last temperature that was set. The mode "off"
+stops all heaters. docs/how-to/home-assistant.md shows it as a thermostat in Home Assistant.
 """
 
 import asyncio
@@ -10,9 +11,24 @@ from ds18x20 import DS18X20
 from machine import ADC, Pin
 from onewire import OneWire
 
+import raftnow
+
 HEATER, SENSOR, KNOB = 2, 4, 34  # GPIOs; only some ADC pins work while Wi-Fi is on
 COLDEST, WARMEST = 10, 30  # degrees at the two ends of the knob
-MEASURES_S = 1
+MEASURES_S, REPORTS_S = 1, 5
+
+
+async def report(cluster, measure):
+    """Share the room's temperature. This is a task of its own, so that no heater waits for it."""
+    while True:
+        await asyncio.sleep(REPORTS_S)
+        try:
+            await cluster.set("temperature/" + cluster.node.name, measure(), ephemeral=True)
+            for key, first in ("goal", COLDEST), ("mode", "heat"):
+                if await cluster.get(key, stale=True) is None:
+                    await cluster.cas(key, None, first)
+        except (raftnow.Unavailable, raftnow.Indeterminate):
+            pass
 
 
 async def main(cluster):
@@ -24,14 +40,17 @@ async def main(cluster):
     def knob_degrees():
         return COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
 
-    before = knob_degrees()
+    before, degrees = knob_degrees(), 0
+    asyncio.create_task(report(cluster, lambda: round(degrees, 1)))
     try:
         while True:
             sensor.convert_temp()
             await asyncio.sleep(MEASURES_S)
+            degrees = sensor.read_temp(rom)
             if knob_degrees() != before and cluster.has_quorum:
                 before = knob_degrees()
                 await cluster.set("goal", before)
-            heater.value(sensor.read_temp(rom) < await cluster.get("goal", COLDEST, stale=True))
+            is_on = await cluster.get("mode", "heat", stale=True) == "heat"
+            heater.value(is_on and degrees < await cluster.get("goal", COLDEST, stale=True))
     finally:  # the app was replaced or has failed
         heater.off()

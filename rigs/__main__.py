@@ -228,14 +228,15 @@ def home_assistant(
     seconds: Annotated[
         float, typer.Option(min=0, help="Leave it running for this many seconds, to look at it.")
     ] = 0,
+    screenshot: Annotated[str, typer.Option(help="Save the thermostat's card in this file.")] = "",
 ):
     """Test virtual boards with a real Home Assistant.
 
-    CONTRIBUTING.md says how to install it and mosquitto.
+    CONTRIBUTING.md says how to install what it needs.
     """
     from rigs.virtual import home_assistant as home_assistant_rig
 
-    report(home_assistant_rig.run(hass, seconds, progress))
+    report(home_assistant_rig.run(hass, seconds, screenshot, progress))
 
 
 @group.command()

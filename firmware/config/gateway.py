@@ -13,9 +13,17 @@ class GatewaySettings:
         broker, port: The broker's IP address and port.
         user, password: The credentials for the broker.
         ntp_server: The name or IP address of the time server, or "" for none. The host checks it.
-        entities: {key, or prefix followed by "*": {option: value}}, with Home Assistant's options,
-            `component`, `exclude` and `ttl`. Only the host checks them
-            (host_ui.client.cluster_schema).
+        names: {node id as a string: name} of the nodes that have a name.
+        entities: {key, or prefix followed by "*": entry}, from host_ui.client.entities. Only the
+            host checks them. Each field of an entry is optional:
+
+            exclude    present if the key is hidden
+            component  the type of its entity, or "" for none. By default, the value decides
+            sensor     present if that entity is unavailable without the key
+            like       a value of the type that a new key gets. With False, a missing key is off
+            ttl        the seconds after which a write expires
+            omit       the names of the gateway's own options to leave out, separated by spaces
+            options    the end of the discovery message, as JSON text: a dict takes far more heap
     """
 
     # It has no method, which would keep this module and the validators loaded: 700 bytes of heap.
@@ -27,6 +35,7 @@ class GatewaySettings:
     user: str
     password: str
     ntp_server: str
+    names: dict
     entities: dict
 
 
@@ -54,6 +63,7 @@ def parse_gateway(values: dict, cluster_name: str) -> GatewaySettings:
     settings.user = pop_string(values, "user", 1, 64, "")
     settings.password = pop_string(values, "password", 1, 64, "")
     settings.ntp_server = pop_string(values, "ntp_server", 0, 63, "pool.ntp.org")
+    settings.names = values.pop("names", {})
     settings.entities = values.pop("entities", {})
     for name in values:
         raise ConfigError("unknown setting %r of gateway" % name)

@@ -3,6 +3,7 @@
 It contains the secret, so it is readable only by its owner.
 """
 
+import bisect
 import os
 import pathlib
 import secrets
@@ -20,7 +21,7 @@ from raftnow.firmware.config import ROLES, Config, ConfigError
 from raftnow.firmware.config.collector import LINKS
 from raftnow.firmware.config.values import FAST, check_node_name
 from raftnow.firmware.store import kvstore
-from raftnow.host_ui.client import cluster_schema
+from raftnow.host_ui.client import cluster_schema, entities
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.files import open_private, read_text
 from raftnow.host_ui.client.node_names import node_names
@@ -173,6 +174,9 @@ class ClusterConfig:
             for chip in ("", *(board.chip for board in boards if board.role != ROLES[0])):
                 Config(cluster.collector_config(chip))
             cluster.check_capacity()
+        except entities.EntityError as error:
+            line = _line_of(text, ("gateway", "entities", *error.path))
+            raise ClusterError("%s, line %d: %s" % (path, line, error))
         except ValueError as error:  # includes ConfigError
             raise ClusterError("%s: %s" % (path, cluster_schema.explain(error)))
         return cluster
@@ -329,6 +333,10 @@ class ClusterConfig:
         """Return the gateway's part of a config. Only a possible gateway needs the passwords."""
         settings = dict(self.gateway)
         config = {"gateway_nodes": settings.pop("nodes")} if "nodes" in settings else {}
+        if "entities" in settings:
+            settings["entities"] = entities.expand(settings["entities"])
+        if self.names:
+            settings["names"] = {str(node_id): name for node_id, name in self.names.items()}
         return config | {"gateway": settings} if self.may_be_gateway(node) else config
 
     @property
@@ -378,6 +386,24 @@ def check_names(names: dict[int, str]) -> None:
         if owner != node:
             text = "nodes %d and %d cannot both have the name %r: give them different names"
             raise ConfigError(text % (owner, node, name))
+
+
+def _line_of(text: str, path: tuple[str, ...]) -> int:
+    """Return the number of the line at which the valid TOML `text` begins to define `path`."""
+    lines = text.split("\n")
+
+    def is_defined_by(count: int) -> bool:
+        while True:
+            try:
+                table = tomllib.loads("\n".join(lines[:count]) + "\n")
+                break
+            except tomllib.TOMLDecodeError:  # a value continues on the next line
+                count += 1
+        for name in path[:-1]:
+            table = table.get(name, {})
+        return path[-1] in table
+
+    return bisect.bisect_left(range(len(lines)), True, key=is_defined_by)
 
 
 def _given(values: dict) -> dict:

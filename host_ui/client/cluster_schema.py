@@ -5,14 +5,12 @@ Ranges are not checked here: the firmware's `Config` does that, on the host as o
 
 import difflib
 import ipaddress
-import json
 import re
 from collections.abc import Iterable
 from typing import Any, NamedTuple, TypeVar
 
 from raftnow.firmware.config import ConfigError, parse_secret
-from raftnow.firmware.services.expiry import with_ttl
-from raftnow.firmware.store.encoding import encode_key
+from raftnow.host_ui.client import entities
 from raftnow.raft.settings import Settings
 
 
@@ -127,10 +125,6 @@ _TYPE_NAMES = {
     list: "a list, like [1, 2, 3]",
     dict: "a table: a [section] header, followed by its settings",
 }
-# The Home Assistant components (entity types) that can show a key.
-COMPONENTS = ("binary_sensor", "button", "event", "light", "number", "sensor", "switch", "text")
-# With other values for these options of an entity, commands could be lost without a result.
-_GATEWAY_OPTIONS = ("command_topic", "qos")
 # The firmware's errors start with a name in a board's config. These differ in cluster.toml.
 _NAMES_IN_FILE = {
     "cluster": "name",
@@ -161,8 +155,7 @@ def check(values: dict[str, Any]) -> None:
     _check_ntp_server(gateway.get("ntp_server", ""))
     if gateway.get("nodes") == []:
         raise ConfigError("nodes under [gateway] is empty: name some, or remove it to allow all")
-    for key, options in gateway.get("entities", {}).items():
-        _check_options(key, options)
+    entities.expand(gateway.get("entities", {}))
     for chip, board in values.get("boards", {}).items():
         _check_type("%r in [boards]" % chip, board, dict)
         where = "under [boards.%s]" % repr(chip)[1:-1]
@@ -201,50 +194,6 @@ def _check_ntp_server(server: str) -> None:
     except ValueError:
         text = 'ntp_server must be like "pool.ntp.org" or "192.168.1.1", or "" for none'
         raise ConfigError(text) from None
-
-
-def _check_options(key: str, options: object) -> None:
-    """Check that an entry of `entities` has an effect, and can be sent as JSON."""
-    what = "%r in [gateway.entities]" % key
-    options = _check_type(what, options, dict)
-    try:
-        encode_key(key)
-    except ValueError as error:
-        raise ConfigError("%s: %s" % (what, error)) from None
-    if options.get("component", COMPONENTS[0]) not in COMPONENTS:
-        raise ConfigError("the component of %s must be one of %s" % (what, ", ".join(COMPONENTS)))
-    if "*" in key[:-1]:
-        raise ConfigError('%s: write * only at the end, as in "temp/*"' % what)
-    is_excluded = _check_type("'exclude' of " + what, options.get("exclude", False), bool)
-    if options and not (is_excluded or "component" in options or key.endswith("*")):
-        text = "%s needs a component, so that its entity can exist before the key does: one of %s"
-        raise ConfigError(text % (what, ", ".join(COMPONENTS)))
-    _check_event_and_ttl(key, options, what)
-    for name, value in options.items():
-        if name in _GATEWAY_OPTIONS:
-            raise ConfigError("%r of %s is set by the gateway: remove it" % (name, what))
-        try:
-            json.dumps(value, allow_nan=False)
-        except (TypeError, ValueError):
-            text = "%r of %s holds a date, a time, nan or inf: put that in quotes"
-            raise ConfigError(text % (name, what)) from None
-
-
-def _check_event_and_ttl(key: str, options: dict[str, Any], what: str) -> None:
-    component = options.get("component")
-    if component == "event" and key.endswith("*"):
-        raise ConfigError("%s: an event needs the full name of its counter, without *" % what)
-    if component == "event" and "event_types" in options:
-        raise ConfigError("'event_types' of %s is set by the gateway: remove it" % what)
-    if "ttl" not in options:
-        return
-    if component in ("binary_sensor", "event", "sensor"):
-        text = "%s: ttl applies to Home Assistant's writes, and a %s makes none: set it in the app"
-        raise ConfigError(text % (what, component))
-    try:
-        with_ttl(b"", options["ttl"], b"")
-    except (TypeError, ValueError) as error:
-        raise ConfigError("%s: %s" % (what, error)) from None
 
 
 def _advice_for_unknown(name: str, table: Section) -> str:

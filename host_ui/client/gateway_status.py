@@ -8,6 +8,7 @@ from raftnow.firmware.services.gateway.appointer import (
     FAILED,
     FAR_CHANNEL,
     NO_BROKER,
+    NO_MQTT_5,
     NO_NODE,
     NO_ROUTER,
     REJECTED,
@@ -78,6 +79,8 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
         what = "the router rejects the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
     if kind == REJECTED and number in _USER:
         what = "the broker rejects the user '%(user)s' or the password" % details, _AGAIN
+    if kind == REJECTED and number in NO_MQTT_5:
+        what = "%(broker)s is a broker without MQTT 5" % details, "update it: Mosquitto 1.6 has it"
     if kind == REJECTED and number == _TAKEN:
         what = "another cluster with the same name uses this broker", "switch that one off"
     return {

@@ -18,7 +18,7 @@ class Example(NamedTuple):
 
     title: str
     hint: str
-    values: Mapping[str, int | bool] = {}
+    values: Mapping[str, int | bool | str] = {}
 
 
 EXAMPLES = {
@@ -26,7 +26,9 @@ EXAMPLES = {
     "pump": Example("Pump", "The holder of a lock runs the pump. Kill it, and another takes over."),
     "standby": Example("Standby", "One node measures for all. Kill it, and another takes over."),
     "thermostat": Example(
-        "Thermostat", "Turn any knob: all nodes heat to the same temperature.", {"goal": 22}
+        "Thermostat",
+        "Turn any knob: all nodes heat to the same temperature.",
+        {"goal": 22, "mode": "heat"},
     ),
     "buzzer": Example("Quiz", "Press any buttons: only one wins. Choose Quiz to play again."),
     "counter": Example("Display", "Press any button: all displays count up."),

@@ -122,7 +122,7 @@ class MeasuredChip(OfficialInterpreter):
         node.initialize_journal(RingStorage(journal))
         self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * timing.SECTORS)
         self.put(_MAC, node.mac)
-        self.put(_CONFIG, json.dumps(node.first_settings).encode().ljust(1024))
+        self.put(_CONFIG, json.dumps(node.first_settings).encode().ljust(_ERASED - _CONFIG))
         self.put(_ERASED, ERASED)
 
     def sources(self) -> dict[str, bytes]:

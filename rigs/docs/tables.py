@@ -6,6 +6,7 @@ import tomllib
 
 from raftnow.firmware.board import led
 from raftnow.firmware.store.kvstore import BYTES_MAX
+from raftnow.host_ui.client import entities
 from raftnow.host_ui.client.cluster_config import NODES_MAX
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.tools.app import chips, packing
@@ -177,7 +178,7 @@ def internals_tables():
     heap = [
         row("node", "a node that uses no router"),
         row("wifi", "with `app_wifi`"),
-        row("gateway", "the active gateway, with %d tasks" % chips.GATEWAY_TASKS),
+        row("gateway", "the active gateway, with five entities and %d tasks" % chips.GATEWAY_TASKS),
         row("large", "one of 15 nodes, whose tasks pause"),
         row("weather", "the weather station, on the active gateway"),
         row("web", "its two drivers and microdot, with `app_wifi`"),
@@ -200,6 +201,22 @@ def internals_tables():
     return {
         "heap": table((*head, "largest block", "largest allocation"), heap),
         "store times": table(("with a full store", "ms"), times),
+    }
+
+
+def home_assistant_parts():
+    """Return {name: Markdown} for docs/how-to/home-assistant.md."""
+    costs = ", ".join("`%s` %d" % item for item in _ram_results()["entities"].items())
+    text = "The %d KB for an app beside the gateway allow for five entries, which take these bytes"
+    text += " of heap:\n%s. Each further one takes about as much from the app.\n"
+    rows = [
+        ("`%s`" % name, ", ".join("`%s`" % option for option in component.options.split()))
+        for name, component in entities.COMPONENTS.items()
+    ]
+    common = ", ".join("`%s`" % option for option in entities.COMMON_OPTIONS.split())
+    return {
+        "costs": text % (chips.GATEWAY_APP_KB, costs),
+        "options": table(("`component`", "options"), [("all", common), *rows]),
     }
 
 
@@ -246,6 +263,7 @@ DOCUMENTS = {
     TEACHING: teaching_tables,
     APP_ENVIRONMENT: lambda: app_environment_parts() | differences_parts(),
     _DOCS / "how-to" / "simulate-hardware.md": hardware_parts,
+    _DOCS / "how-to" / "home-assistant.md": home_assistant_parts,
     _DOCS / "how-to" / "raft-core.md": raft_core_parts,
     _DOCS / "README.md": contents_parts,
     _DECISIONS: decisions_parts,

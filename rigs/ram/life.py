@@ -19,6 +19,7 @@ from raftnow.firmware.node.admin import LOGS
 from raftnow.firmware.node.relay import COPY
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command
+from raftnow.host_ui.client.entities import expand
 from raftnow.host_ui.client.logs import ROUND_MS
 from raftnow.raft import message as codes
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry
@@ -74,6 +75,7 @@ class Case(NamedTuple):
         tasks: How many of the app's tasks write.
         also_runs: An app that runs beside APP, or None. It may import those of rigs.libraries. Both
             are then frozen.
+        entities: The gateway's setting of that name, as in a cluster file.
     """
 
     app_bytes: int
@@ -83,6 +85,7 @@ class Case(NamedTuple):
     pause_ms: int = 0
     tasks: int = TASKS
     also_runs: pathlib.Path | None = None
+    entities: dict | None = None
 
     @property
     def uses_router(self) -> bool:
@@ -165,11 +168,13 @@ class _Life(Workload):
     def _new_world(self) -> World:
         case = self._case
         own: dict = {"app_wifi": True} if case.app_wifi else {}
+        if case.is_gateway:
+            own["gateway"] = _GATEWAY | {"entities": expand(case.entities or {})}
         world = self._world = peers(
             case.nodes,
             settings={"gateway_nodes": [CHIP]} if case.is_gateway else {},
             voters=_VOTERS,
-            own_settings={CHIP: own | {"gateway": _GATEWAY} if case.is_gateway else own},
+            own_settings={CHIP: own},
         )
         self._prepare(lambda: len(self._peer().raft.configuration.members) == case.nodes)
         self._open_sessions()

@@ -7,6 +7,7 @@ import json
 import pathlib
 from collections.abc import Callable, Sequence
 
+from raftnow.host_ui.client.entities import expand
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT
@@ -19,11 +20,30 @@ from rigs.workers import workers
 RESULTS = pathlib.Path(__file__).with_name("results.json")  # the docs quote it
 _WAITING_TASKS = RESULTS.with_name("waiting_tasks.py")
 _STATION = ROOT / "examples" / "weather" / "station.py"
+_ENTITIES = {
+    "heating": {"component": "climate", "temperature": "goal", "mode": "mode"}
+    | {"current_temperature": "temperature/hall", "min_temp": 10, "max_temp": 30},
+    "lamp": {"component": "light", "brightness": "brightness"},
+    "pump": {"component": "switch"},
+    "door": {"component": "lock"},
+    "humidity": {"component": "sensor", "device_class": "humidity", "unit_of_measurement": "%"},
+}
+_PARSE = """\
+import gc, json
+entities = json.loads("{}")
+gc.collect()
+before = gc.mem_alloc()
+entities = json.loads(%r)
+gc.collect()
+print(gc.mem_alloc() - before)
+"""
 
 CASES = {
     "node": Case(chips.APP_KB * 1024),
     "wifi": Case(chips.WIFI_APP_KB * 1024, app_wifi=True),
-    "gateway": Case(chips.GATEWAY_APP_KB * 1024, is_gateway=True, tasks=chips.GATEWAY_TASKS),
+    "gateway": Case(
+        chips.GATEWAY_APP_KB * 1024, is_gateway=True, tasks=chips.GATEWAY_TASKS, entities=_ENTITIES
+    ),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
     "weather": Case(0, is_gateway=True, tasks=1, also_runs=_STATION),
@@ -37,7 +57,7 @@ _OVERLOADS = {
 _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
 # For what this emulator lacks: a handler that interrupts the deepest step, and an ESP32's frames.
 _SPARE_STACK_BYTES = 1500
-NAMES = (*CASES, *_OVERLOADS, "sleep", "basics")  # each can be measured alone
+NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities")  # each can be measured alone
 
 # Upper limits. An idle heartbeat's garbage is mostly that of encrypting its frames.
 LIMITS = {"heartbeat_garbage_bytes": 2500, "waiting_task_bytes": 608}
@@ -96,6 +116,8 @@ def _measure_one(name: str) -> tuple[dict, list[str]]:
     try:
         if name == "basics":
             return measure_basics(lines.append), lines
+        if name == "entities":
+            return entity_memory(), lines
         if name in _OVERLOADS:
             return Overload(CASES["gateway"], _OVERLOADS[name], lines.append).messages, lines
         if name == "sleep":
@@ -131,6 +153,20 @@ def idle_memory(on_progress: Callable[[str], object]) -> dict[str, int]:
     """Return the figures of an `IdleLife`."""
     life = IdleLife(MHZ, on_progress)
     return {"idle_free_bytes": life.free_bytes, "heartbeat_garbage_bytes": life.garbage_bytes}
+
+
+def entity_memory() -> dict[str, int]:
+    """Return {component: bytes of heap} of each entity in the gateway's case."""
+    scripts = {
+        given["component"]: _PARSE % json.dumps(expand({name: given}))
+        for name, given in _ENTITIES.items()
+    }
+    application = with_firmware({name + ".py": text.encode() for name, text in scripts.items()})
+    figures = {}
+    for name in scripts:
+        with OfficialInterpreter(application) as chip:
+            figures[name] = int(chip.run(name))
+    return figures
 
 
 def task_memory() -> dict[str, int]:

@@ -125,18 +125,6 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
         (("gateway", "nodes"), [], "remove it to allow all"),
         (("port",), 0, ": port must be an integer from 1 to 65535"),
         (("settings", "zzz"), 1, "remove it, or use one of"),
-        (("gateway", "entities", "door"), {"component": "lock"}, "one of binary_sensor, button"),
-        (("gateway", "entities", "door"), {"component": "#"}, "must be one of"),
-        (("gateway", "entities", "door"), 3, "must be a table"),
-        (("gateway", "entities", "k" * 33), {"exclude": True}, "32 bytes"),
-        (("gateway", "entities", "goal"), {"min": 5}, "needs a component"),
-        (("gateway", "entities", "*/temp"), {"exclude": True}, "write * only at the end"),
-        (("gateway", "entities", "job*"), {"exclude": "no"}, "must be true or false"),
-        (("gateway", "entities", "lamp", "ttl"), -5, "ttl must be 1 to 2592000 seconds"),
-        (("gateway", "entities", "lamp", "ttl"), "10 min", "ttl must be a number of seconds"),
-        (("gateway", "entities", "t"), {"component": "sensor", "ttl": 5}, "set it in the app"),
-        (("gateway", "entities", "bell/*"), {"component": "event"}, "needs the full name"),
-        (("gateway", "entities", "lamp", "qos"), 0, "is set by the gateway"),
     ],
 )
 def test_error_says_what_to_do(load, path, value, advice):

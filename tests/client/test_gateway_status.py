@@ -40,6 +40,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
         (NO_BROKER, 0, "10.0.0.5 does not answer"),
         (REJECTED, 0x87, "rejects the user 'me'"),
         (REJECTED, 0x8E, "another cluster with the same name"),
+        (REJECTED, 1, "10.0.0.5 is a broker without MQTT 5"),
         (REJECTED, 0x97, "code 151"),
         (FAILED, 0, "node 3 cannot"),
         (CONNECTING, 0, "yet"),

@@ -188,8 +188,10 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     monkeypatch.setattr(SimulatedRouter, "failure_reason", lambda router: 202)
     monkeypatch.setattr(settings, "GATEWAY_S", 8)
     gateway = gateway_settings("10.0.0.1", 1883, user="me", password="hunter2", ntp_server="")
+    gateway["entities"] = {"t": {"component": "sensor", "unit_of_measurement": "°C"}}
     garden.edit(lambda cluster: cluster.gateway.update(gateway))
     code, output = garden.push()
+    assert 'gateway.entities.t.unit_of_measurement: (not set) -> "°C"' in output
     assert code == 3 and "the router rejects the password" in output
     assert "cannot join the Wi-Fi (status 202)" in output  # on the console
     assert [each.wifi_password for each in garden.each("gateway")] == ["at the door"] * 3

@@ -88,7 +88,10 @@ def test_knob_of_any_thermostat_sets_the_goal_of_all():
         assert levels(sim) == [0, 0, 0]
         sim.node(1).set_sensor(34, 1)
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=3)
+        sim.run_until(lambda: sim.get("mode") == "heat" and sim.get("temperature/node2"))
         assert sim.get("goal") == 30
+        sim.set("mode", "off")
+        sim.run_until(lambda: levels(sim) == [0, 0, 0], timeout=3)
 
 
 def test_rooms_of_the_house_reach_the_goal():

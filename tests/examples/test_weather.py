@@ -5,6 +5,7 @@ import tomllib
 
 import pytest
 
+from raftnow.host_ui.client.entities import expand
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app.packing import sources
 from raftnow.tools.build import ROOT
@@ -40,7 +41,8 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     page = (ROOT / "docs" / "how-to" / "home-assistant.md").read_text("utf-8")
     block = page.split("## A weather station")[1].split("```toml\n")[1].split("```")[0]
     wifi = Wifi()
-    broker, gateway = wifi.broker, GATEWAY_SETTINGS["gateway"] | tomllib.loads(block)
+    entities = expand(tomllib.loads(block)["entities"])
+    broker, gateway = wifi.broker, GATEWAY_SETTINGS["gateway"] | {"entities": entities}
     world = World(1, 2, kind=AppNode, observers=[wifi], settings={"gateway": gateway})
     world.own_app = sources(libraries.example("weather", tmp_path))
     attach(HARDWARE, world.nodes.values())
@@ -54,7 +56,7 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
 
     world.run_until_true(lambda: published() == wanted and len(sensors()) > 6, 20_000)
     assert published() == wanted
-    assert sum('"hPa"' in broker.kept[topic] for topic in sensors()) == 2
+    assert sum('"measurement","unit_of_meas":"hPa"' in broker.kept[t] for t in sensors()) == 2
 
 
 def test_device_that_returns_too_few_bytes_is_reported(tmp_path):

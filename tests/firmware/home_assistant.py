@@ -9,37 +9,71 @@ import importlib
 import json
 import tempfile
 
-from raftnow.host_ui.client.cluster_schema import COMPONENTS
+from raftnow.host_ui.client import entities
 from tests.portable.services.test_gateway_entities import Home
 
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 
 
-def found():
+def each_component(has_all: bool) -> dict:
+    """Return entries with only what each component requires, or with all of its keys."""
+    return {
+        kind: {"component": kind}
+        | {name: "%s/%s~" % (kind, name) for name in it.keys if has_all or name in it.required}
+        | ({"options": ["a", "b"]} if "options" in it.required else {})
+        for kind, it in entities.COMPONENTS.items()
+    }
+
+
+def found(has_all):
     """Return {topic: discovery message} for all entity kinds, including keys that need escapes."""
-    home = Home({component: {"component": component} for component in COMPONENTS})
+    home = Home(entities.expand(each_component(has_all)))
     for key, value in VALUES.items():
         home.set(key, value)
     home.run(2000)
     return {topic: text for topic, text in home.broker.kept.items() if topic.startswith("homeas")}
 
 
+def check_tables():
+    """Compare the host's abbreviations and state classes with those of Home Assistant."""
+    from homeassistant.components.mqtt.abbreviations import ABBREVIATIONS
+    from homeassistant.components.sensor.const import DEVICE_CLASS_STATE_CLASSES
+
+    assert all(ABBREVIATIONS[short] == name for name, short in entities.ABBREVIATIONS.items())
+    for name, allowed in DEVICE_CLASS_STATE_CLASSES.items():
+        given = {"device_class": name.value, "unit_of_measurement": "°"}
+        assert entities.state_class(given) in (allowed or [None]), name
+
+
+def options_of(module) -> set:
+    """Return the names of the options that a component of Home Assistant takes."""
+    schema = getattr(module, "DISCOVERY_SCHEMA_BASIC", module.DISCOVERY_SCHEMA)
+    while hasattr(schema, "validators"):
+        schema = next(one for one in schema.validators if hasattr(one, "schema"))
+    return {str(name) for name in schema.schema}
+
+
 async def main():
-    from homeassistant.components.mqtt.discovery import TOPIC_MATCHER
+    from homeassistant.components.mqtt import discovery
     from homeassistant.core import HomeAssistant
 
+    check_tables()
     with tempfile.TemporaryDirectory() as folder:
         home = HomeAssistant(folder)  # needed to validate templates
         components = set()
-        for topic, text in found().items():
-            assert TOPIC_MATCHER.match(topic.removeprefix("homeassistant/")), topic
+        for topic, text in [*found(False).items(), *found(True).items()]:
+            assert discovery.TOPIC_MATCHER.match(topic.removeprefix("homeassistant/")), topic
             component = topic.split("/")[1]
             components.add(component)
             module = importlib.import_module("homeassistant.components.mqtt." + component)
             message = json.loads(text)
-            taken = module.DISCOVERY_SCHEMA(message)  # raises if invalid; drops unknown fields
-            assert message.keys() <= taken.keys(), (topic, message.keys() - taken.keys())
-        assert components == set(COMPONENTS)
+            discovery._replace_all_abbreviations(message)
+            discovery._replace_topic_base(message)
+            module.DISCOVERY_SCHEMA(message)  # raises if invalid, but ignores unknown options
+            offered = entities.COMMON_OPTIONS + " " + entities.COMPONENTS[component].options
+            unknown = {*message, *offered.split()} - options_of(module)
+            assert not unknown, (topic, unknown)
+        assert components == set(entities.COMPONENTS)
         await home.async_stop(force=True)
     print("Home Assistant accepts all discovery messages")
 

@@ -15,7 +15,7 @@ from raftnow.firmware.node.admin import (
 from raftnow.firmware.services.rollout import TRIAL_MS, TURN_MS
 from raftnow.firmware.storage.app_files import number_of
 from raftnow.firmware.storage.settings_files import USB_ONLY, comparable, unseal
-from raftnow.host_ui.client import admin, gateway_status
+from raftnow.host_ui.client import admin, entities, gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
@@ -188,6 +188,8 @@ def _read_values(link: Link, cluster: ClusterConfig, node: int) -> dict | None:
 def _flat(table: dict, prefix: str = "") -> dict:
     """Return {dotted name, as in the cluster file: value} of nested settings."""
     flat = {}
+    if prefix == "gateway.entities.":
+        table = {name: entities.readable(entry) for name, entry in table.items()}
     for name, value in table.items():
         if isinstance(value, dict) and value:
             flat |= _flat(value, prefix + name + ".")

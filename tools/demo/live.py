@@ -78,6 +78,8 @@ class LiveCluster(Observer[DemoNode]):
     ) -> None:
         settings = replace(cluster, boards=[]).node_config(cluster.nodes[0])
         del settings["id"], settings["voters"]
+        if "gateway" in settings:  # which names the boards
+            settings["gateway"] = cluster.node_config(cluster.nodes[0])["gateway"]
         own_settings = {
             node_id: cluster.own_settings(node_id) | digests(cluster.node_config(node_id))
             for node_id in cluster.nodes + cluster.sleepers

@@ -34,6 +34,9 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.channels import Channels
 
+# The reason codes with which an MQTT 3 broker and a later one reject the protocol version.
+NO_MQTT_5 = (0x01, 0x84)
+
 # The kinds of report. Each carries one number, as described here.
 ACTIVE = const(0)  # seconds since it became active, capped at 48 days
 NO_ROUTER = const(1)  # MicroPython's WLAN status

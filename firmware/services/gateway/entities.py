@@ -1,16 +1,7 @@
 """The MQTT topics through which Home Assistant discovers, displays and controls the cluster.
 
-CLUSTER stands for the cluster's name:
-
-    raftnow/CLUSTER/online             "online", or "offline" if the other topics may be stale
-    raftnow/CLUSTER/store/lamp         the value of the key "lamp"
-    raftnow/CLUSTER/store/lamp/set     the command topic: publish a new value here
-    raftnow/CLUSTER/ephemeral/temp     the value of the ephemeral key "temp"; empty while it is gone
-    raftnow/CLUSTER/store/bell/event   a message for each increment of the counter "bell"
-    raftnow/CLUSTER/entity/light/lamp  the marker of an entity: "store" or "ephemeral"
-    raftnow/CLUSTER/node/3             the state of node 3, as JSON
-    raftnow/CLUSTER/leader             the leader's id, or "none"
-    raftnow/CLUSTER/result             the result of the last command
+docs/how-to/home-assistant.md lists the topics. Discovery messages use Home Assistant's
+abbreviations, and end with the options that the host has prepared (host_ui.client.entities).
 
 The entity of an ephemeral key outlives the key, and is unavailable while its topic is empty. A key
 that expires counts as ephemeral here, unless the settings give it an entity that can set it again.
@@ -29,13 +20,14 @@ broker redelivers it to the next gateway. Commands are executed one at a time, i
 """
 
 import json
-from binascii import unhexlify
 
 from raftnow.firmware.services.gateway.mqtt import (
     COMMAND_OPTIONS,
     RECEIVE_MAXIMUM,
     STATE_OPTIONS,
     MqttClient,
+    key_of,
+    level,
 )
 from raftnow.firmware.store.encoding import (
     KEY_MAX_BYTES,
@@ -91,11 +83,8 @@ _BIRTH = "homeassistant/status"
 _STORE = "store"  # the topic level of ordinary keys
 _EPHEMERAL = "ephemeral"  # the topic level of ephemeral keys
 _TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # the longest value as text, in bytes
-_SENSORS = ("sensor", "binary_sensor", "event")  # the components that cannot set their key
 # {type of a value: its default component}
 _DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
-# {component: the value that stands for its missing key}
-_BLANKS = {"switch": False, "light": False, "button": False, "text": ""}
 
 
 class BrokerConnection:
@@ -118,9 +107,9 @@ class BrokerConnection:
         self._replica = replica
         self._writer = writer
         self._entities = settings.entities
-        self._cluster_name = settings.cluster_name
-        self._base = "raftnow/%s/" % level(self._cluster_name)
-        self._id = "raftnow_" + identifier(self._cluster_name)
+        self._settings = settings
+        self._base = "raftnow/%s/" % level(settings.cluster_name)
+        self._id = "raftnow_" + identifier(settings.cluster_name)
         self.is_online = False  # the broker has accepted the connection
         # The store's changes up to this one are published, or covered below. 0 until a resync.
         self._revision = 0
@@ -130,14 +119,14 @@ class BrokerConnection:
         self._is_resync = False  # that pass also creates the entities
         self._needs_pass = False  # changes were missed, so another pass must follow
         self._counts = {}  # {key of an event entity: its count, as far as events were published}
-        for key, options in self._entities.items():
-            if options.get("component") == "event":
+        for key, entry in self._entities.items():
+            if entry.get("component") == "event":
                 self._counts[key] = replica.state_machine.get(key)
         self._turn = 0  # see `_publish_next`
         self._stale = []  # retained topics to correct: [(part, key or node id, marker's component)]
         self._needs_resync = True
         self._resync_ms = 0  # no resync before this time
-        self._health = {}  # {node id, or 0 for the leader: the last (payload, name)}
+        self._health = {}  # {node id, or 0 for the leader: the last payload}
         self._poll_ms = 0
         self._commands = []  # queue of (key, text or None if invalid, packet id, arrival time)
         self._is_proposed = False  # the first command in the queue has been proposed
@@ -185,8 +174,8 @@ class BrokerConnection:
 
     # What the store and the settings mean.
 
-    def _options(self, key: str) -> dict:
-        """Return the options of `key`: its own, or else those of its longest prefix."""
+    def _entry(self, key: str) -> dict:
+        """Return the settings of `key`: its own entry, or else that of its longest prefix."""
         best = ""
         for name in self._entities:
             if len(name) > len(best) and name[-1] == "*" and key.startswith(name[:-1]):
@@ -195,31 +184,35 @@ class BrokerConnection:
 
     def _components(self, key: str) -> set:
         """Return the components that the settings allow for `key`. An excluded key has none."""
-        options = self._options(key)
-        if options.get("exclude"):
+        entry = self._entry(key)
+        if "exclude" in entry or entry.get("component") == "":
             return set()
-        return {options["component"]} if "component" in options else set(_DEFAULTS.values())
+        return {entry["component"]} if "component" in entry else set(_DEFAULTS.values())
 
     def _entity(self, key: str) -> tuple:
-        """Return the topic level, the component and the value of `key`, or three times None.
+        """Return the topic level, the component or "", and the value of `key`, or three times None.
 
-        A key that the settings name has an entity before it exists. If that entity cannot set the
-        key, it is unavailable, like that of an ephemeral key that is gone.
+        A key that the settings name has an entity before it exists. If that entity is a sensor, it
+        is unavailable, like that of an ephemeral key that is gone.
         """
-        store, options = self._replica.state_machine, self._options(key)
-        value, component = store.get(key), options.get("component", "")
+        store, entry = self._replica.state_machine, self._entry(key)
+        value, component = store.get(key), entry.get("component", "")
         is_named = component and key in self._entities and key[-1] != "*"
-        if options.get("exclude") or value is None and not is_named:
+        if "exclude" in entry or value is None and not is_named:
             return None, None, None
         if component == "event":  # it must be available before its first event
             return _STORE, component, value
         if value is None:
-            part = _EPHEMERAL if component in _SENSORS else _STORE
-            return part, component, _BLANKS.get(component)
+            part = _EPHEMERAL if "sensor" in entry else _STORE
+            return part, component, False if entry.get("like") is False else None
         lease = store.lease(OWNER_OF + key.encode())
-        if not lease and store.deadlines and (component in _SENSORS or not is_named):
+        if not lease and store.deadlines and ("sensor" in entry or not is_named):
             lease = store.lease(TTL_OF + key.encode())
-        return _EPHEMERAL if lease else _STORE, component or _DEFAULTS[type(value)], value
+        return (
+            _EPHEMERAL if lease else _STORE,
+            entry.get("component", _DEFAULTS[type(value)]),
+            value,
+        )
 
     def _is_meant(self, part: str, key: str, component: str) -> bool:
         """Return True if `key` has this entity, or has left it behind as an ephemeral key."""
@@ -249,20 +242,17 @@ class BrokerConnection:
         if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
             encoded_key = encoded_key[1:]
         key = str(encoded_key, "utf-8") if encoded_key < RESERVED else None
-        return key if key and not self._options(key).get("exclude") else None
+        return key if key and "exclude" not in self._entry(key) else None
 
     def _publish_everything(self) -> None:
         """Resync: ask for the retained values, and begin a pass that also creates the entities."""
         client, base = self._client, self._base
         client.subscribe({base + "+/+": STATE_OPTIONS})
         client.publish(base + "online", "online")
-        self._describe("sensor", "leader", "leader", "leader", {"icon": "mdi:crown"})
-        options = {
-            "icon": "mdi:message-reply-text",
-            "entity_category": "diagnostic",
-            "force_update": True,  # the same result twice is two events
-        }
-        self._describe("sensor", "result", "result", "last change", options)
+        self._describe("sensor", "leader", "leader", {"name": "leader", "ic": "mdi:crown"}, 0, {})
+        config: dict = {"name": "last change", "ic": "mdi:message-reply-text"}
+        config["ent_cat"], config["frc_upd"] = "diagnostic", True  # a repeated result is an event
+        self._describe("sensor", "result", "result", config, 0, {})
         if not self._revision and not client.has_session:
             client.publish(base + "result", "no gateway was connected: commands may be lost", False)
         self._revision = self._revision or self._replica.state_machine.revision
@@ -326,7 +316,7 @@ class BrokerConnection:
                 self._withdraw(key, other)
         if part is not None:
             self._publish_value(part, key, value)
-            if must_announce:
+            if must_announce and component:
                 self._announce(key, part, component, value)
         if key in self._counts:
             self._publish_events(key, value)
@@ -363,25 +353,22 @@ class BrokerConnection:
         self._client.publish(topic, _payload(value))
 
     def _announce(self, key: str, part: str, component: str, value: "Value | None") -> None:
-        """Create or update the entity of `key`."""
-        state, configured = part + "/" + level(key), self._options(key)
-        options = _default_options(component, value, configured)
-        if part == _EPHEMERAL:
-            has_value = "{{ 'online' if value else 'offline' }}"
-            own = {"topic": self._base + state, "value_template": has_value}
-            options["availability"] = [{"topic": self._base + "online"}, own]
-        # Also for one topic: by default, an entity keeps the "offline" of a topic that it has left.
-        options["availability_mode"] = "all"
-        if component not in _SENSORS:
-            options.update({"command_topic": "%sstore/%s/set" % (self._base, level(key)), "qos": 1})
-        elif component == "event":
-            state, options["event_types"] = state + "/event", ["press"]
-        options.update(configured)
-        for name in ("component", "exclude", "ttl"):
-            options.pop(name, None)
-        title = "key " + key if is_decimal(key) else key
+        """Create or update the entity of `key`, in the device of a node that the key names."""
+        config: dict = {"cmd_t": "~/store/%s/set" % level(key), "qos": 1}
+        if component == "number":
+            config.update({"min": -(2**31), "max": 2**31 - 1, "mode": "box"})
+            config["step"] = 1 if isinstance(value, int) else 0.01
+            config["val_tpl"] = "{{value or None}}"  # a deleted key is unknown
+        elif component == "text":
+            config["max"] = _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES
+        words = key.split("/")
+        node = min([node for node in self._members() if self._name(node) in words], default=0)
+        if node:  # Home Assistant puts the device's name before that of the entity
+            words.remove(self._name(node))
+        config["name"] = "key " + key if is_decimal(key) else "/".join(words) or None
         self._mark(key, component, part)
-        self._describe(component, "store_" + identifier(key), state, title, options)
+        name, state = "store_" + identifier(key), part + "/" + level(key)
+        self._describe(component, name, state, config, node, self._entry(key))
 
     def _withdraw(self, key: str, component: str) -> None:
         """Remove the entity that `key` may have as a `component`."""
@@ -402,18 +389,13 @@ class BrokerConnection:
             health: dict = {"reachable": replica.is_online(node)}
             if health["reachable"]:
                 health["role"] = "leader" if node == leader else "follower"
-            state, name = "node/%d" % node, replica.name_of(node)
-            is_described = node in self._health and self._health[node][1] == name
-            self._publish_state(node, state, json.dumps(health), name)
+            state, is_described = "node/%d" % node, node in self._health
+            self._publish_state(node, state, json.dumps(health))
             if not is_described:
-                options = {
-                    "value_template": "{{ 'ON' if value_json.reachable else 'OFF' }}",
-                    "json_attributes_topic": self._base + state,
-                    "device_class": "connectivity",
-                    "entity_category": "diagnostic",
-                }
-                title = name or "node %d" % node
-                self._describe("binary_sensor", "node_%d" % node, state, title, options)
+                config = {"dev_cla": "connectivity", "ent_cat": "diagnostic"}
+                config["val_tpl"] = "{{'ON' if value_json.reachable else 'OFF'}}"
+                config["json_attr_t"] = "~/" + state
+                self._describe("binary_sensor", "node_%d" % node, state, config, node, {})
         for node in list(self._health):
             if node and node not in nodes and self._client.has_space():
                 del self._health[node]
@@ -428,32 +410,34 @@ class BrokerConnection:
         self._forget("binary_sensor", "node_%d" % node)
         self._client.publish("%snode/%d" % (self._base, node), "")  # it is also the marker
 
-    def _publish_state(self, key: int, topic: str, text: str, name: str = "") -> None:
-        if self._health.get(key) != (text, name):
-            self._health[key] = text, name
+    def _name(self, node: int) -> str:
+        """Return the name in the settings: unlike the radio, they also name a node that is off."""
+        return self._settings.names.get(str(node)) or "node%d" % node
+
+    def _publish_state(self, key: int, topic: str, text: str) -> None:
+        if self._health.get(key) != text:
+            self._health[key] = text
             self._client.publish(self._base + topic, text)
 
-    def _describe(self, component: str, name: str, state: str, title: str, options: dict) -> None:
-        """Publish the Home Assistant discovery message for an entity."""
-        config = {
-            "name": title,
-            "unique_id": "%s_%s" % (self._id, name),
-            "state_topic": self._base + state,
-            "availability_topic": self._base + "online",
-            "device": {
-                "identifiers": [self._id],
-                "name": self._cluster_name,
-                "manufacturer": "raftnow",
-            },
-        }
-        if component == "button":  # it has no state
-            del config["state_topic"]
-        if "availability" in options:  # Home Assistant rejects an entity that has both
-            del config["availability_topic"]
-        config.update(options)
-        # In two halves: in one piece, it would be the largest allocation of a node, 624 bytes.
-        half = {key: config.pop(key) for key in list(config)[::2]}
-        self._forget(component, name, json.dumps(half)[:-1], "," + json.dumps(config)[1:])
+    def _describe(
+        self, component: str, name: str, state: str, config: dict, node: int, entry: dict
+    ) -> None:
+        """Complete and publish a discovery message. `node` is its device, or 0 for the cluster."""
+        device = {"ids": self._id, "name": self._settings.cluster_name, "mf": "raftnow"}
+        if node:
+            device["ids"], device["name"] = "%s_node_%d" % (self._id, node), self._name(node)
+            device["via_device"] = self._id
+        config["~"], config["stat_t"], config["dev"] = self._base[:-1], "~/" + state, device
+        config["uniq_id"] = "%s_%s" % (self._id, name)
+        # Also for one topic: by default, an entity keeps the "offline" of a topic that it has left.
+        config["avty"], config["avty_mode"] = [{"t": "~/online"}], "all"
+        if state.startswith(_EPHEMERAL):
+            has_value = "{{'online' if value else 'offline'}}"
+            config["avty"].append({"t": "~/" + state, "val_tpl": has_value})
+        for option in entry.get("omit", "").split():
+            config.pop(option, None)
+        text = json.dumps(config, separators=(",", ":"))[:-1]
+        self._forget(component, name, text, entry.get("options", "}"))
 
     def _forget(self, component: str, name: str, config: str = "", rest: str = "") -> None:
         topic = "homeassistant/%s/%s/%s/config" % (component, self._id, name)
@@ -548,17 +532,18 @@ class BrokerConnection:
                 template = "a key has at most %d bytes, and a value %d, in UTF-8"
                 raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
             key = key_of(name)
-            current = self._entity(key)[2]
-            if not self._components(key):
+            entry, current = self._entry(key), self._replica.state_machine.get(key)
+            if current is None:
+                current = entry.get("like")
+            if "exclude" in entry:
                 raise ValueError("the key is excluded in cluster.toml")
             if not text and not isinstance(current, str):
                 raise ValueError("the value is empty")
             command = set_command(key, parse_text(text, current))
-            ttl = self._options(key).get("ttl")
-            if ttl is not None:
+            if "ttl" in entry:
                 from raftnow.firmware.services.expiry import Expiry
 
-                command = self._replica.find_or_add(Expiry).expiring(command, ttl)
+                command = self._replica.find_or_add(Expiry).expiring(command, entry["ttl"])
         except ValueError as error:
             self._finish(str(error))
             return
@@ -581,54 +566,7 @@ def _payload(value: "Value | None") -> str:
     return "" if value is None else format_text(value)
 
 
-def _default_options(component: str, value: "Value | None", configured: dict) -> dict:
-    """Return the options with which `component` can show and change values of this type."""
-    if component == "number":
-        options = {"min": -(2**31), "max": 2**31 - 1, "mode": "box"}
-        options["step"] = 1 if isinstance(value, int) else 0.01
-        options["value_template"] = "{{ value or None }}"  # a deleted key is unknown
-        return options
-    if component == "text":
-        return {"max": _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES}
-    is_custom = "payload_on" in configured or "payload_off" in configured
-    if component in ("switch", "binary_sensor", "light") and not is_custom:
-        name = "state_value_template" if component == "light" else "value_template"
-        return {name: "{{ 'ON' if value | bool(value | float(0)) else 'OFF' }}"}
-    return {}
-
-
-def level(text: str) -> str:
-    """Encode `text` as one MQTT topic level, percent-encoding illegal characters."""
-    return "".join([c if _is_legal_in_level(c) else _percent_encoded(c) for c in str(text)])
-
-
-def _is_legal_in_level(character: str) -> bool:
-    """Return True if `character` needs no escaping in a topic level.
-
-    A broker may disconnect a client that sends control characters or Unicode noncharacters (MQTT 5,
-    1.5.4).
-    """
-    code = ord(character)
-    is_control = code < 0x20 or 0x7F <= code <= 0x9F
-    is_noncharacter = 0xFDD0 <= code <= 0xFDEF or code & 0xFFFE == 0xFFFE
-    return not (is_control or is_noncharacter or character in "%/+#")
-
-
-def _percent_encoded(character: str) -> str:
-    return "".join(["%%%02X" % byte for byte in character.encode()])
-
-
-def key_of(part: str) -> str:
-    """Decode a topic level into a key: the inverse of `level`. Raises ValueError."""
-    first, *others = part.encode().split(b"%")
-    data = first + b"".join([unhexlify(one[:2]) + one[2:] for one in others])
-    return str(data, "utf-8")
-
-
 def identifier(text: str) -> str:
     """Encode `text` as a Home Assistant id. Different strings get different ids."""
-    return "".join([c if _is_plain(c) else "_%x_" % ord(c) for c in str(text)])
-
-
-def _is_plain(letter: str) -> bool:
-    return "0" <= letter <= "9" or "a" <= letter <= "z" or "A" <= letter <= "Z" or letter == "-"
+    plain = "-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
+    return "".join([c if c in plain else "_%x_" % ord(c) for c in text])

@@ -14,6 +14,7 @@ from raftnow.firmware.services.gateway.appointer import (
     FAILED,
     FAR_CHANNEL,
     NO_BROKER,
+    NO_MQTT_5,
     NO_ROUTER,
     NUMBER,
     REJECTED,
@@ -174,7 +175,10 @@ class Gateway(Appointer):
         if report != self.own_report:
             self.own_report = report
             self._report_due_ms = 0
-            print("raftnow: the MQTT gateway", _STATES[kind].format(number))
+            text = _STATES[kind].format(number)
+            if kind == REJECTED and number in NO_MQTT_5:
+                text = "finds a broker without MQTT 5: update the broker"
+            print("raftnow: the MQTT gateway", text)
 
     def _advance(self, task: "Generator", now_ms: int) -> None:
         """Run the gateway task until it next yields, and report any failure."""

@@ -4,6 +4,7 @@ Messages are sent in batches, each followed by a ping. The next batch waits for 
 because more data in flight would use memory that Wi-Fi needs.
 """
 
+from binascii import unhexlify
 from struct import pack
 
 from raftnow.raft.message import const
@@ -260,3 +261,28 @@ def _message(kind: int, body: bytes) -> tuple[str, bytes, int]:
         at += 2
     properties, at = read_length(body, at)
     return topic, body[at + properties :], number
+
+
+def level(text: str) -> str:
+    """Encode `text` as one topic level, percent-encoding what a level must not contain.
+
+    A broker may disconnect a client that sends control characters or Unicode noncharacters (MQTT 5,
+    1.5.4). Home Assistant would replace a final "~".
+    """
+    parts = []
+    for character in text:
+        code = ord(character)
+        is_control = code < 0x20 or 0x7F <= code <= 0x9F
+        is_noncharacter = 0xFDD0 <= code <= 0xFDEF or code & 0xFFFE == 0xFFFE
+        if is_control or is_noncharacter or character in "%/+#~":
+            parts += ["%%%02X" % byte for byte in character.encode()]
+        else:
+            parts.append(character)
+    return "".join(parts)
+
+
+def key_of(part: str) -> str:
+    """Decode a topic level into a key: the inverse of `level`. Raises ValueError."""
+    first, *others = part.encode().split(b"%")
+    data = first + b"".join([unhexlify(one[:2]) + one[2:] for one in others])
+    return str(data, "utf-8")

@@ -7,15 +7,16 @@ from raftnow.firmware.config.values import ConfigError
 from raftnow.firmware.node import metadata
 from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
+    NO_MQTT_5,
     NO_NODE,
     NO_ROUTER,
     REJECTED,
     Appointer,
     read_status,
 )
-from raftnow.firmware.services.gateway.entities import identifier, key_of, level
+from raftnow.firmware.services.gateway.entities import identifier
 from raftnow.firmware.services.gateway.gateway import Gateway
-from raftnow.firmware.services.gateway.mqtt import MqttClient
+from raftnow.firmware.services.gateway.mqtt import MqttClient, key_of, level
 from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.text import parse_text
@@ -24,7 +25,7 @@ from rigs.memory_broker import MemoryBroker, MemoryRouter
 from tests.portable.network import holding, raises
 from tests.portable.testbed import Testbed
 
-ENTITIES = {"lamp": {"component": "switch"}, "bell": {"component": "button"}}
+ENTITIES = {"lamp": {"component": "switch", "like": False}}
 SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": ENTITIES}
 
 
@@ -107,16 +108,14 @@ class GatewayTestbed(Testbed):
         self.broker.want("raftnow/demo/store/%s/set" % key, text)
 
 
-def test_entity_of_a_node_has_its_name_and_shows_whether_it_is_online():
+def test_entity_of_a_node_shows_whether_it_is_online():
     testbed = GatewayTestbed()
     number = testbed.other_than(testbed.gateway_id())
     config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
     testbed.until(lambda: config in testbed.broker.kept)
     testbed.kill(number)
     testbed.until(lambda: not json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
-    testbed[number].config.name = "shed"
     testbed.start(number)
-    testbed.until(lambda: json.loads(testbed.broker.kept[config])["name"] == "shed", 5000)
     testbed.until(lambda: json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
 
 
@@ -155,10 +154,8 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     owner = testbed.other_than(testbed.gateway_id())
     set_ephemeral(testbed, owner, 21)
     config = json.loads(testbed.broker.kept[TEMP_CONFIG])
-    topics = [one["topic"] for one in config["availability"]]
-    assert topics == ["raftnow/demo/online", "raftnow/demo/ephemeral/temp"]
-    assert config["state_topic"] == topics[1] and config["availability_mode"] == "all"
-    assert "availability_topic" not in config
+    assert [one["t"] for one in config["avty"]] == ["~/online", "~/ephemeral/temp"]
+    assert config["stat_t"] == "~/ephemeral/temp" and config["avty_mode"] == "all"
     testbed.kill(owner)
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.start(owner)
@@ -191,11 +188,11 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
     testbed.until(lambda: testbed.retained("store/temp") == "21")
     set_ephemeral(testbed, owner, 21)
     assert testbed.retained("store/temp") is None
-    assert "availability" in json.loads(testbed.broker.kept[TEMP_CONFIG])
+    assert "ephemeral" in testbed.broker.kept[TEMP_CONFIG]
     testbed[owner].leases.release_all()
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.request_write("temp", "21")
-    testbed.until(lambda: "availability" not in json.loads(testbed.broker.kept[TEMP_CONFIG]))
+    testbed.until(lambda: "ephemeral" not in testbed.broker.kept[TEMP_CONFIG])
     assert testbed.retained("store/temp") == "21" and (TEMP_CONFIG, "") not in testbed.broker.said
 
 
@@ -317,6 +314,12 @@ def test_router_scans_back_off_while_there_is_no_router():
     assert testbed.status()[2:] == (NO_ROUTER, 201)
     testbed.broker.has_router = True
     testbed.until(testbed.is_online, 70_000)
+
+
+def test_answer_of_an_mqtt_3_broker_is_recognised():
+    testbed = GatewayTestbed()
+    testbed.broker.connection.send_packet(0x20, b"\0\1")  # its CONNACK has no properties
+    testbed.until(lambda: testbed.status()[2] == REJECTED and testbed.status()[3] in NO_MQTT_5)
 
 
 def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
@@ -524,8 +527,7 @@ def test_each_type_is_written_and_discovered_without_configuration():
         testbed.until(lambda: testbed.retained("store/" + key) == payload)  # noqa: B023
         stored = testbed[testbed.gateway_id()].driver.state_machine.get(key)
         assert stored == value and type(stored) is type(value)
-        assert discovered(testbed, component, key)["command_topic"].endswith(key + "/set")
-    assert "payload_on" not in discovered(testbed, "switch", "pump"), "ON is the default"
+        assert discovered(testbed, component, key)["cmd_t"] == "~/store/%s/set" % key
 
 
 def test_key_that_changes_its_type_changes_its_entity():
@@ -544,7 +546,7 @@ def test_key_that_changes_its_type_changes_its_entity():
 
 
 def test_keys_round_trip_through_topics():
-    for key in ("0", "77", "007", "lamp", "a b", "50 %/+#", "ü"):
+    for key in ("0", "77", "007", "lamp", "a b", "50 %/+#~", "ü"):
         assert key_of(level(key)) == key
     assert identifier("a b/ü") == "a_20_b_2f__fc_"
 

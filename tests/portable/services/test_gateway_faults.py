@@ -1,8 +1,8 @@
 """The MQTT gateway under partitions, without a router, and with a hostile broker."""
 
 from raftnow.firmware.services.gateway.appointer import ACTIVE, REJECTED
-from raftnow.firmware.services.gateway.entities import BrokerConnection, identifier, key_of, level
-from raftnow.firmware.services.gateway.mqtt import RECEIVE_MAXIMUM
+from raftnow.firmware.services.gateway.entities import BrokerConnection, identifier
+from raftnow.firmware.services.gateway.mqtt import RECEIVE_MAXIMUM, key_of, level
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import membership
 from raftnow.raft.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST

@@ -1,0 +1,346 @@
+"""Home Assistant's components: what an entry of `entities` in cluster.toml means for a gateway.
+
+A gateway knows only the default entity of each type of value. `expand` gives it everything else, in
+the form that firmware.config.gateway describes. tests/firmware/home_assistant.py checks the tables
+here against Home Assistant's own.
+"""
+
+import difflib
+import json
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from raftnow.firmware.config import ConfigError
+from raftnow.firmware.services.expiry import with_ttl
+from raftnow.firmware.services.gateway.mqtt import level
+from raftnow.firmware.store.encoding import encode_key, is_decimal
+
+
+class EntityError(ConfigError):
+    """A mistake in an entry. `path` is its name, followed by the option if one is at fault."""
+
+    def __init__(self, problem: str, *path: str) -> None:
+        where = " of ".join(map(repr, reversed(path)))
+        super().__init__("%s in [gateway.entities] %s" % (where, problem))
+        self.path = path
+
+
+class Role(NamedTuple):
+    """How an entity uses a key.
+
+    Attributes:
+        like: A value of the type that it gives a new key, or None if it never sets the key.
+        state: The option for the topic on which it reads the key, if any.
+        commands: The options for the topic on which it sets the key.
+        options: The other options that this takes.
+    """
+
+    like: bool | int | str | None
+    state: str = "stat_t"
+    commands: tuple[str, ...] = ("cmd_t",)
+    options: Mapping[str, Any] = {}
+
+
+class Component(NamedTuple):
+    """An entity type.
+
+    Attributes:
+        options: The options of Home Assistant that a user may give, besides COMMON_OPTIONS.
+        own: The role of the key that has the entry's name, if any.
+        keys: {option that names a key: its role}. One that takes "cmd_t" replaces `own`.
+        required: The options that must be given.
+    """
+
+    options: str
+    own: Role | None
+    keys: Mapping[str, Role] = {}
+    required: tuple[str, ...] = ()
+
+
+_ON_OFF = "{{'ON' if value|bool(value|float(0)) else 'OFF'}}"
+_OR_UNKNOWN = "{{value or None}}"  # the topic of a missing key is empty
+_OR_ZERO = "{{value or 0}}"
+_SWITCH = {"val_tpl": _ON_OFF}
+_LIGHT = Role(False, options={"stat_val_tpl": _ON_OFF})
+_OPENS = _SWITCH | {"pl_open": "ON", "pl_cls": "OFF", "stat_open": "ON", "stat_clsd": "OFF"}
+_LOCKS = _SWITCH | {"pl_lock": "ON", "pl_unlk": "OFF", "stat_locked": "ON", "stat_unlocked": "OFF"}
+_SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None}
+_HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}  # the template serves all its topics
+_TEMPLATES = " command_template value_template optimistic"
+
+COMMON_OPTIONS = (
+    "name icon device entity_category entity_picture default_entity_id enabled_by_default"
+    " visible_by_default"
+)
+COMPONENTS = {
+    "binary_sensor": Component(
+        "device_class expire_after force_update off_delay payload_on payload_off value_template",
+        Role(None, commands=(), options=_SWITCH),
+    ),
+    "button": Component("device_class payload_press command_template", Role(False, "")),
+    "climate": Component(
+        "modes min_temp max_temp temp_step precision temperature_unit optimistic",
+        None,
+        {
+            "temperature": Role(0, "temp_stat_t", ("temp_cmd_t",)),
+            "mode": Role("", "mode_stat_t", ("mode_cmd_t",), _HEATS),
+            "current_temperature": Role(None, "curr_temp_t", ()),
+            "current_humidity": Role(None, "curr_hum_t", ()),
+            "action": Role(None, "act_t", ()),
+        },
+        ("temperature", "mode"),
+    ),
+    "cover": Component(
+        "device_class optimistic",
+        Role(False, options=_OPENS | {"pl_stop": None}),
+        {"position": Role(0, "pos_t", ("set_pos_t", "cmd_t"), _SLIDES)},
+    ),
+    "event": Component("device_class", Role(None, "", (), {"evt_typ": ["press"]})),
+    "fan": Component(
+        "speed_range_min speed_range_max payload_on payload_off optimistic",
+        _LIGHT,
+        {"percentage": Role(0, "pct_stat_t", ("pct_cmd_t",), {"pct_val_tpl": _OR_ZERO})},
+    ),
+    "light": Component(
+        "brightness_scale payload_on payload_off state_value_template optimistic",
+        _LIGHT,
+        {"brightness": Role(0, "bri_stat_t", ("bri_cmd_t",))},
+    ),
+    "lock": Component("optimistic", Role(False, options=_LOCKS)),
+    "number": Component("device_class unit_of_measurement min max step mode" + _TEMPLATES, Role(0)),
+    "select": Component(
+        "options" + _TEMPLATES, Role("", options={"val_tpl": _OR_UNKNOWN}), required=("options",)
+    ),
+    "sensor": Component(
+        "device_class unit_of_measurement state_class suggested_display_precision options"
+        " expire_after force_update value_template last_reset_value_template",
+        Role(None, commands=()),
+    ),
+    "switch": Component(
+        "device_class payload_on payload_off state_on state_off" + _TEMPLATES,
+        Role(False, options=_SWITCH),
+    ),
+    "text": Component("min max mode pattern" + _TEMPLATES, Role("")),
+    "valve": Component(
+        "device_class optimistic",
+        Role(False, options=_OPENS),
+        {"position": Role(0, options={"pos": True, "val_tpl": _OR_ZERO})},
+    ),
+}
+_DEFAULT_COMPONENTS = ("number", "switch", "text")  # of the keys whose entry names none
+# They save a gateway's heap. An option that a gateway or a role also sets must be listed.
+ABBREVIATIONS = {
+    "command_template": "cmd_tpl",
+    "device": "dev",
+    "device_class": "dev_cla",
+    "entity_category": "ent_cat",
+    "icon": "ic",
+    "options": "ops",
+    "payload_off": "pl_off",
+    "payload_on": "pl_on",
+    "state_class": "stat_cla",
+    "state_value_template": "stat_val_tpl",
+    "suggested_display_precision": "sug_dsp_prc",
+    "unit_of_measurement": "unit_of_meas",
+    "value_template": "val_tpl",
+}
+_GATEWAY_DEFAULTS = ("name", "dev", "stat_t", "cmd_t", "min", "max", "step", "mode", "val_tpl")
+# {device class: its state class, if that is not "measurement"}
+_STATE_CLASSES = {
+    **dict.fromkeys(("date", "enum", "timestamp", "uptime"), None),
+    **dict.fromkeys(("energy", "gas", "reactive_energy", "volume", "water"), "total_increasing"),
+    "monetary": "total",
+    "wind_direction": "measurement_angle",
+}
+
+
+def expand(entities: dict[str, Any]) -> dict[str, dict]:
+    """Check the table `entities` of a cluster file, and return it as a gateway needs it.
+
+    Raises:
+        EntityError: For the first mistake.
+    """
+    for name, given in entities.items():
+        _check(name, given)
+    entries = {name: _entry(name, given) for name, given in entities.items()}
+    for name, given in entities.items():
+        for option, role in _roles(given).items():
+            key = given[option]
+            if key not in entities and key not in entries:
+                entries[key] = _inherited(key, entries)
+            if entries[key].get("exclude"):
+                raise EntityError("names a key that is excluded", name, option)
+            entries[key].setdefault("component", "")
+            if role.like is not None:
+                _share(entries[key], {"like": role.like} | _pick(given, "ttl"), name, option)
+    return entries
+
+
+def readable(entry: dict) -> dict:
+    """Return an entry of `expand` with the names of the cluster file, as far as it has them."""
+    names = {short: name for name, short in ABBREVIATIONS.items()}
+    options = json.loads("{" + entry.get("options", "}").removeprefix(","))
+    named = {names.get(name, name): value for name, value in options.items()}
+    return _pick(entry, "component", "exclude", "ttl") | named
+
+
+def state_class(given: dict[str, Any]) -> str | None:
+    """Return the state class with which Home Assistant keeps statistics of a sensor, if it can."""
+    device_class, unit = given.get("device_class"), given.get("unit_of_measurement")
+    found = _STATE_CLASSES.get(str(device_class), "measurement")
+    is_allowed = found != "measurement_angle" or unit == "°"
+    return found if (device_class or unit) and is_allowed else None
+
+
+def _pick(table: dict, *names: str) -> dict:
+    return {name: table[name] for name in names if name in table}
+
+
+def _roles(given: dict[str, Any]) -> dict[str, Role]:
+    """Return {option: role} for the keys that an entry names."""
+    if "component" not in given or given.get("exclude"):
+        return {}
+    return {
+        name: role for name, role in COMPONENTS[given["component"]].keys.items() if name in given
+    }
+
+
+def _entry(name: str, given: dict[str, Any]) -> dict:
+    if given.get("exclude"):
+        return {"exclude": True}
+    entry, roles = _pick(given, "component", "ttl"), _roles(given)
+    options: dict[str, Any] = {}
+    for option, role in roles.items():
+        key = given[option]
+        # A key moves between store/ and ephemeral/. But "+" would also match node/3.
+        options[role.state] = "~/%s/%s" % ("store" if is_decimal(key) else "+", level(key))
+        options |= dict.fromkeys(role.commands, "~/store/%s/set" % level(key)) | dict(role.options)
+    kept = ("stat_t", "cmd_t")  # the gateway's topics for the entry's own key
+    if "component" in given:
+        own = COMPONENTS[given["component"]].own
+        if own is None or "cmd_t" in options:
+            kept = ()
+        else:
+            kept = (own.state, *own.commands)
+            _add_own_key(name, given, own, entry, options)
+    for option in given.keys() - roles.keys() - {"component", "exclude", "ttl"}:
+        options[ABBREVIATIONS.get(option, option)] = given[option]
+    omitted = (options.keys() | {"stat_t", "cmd_t"} - set(kept)) & set(_GATEWAY_DEFAULTS)
+    if omitted:
+        entry["omit"] = " ".join(sorted(omitted))
+    if options:
+        entry["options"] = "," + json.dumps(options, separators=(",", ":"), sort_keys=True)[1:]
+    return entry
+
+
+def _add_own_key(name: str, given: dict[str, Any], own: Role, entry: dict, options: dict) -> None:
+    """Add to `entry` and `options` what an entity needs for the key of its own name."""
+    component = given["component"]
+    payloads = [given[option] for option in given if option.startswith("payload_")]
+    if not payloads:
+        options |= own.options
+    if own.like is not None and "command_template" not in given:
+        words = payloads or given.get("options")
+        entry["like"] = _like(words) if words else own.like
+    if component == "event":
+        options["stat_t"] = "~/store/%s/event" % level(name)
+    elif not own.commands:
+        entry["sensor"] = True
+    if component == "sensor" and state_class(given):
+        options["stat_cla"] = state_class(given)
+
+
+def _like(words: list) -> bool | int | str:
+    """Return a value of the type as which a gateway publishes all `words` unchanged."""
+    texts = {str(word) for word in words}
+    if texts <= {"ON", "OFF", "PRESS"}:
+        return False
+    return 0 if all(is_decimal(text) and str(int(text)) == text for text in texts) else ""
+
+
+def _inherited(key: str, entries: dict[str, dict]) -> dict:
+    """Return the entry of a key that only an entity names. A prefix may give it an entity too."""
+    prefixes = [name for name in entries if name.endswith("*") and key.startswith(name[:-1])]
+    entry = entries[max(prefixes, key=len)] if prefixes else {}
+    return dict(entry) if "component" in entry else _pick(entry, "ttl")
+
+
+def _share(entry: dict, wanted: dict, name: str, option: str) -> None:
+    """Add `wanted` to the entry of a key that other entities may set too."""
+    for field, value in wanted.items():
+        present = entry.setdefault(field, value)
+        if present != value or isinstance(present, bool) != isinstance(value, bool):
+            what = "type" if field == "like" else field
+            problem = "names a key to which an entity gives another %s: use another key" % what
+            raise EntityError(problem, name, option)
+
+
+def _check(name: str, given: object) -> None:
+    if not isinstance(given, dict):
+        raise EntityError('must be a table, like { component = "switch" }', name)
+    _check_key(name, name)
+    if "*" in name[:-1]:
+        raise EntityError('is no prefix: write * only at the end, as in "temp/*"', name)
+    if not isinstance(given.get("exclude", False), bool):
+        raise EntityError("must be true or false, without quotes", name, "exclude")
+    choice = "one of " + ", ".join(COMPONENTS)
+    if "component" in given:
+        if given["component"] not in list(COMPONENTS):
+            raise EntityError("must be " + choice, name, "component")
+        _check_component(name, given, COMPONENTS[given["component"]])
+    elif given and not given.get("exclude") and not name.endswith("*"):
+        problem = "needs a component, so that its entity can exist before the key does: "
+        raise EntityError(problem + choice, name)
+    for option in given:
+        _check_option(name, given, option)
+
+
+def _check_key(key: str, *path: str) -> None:
+    try:
+        encode_key(key)
+    except ValueError as error:
+        raise EntityError("is not a key: %s" % error, *path) from None
+
+
+def _check_component(name: str, given: dict[str, Any], component: Component) -> None:
+    kind, roles = given["component"], _roles(given)
+    for option in component.required:
+        if option not in given:
+            example = '"a key"' if option in component.keys else '["a", "b"]'
+            raise EntityError("is a %s, which needs %s = %s" % (kind, option, example), name)
+    if name.endswith("*") and (roles or kind == "event"):
+        raise EntityError("uses particular keys, so it needs the full name, without *", name)
+    for option in roles:
+        if not isinstance(given[option], str) or "*" in given[option]:
+            raise EntityError("must be the full name of a key, in quotes", name, option)
+        _check_key(given[option], name, option)
+    if "ttl" in given and component.own and not component.own.commands:
+        problem = "applies to Home Assistant's writes, and a %s makes none: set it in the app"
+        raise EntityError(problem % kind, name, "ttl")
+
+
+def _check_option(name: str, given: dict[str, Any], option: str) -> None:
+    value = given[option]
+    known = {"component", "exclude", "ttl", *COMMON_OPTIONS.split()}
+    for kind in [given["component"]] if "component" in given else _DEFAULT_COMPONENTS:
+        known |= {*COMPONENTS[kind].options.split(), *COMPONENTS[kind].keys}
+    if option not in known:
+        advice = "use one of " + ", ".join(sorted(known))
+        if option.endswith("_topic") or option == "qos":
+            advice = "it is set by the gateway, so " + advice
+        elif similar := difflib.get_close_matches(option, known, n=1):
+            advice = "did you mean %r?" % similar[0]
+        raise EntityError("is not an option: " + advice, name, option)
+    is_strings = isinstance(value, list) and value and all(isinstance(one, str) for one in value)
+    if option in ("options", "modes") and not is_strings:
+        raise EntityError('must be a list of strings, like ["off", "heat"]', name, option)
+    try:
+        json.dumps(value, allow_nan=False)
+    except (TypeError, ValueError):
+        problem = "holds a date, a time, nan or inf: put that in quotes"
+        raise EntityError(problem, name, option) from None
+    if option == "ttl":
+        try:
+            with_ttl(b"", given["ttl"], b"")
+        except (TypeError, ValueError) as error:
+            raise EntityError("is wrong: %s" % error, name, option) from None

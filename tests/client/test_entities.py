@@ -1,0 +1,179 @@
+"""What the entries of `entities` in cluster.toml become, from the host through a gateway."""
+
+import json
+import tomllib
+
+import pytest
+
+from raftnow.firmware.store.kvstore import AS_EPHEMERAL
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
+from raftnow.host_ui.client.entities import COMPONENTS, expand, readable
+from tests.firmware.home_assistant import each_component
+from tests.portable.services.test_gateway_entities import BASE, Home, expire
+
+CLIMATE = 'component = "climate", temperature = "goal", mode = "mode"'
+HEATING = 'heating = { %s, current_temperature = "temp/hall" }\n' % CLIMATE
+
+
+def entries(toml: str) -> dict:
+    return expand(tomllib.loads(toml))
+
+
+def started(toml: str) -> Home:
+    home = Home(entries(toml))
+    home.run(1000)
+    return home
+
+
+def discovered(home: Home) -> dict:
+    """Return {"component/id": discovery message} of the entities of keys."""
+
+    def unique(pairs: list) -> dict:
+        assert len(dict(pairs)) == len(pairs), "an option is given twice"
+        return dict(pairs)
+
+    home.run(1000)
+    return {
+        "%s/%s" % (topic.split("/")[1], topic.split("/store_")[1].removesuffix("/config")): (
+            json.loads(text, object_pairs_hook=unique)
+        )
+        for topic, text in home.broker.kept.items()
+        if "/store_" in topic
+    }
+
+
+@pytest.mark.parametrize("has_all", [False, True])
+def test_each_option_replaces_the_default_of_the_gateway(has_all):
+    given = each_component(has_all)
+    for kind, entry in given.items():
+        entry |= dict.fromkeys(["name", "device", *COMPONENTS[kind].options.split()], ["mine"])
+    for name, config in discovered(Home(expand(given))).items():
+        kind = name.split("/")[0]
+        named = readable({"options": json.dumps(config)[1:]})
+        assert all(named[option] == ["mine"] for option in COMPONENTS[kind].options.split())
+        assert not [value for value in config.values() if str(value).endswith("~")]
+        del given[kind]
+    assert not given
+
+
+@pytest.mark.parametrize(
+    ("options", "texts", "value"),
+    [
+        ('component = "number"', ["warm", "21.5"], 21.5),
+        ('component = "text"', ["21"], "21"),
+        ('component = "lock"', ["LOCK", "ON"], True),
+        ('component = "button"', ["PRESS"], True),
+        ('component = "select", options = ["off", "eco"]', ["off", "eco"], "eco"),
+        ('component = "select", options = ["1", "2"]', ["2"], 2),
+        ('component = "switch", payload_on = "heat", payload_off = "off"', ["off", "heat"], "heat"),
+        ('component = "climate", temperature = "t", mode = "k"', ["off", "heat"], "heat"),
+        ('component = "valve", position = "k"', ["open", "40"], 40),
+    ],
+)
+def test_new_key_gets_the_type_of_its_entity(options, texts, value):
+    home = started("k = { %s }" % options)
+    for text in texts:
+        home.command("k", text)
+    assert repr(home.store.get("k")) == repr(value)
+
+
+def test_keys_of_an_entity_have_no_default_entity_until_it_is_removed():
+    home = started("")
+    for key, value in ("goal", 21), ("mode", "off"), ("temp/hall", 19.5):
+        home.set(key, value)
+    defaults = discovered(home).keys()
+    assert defaults == {"number/goal", "text/mode", "number/temp_2f_hall"}
+    home.connect(entries(HEATING))
+    assert discovered(home).keys() == {"climate/heating"}
+    assert home.broker.kept[BASE + "store/mode"] == "off"
+    home.connect(entries('heating.component = "switch"'))
+    assert discovered(home).keys() == defaults | {"switch/heating"}
+
+
+def test_entity_follows_a_key_that_is_ephemeral_or_expires():
+    home = started(HEATING.replace(" }", ", ttl = 60 }"))
+    config = discovered(home)["climate/heating"]
+    assert (config["curr_temp_t"], config["temp_stat_t"]) == ("~/+/temp%2Fhall", "~/+/goal")
+    home.set("temp/hall", 19, AS_EPHEMERAL)
+    home.command("goal", "22")
+    assert [home.broker.kept[BASE + "ephemeral/" + key] for key in ("temp%2Fhall", "goal")] == [
+        "19",
+        "22",
+    ]
+    home.set("temp/hall", None)
+    expire(home)
+    assert not [topic for topic in home.broker.kept if "ephemeral/" in topic]
+    assert discovered(home) == {"climate/heating": config}
+
+
+def test_key_of_an_entity_keeps_a_configured_entity_and_overrules_an_excluded_prefix():
+    others = '"*".exclude = true\n"temp/*".component = "sensor"\ngoal.component = "number"\n'
+    home = started(HEATING + others + "again = { %s }" % CLIMATE)
+    assert home.command("mode", "off").endswith("committed")
+    names = {"climate/heating", "climate/again", "number/goal", "sensor/temp_2f_hall"}
+    assert discovered(home).keys() == names
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, None),
+        ({"unit_of_measurement": "rpm"}, "measurement"),
+        ({"device_class": "aqi"}, "measurement"),
+        ({"device_class": "energy", "unit_of_measurement": "kWh"}, "total_increasing"),
+        ({"device_class": "energy", "state_class": "total"}, "total"),
+        ({"device_class": "timestamp"}, None),
+        ({"device_class": "wind_direction"}, None),
+    ],
+)
+def test_numeric_sensor_gets_a_state_class(options, expected):
+    entry = expand({"t/*": {"component": "sensor"} | options})["t/*"]
+    assert readable(entry).get("state_class") == expected
+
+
+def test_key_that_names_a_node_belongs_to_its_device():
+    boards = [BoardEntry("0" * 12, "node", 1, name="shed")]
+    cluster = ClusterConfig.create("demo", [1], boards=boards, gateway={"wifi": "a"})
+    home = started("")
+    home.connect({}, names=cluster.node_config(1)["gateway"]["names"])
+    for key in ("t/shed", "shed/door/open", "sheds"):
+        home.set(key, 1)
+    devices = {config["name"]: config["dev"] for config in discovered(home).values()}
+    node = json.loads(home.broker.kept["homeassistant/binary_sensor/raftnow_demo/node_1/config"])
+    assert devices["t"] == devices["door/open"] == node["dev"] and node["dev"]["name"] == "shed"
+    assert node["dev"]["via_device"] == devices["sheds"]["ids"] != node["dev"]["ids"]
+
+
+@pytest.mark.parametrize(
+    ("toml", "advice"),
+    [
+        ('door.component = "vacuum"', "one of binary_sensor, button"),
+        ("door = 3", "must be a table"),
+        ("k" * 33 + ".exclude = true", "32 bytes"),
+        ("goal.min = 5", "needs a component"),
+        ('"*/temp".exclude = true', "write * only at the end"),
+        ('"job*".exclude = "no"', "must be true or false"),
+        ("lamp.ttl = -5", "ttl must be 1 to 2592000 seconds"),
+        ('lamp.ttl = "10 min"', "ttl must be a number of seconds"),
+        ('t = { component = "sensor", ttl = 5 }', "set it in the app"),
+        ('"bell/*".component = "event"', "needs the full name"),
+        ('"l/*" = { component = "light", brightness = "b" }', "needs the full name"),
+        ("lamp.qos = 0", "is set by the gateway"),
+        ('lamp.brightness_state_topic = "a/b"', "is set by the gateway"),
+        ('lamp.brightnes = [\n"b",\n]', "did you mean 'brightness'?"),
+        ("lamp.brightness = 5", "the full name of a key"),
+        ('lamp.brightness = ""', "is not a key"),
+        ('lamp.brightness = "lamp"', "another type"),
+        ('lamp.brightness = "b"\nb.exclude = true', "is excluded"),
+        ('a = { %s, ttl = 5 }\ngoal = { component = "number", ttl = 9 }' % CLIMATE, "another ttl"),
+        ('a.component = "climate"\na.mode = "m"', 'needs temperature = "a key"'),
+        ('a = { component = "select", options = [1] }', "a list of strings"),
+        ("lamp.name = 2026-01-01", "put that in quotes"),
+    ],
+)
+def test_mistake_is_reported_with_its_line(tmp_path, toml, advice):
+    head = 'name = "a"\nsecret = "%s"\nnodes = [\n1]\n[gateway.entities]\n' % ("5e" * 32)
+    (tmp_path / "a").write_text(head + 'lamp.component = "light"\n\n' + toml + "\n\n[settings]")
+    with pytest.raises(ClusterError, match=", line 8: ") as error:
+        ClusterConfig.load(tmp_path / "a")
+    assert advice in str(error.value)
