@@ -5,14 +5,14 @@ import os
 import pytest
 
 from raftnow.collector.finder import ChannelFinder
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import SecretRing, cluster_hash, network_name
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.neighbours import Neighbours
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
-from raftnow.tools.sim.world import CLUSTER, SECRET_HEX
+from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 from tests.sim.test_apps import led
 
 SECRET = bytes.fromhex(SECRET_HEX)
@@ -25,15 +25,17 @@ class FakeCollector:
     cluster secret that it uses.
     """
 
-    def __init__(self, world, channel, secret=SECRET, is_free=False):
+    def __init__(self, world, channel, secret=SECRET, is_free=False, secret_number=0):
         self.world = world
         self.channel = channel
         world.add_listener(self.on_frame)
         world.air.station(OUTSIDER, channel)
         discovery_key = SecretRing(secret).discovery_key(0)
-        name = (cluster_hash(CLUSTER),)
+        name = [cluster_hash(network_name(CLUSTER, generation)) for generation in (1, 2)]
         goes = (self.move, self.move) if is_free else (None, None)
-        self.finder = ChannelFinder(name, discovery_key, 0, self, os.urandom, self.now_ms(), *goes)
+        self.finder = ChannelFinder(
+            name, discovery_key, secret_number, self, os.urandom, self.now_ms(), *goes
+        )
         self.on = True
         self.tick(None)
 
@@ -92,6 +94,19 @@ def test_admin_request_moves_all_nodes_without_an_election():
         world.run(1000)
         assert world.nodes[world.leader()].raft.term == term, "no node may campaign"
         write(world)
+
+
+@pytest.mark.parametrize("is_free", [False, True])
+def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free):
+    """It cannot read the nodes' frames yet, and they ignore those of an earlier generation."""
+    world = World(1, 1, is_checked=False)
+    node = world.nodes[world.run_until_true(world.leader, 5000)]
+    node.power_off()
+    node.flash(node.first_settings | {"generation": 2, "next_secret": "11" * 32})
+    node.power_on()
+    world.message_of = lambda frame: None
+    FakeCollector(world, 1, b"\x11" * 32, is_free, secret_number=1)
+    assert world.run_until_true(lambda: node.running.transport.codec.secrets.secret_number, 5000)
 
 
 def test_a_node_that_was_off_finds_the_others():
