@@ -1,5 +1,7 @@
 """The transfer of an app or of settings by radio. The other side is firmware.services.deploy."""
 
+from collections.abc import Collection
+
 from raftnow.firmware.config.values import FAR
 from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.firmware.node.airtime import airtime_us
@@ -26,16 +28,24 @@ class Push:
         bundle: The app's files, packed.
         nodes: The ids of the target nodes.
         what: What messages call the bundle.
+        learners: Those of `nodes` that count only if they respond, because they may be asleep.
 
     Attributes:
         holds: The nodes that have the complete app.
-        silent: The nodes that do not respond.
+        silent: The voters that do not respond.
         problem: An error message if the transfer failed, otherwise empty.
     """
 
     def __init__(
-        self, client: Client, number: int, bundle: bytes, nodes: list[int], what: str = "the app"
+        self,
+        client: Client,
+        number: int,
+        bundle: bytes,
+        nodes: list[int],
+        what: str = "the app",
+        learners: Collection[int] = (),
     ) -> None:
+        self._learners = learners
         self._what = what
         self.holds: list[int] = []
         self.silent: list[int] = []
@@ -80,7 +90,10 @@ class Push:
             node, running = reading.node, reading.values_as(AppStatus)
             if running is None:
                 self._nodes.remove(node)
-                self.silent.append(node)
+                if node in self._learners:
+                    self._count -= 1
+                else:
+                    self.silent.append(node)
                 continue
             # The first chunk announces the app. The node may already have the other chunks.
             missing = running.missing if running.incoming_app == self._number else {0}

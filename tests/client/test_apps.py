@@ -185,6 +185,13 @@ def test_push_without_a_majority_names_the_silent_nodes(testbed):
     assert push.problem == what
 
 
+def test_push_needs_no_learner_that_is_asleep(testbed):
+    bundle, sleepers = bundle_of(b"a"), [4, 5, 6]
+    push = Push(testbed.client, number_of(bundle), bundle, [1, 2, 3, *sleepers], learners=sleepers)
+    assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
+    assert push.holds == [1, 2, 3] and not push.problem
+
+
 def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
     """All nodes erase at the same time, because the same chunk starts a sector on each."""
     testbed = make_testbed()

@@ -10,6 +10,7 @@ from typer.testing import CliRunner
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link
+from raftnow.raft.message import VOTER
 from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.boards import provision
@@ -83,7 +84,7 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
         for chosen in [*pushed, pushed[-2]]:  # the last step is a rollback
             app, absent = packing.load(folders[chosen]), random.choice(nodes)
             site.kill(absent)
-            send(link, app, [node for node in nodes if node != absent])
+            send(link, app, {node: VOTER for node in nodes if node != absent})
             admin.request(link, ADMIN_RUN, app.number, WAIT_S)
             if random.random() < 0.5:
                 site.flash(absent, random.choice(folders))

@@ -166,12 +166,12 @@ def test_no_app_disables_a_node_permanently(site):
     with Link.to(site.cluster) as link:
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
-        members = list(link.present())
-        send(link, bad, list(members))
+        members = link.present()
+        send(link, bad, members)
         admin.request(link, ADMIN_RUN, bad.number, WAIT_S)
 
         def is_back():
-            found = apps.read_running(link, members).values()
+            found = apps.read_running(link, list(members)).values()
             return {
                 output and (output.name, output.desired_app == bad.number) for output in found
             } == {("example.py", False)}

@@ -1,7 +1,7 @@
 """Commands for the app that all nodes run: docs/tutorial/writing-an-app.md."""
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -82,17 +82,17 @@ def push(
             progress(line)
         size_kb = len(app.bundle) / 1024
         progress("sending %s (%.1f KB) to %d nodes" % (app.name, size_kb, len(members)))
-        await_switch(link, members, _deploy(link, app, members), app.number)
+        await_switch(link, members, deploy(link, app, members), app.number)
 
 
-def _deploy(link: Link, app: PackedApp, members: Collection[int]) -> list[int]:
+def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
     """Send `app` and activate it. Return the members that have it.
 
     The old app may block the leader just then, and the next leader may have missed the transfer.
     """
     tries_left = DEPLOY_TRIES
     while True:
-        holders = send(link, app, list(members))
+        holders = send(link, app, members)
         try:
             admin.request(link, ADMIN_RUN, app.number, ANSWER_S)
             return holders

@@ -1,15 +1,22 @@
 """The transfer of an app, or of settings, to the nodes by radio."""
 
+from collections.abc import Mapping
+
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.push import Push
+from raftnow.raft.message import LEARNER
 from raftnow.tools.app.packing import PackedApp
 
 PUSH_S = 120
 
 
-def send(link: Link, app: PackedApp, nodes: list[int], what: str = "the app") -> list[int]:
-    """Send `app` to `nodes` without activating it. `what` names it in messages.
+def send(
+    link: Link, app: PackedApp, members: Mapping[int, int], what: str = "the app"
+) -> list[int]:
+    """Send `app` to `members`, {id: role}, without activating it.
+
+    `what` names it in messages.
 
     Returns:
         The ids of the nodes that now have the app.
@@ -17,7 +24,8 @@ def send(link: Link, app: PackedApp, nodes: list[int], what: str = "the app") ->
     Raises:
         UserError: The push timed out, or did not reach a majority.
     """
-    pushed = Push(link.client, app.number, app.bundle, nodes, what)
+    learners = [node for node, role in members.items() if role == LEARNER]
+    pushed = Push(link.client, app.number, app.bundle, list(members), what, learners)
     if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
         text = "the nodes did not receive %s within %d s; nothing has changed: try again"
         raise UserError(text % (what, PUSH_S))

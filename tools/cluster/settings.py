@@ -245,7 +245,7 @@ def push(
 def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
     """Send the bundle, and see it committed: a leader may fail after it has accepted a request."""
     for _ in range(TRIES):
-        send(link, packed, list(found.members), "the settings")
+        send(link, packed, found.members, "the settings")
         try:
             admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
         except LinkError:
