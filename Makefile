@@ -83,13 +83,13 @@ lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VEN
 	@$(BIN)/basedpyright
 	@$(BIN)/basedpyright --project pyright-host.json --pythonpath $(BIN)/python
 
-sim: $(VENV)/base.installed ## one simulator run with random faults; SEED=n chooses it
+sim: $(VENV)/flash.installed ## one simulator run with random faults; SEED=n chooses it
 	@$(RIGS) sim $(SEED:%=--seed %) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
 
-fuzz: $(VENV)/base.installed ## RUNS=n simulator runs, until one violates an invariant; PROFILE=one kind
+fuzz: $(VENV)/flash.installed ## RUNS=n simulator runs, until one violates an invariant; PROFILE=one kind
 	@$(RIGS) fuzz $(RUNS:%=--runs %) $(SEED:%=--seed %) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
-shrink: $(VENV)/base.installed ## reduce the failing fuzz run SEED=n to a short scenario
+shrink: $(VENV)/flash.installed ## reduce the failing fuzz run SEED=n to a short scenario
 	@$(RIGS) shrink $(SEED) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 explore: $(VENV)/base.installed ## visit the states that three nodes can reach, up to STATES=n

@@ -4,6 +4,6 @@ campaign    one run, and many runs on all cores
 profiles    the table of the kinds of runs
 endurance   a last phase that outlasts the firmware's timers
 api_runs    runs in which apps call the public API
-app_runs    runs with pushed apps and the MQTT gateway
+household   runs with a mix of features, and an owner who follows the guides
 shrink      reduces a failing run to a short scenario
 """

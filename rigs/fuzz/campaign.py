@@ -18,7 +18,7 @@ from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.recorder import Recorder, Transcript
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
-from rigs.fuzz.profiles import PROFILES, profile_of
+from rigs.fuzz.profiles import HOUSEHOLD, PROFILES, profile_of
 from rigs.workers import workers
 
 FAULTS_S = 30
@@ -38,6 +38,7 @@ KINDS = (
 LEAST_PRESENT = 0.3  # each of KINDS must occur in this share of the runs
 _COVERAGE_RUNS = 100  # smaller campaigns skip the coverage check
 _COVERAGE_TIMER_RUNS = 1000  # campaigns of this size must see each timer expire
+_COVERAGE_HOUSEHOLDS = 100  # with so many of those runs, each action of the owner must succeed
 _COVERAGE_NODES = 3  # smaller clusters skip the coverage check: conflicts and snapshots are rare
 _CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a normal one
 _DRIFTS_PPM = (100, DRIFT_MAX_PPM)
@@ -78,12 +79,26 @@ def prepare(
     options = options_for_seed(seed, nodes, profile)
     if mhz := PROFILES[profile].mhz:
         options["timing"] = Timing(mhz, PROFILES[profile].has_partition)
-    values = (seed, profile, options["nodes"], seconds, only and " ONLY=" + only)
-    replay = "make sim SEED=%d PROFILE=%s NODES=%d SECONDS=%g%s" % values
+    replay = _replay(seed, profile, options["nodes"], seconds, only)
     world = PROFILES[profile].new_world(seed, **options, replay=replay)
     if transcript is not None:
         Transcript(world, transcript)
     return world, PROFILES[profile].new_faults(world, seconds, only)
+
+
+def _replay(seed: int, profile: str, nodes: int, seconds: float, only: str) -> str:
+    values = seed, profile, nodes, seconds, only and " ONLY=" + only
+    return "make sim SEED=%d PROFILE=%s NODES=%d SECONDS=%g%s" % values
+
+
+def new_household(seed: int, nodes: int, seconds: float, only: str = ""):
+    """Return a run of the profile HOUSEHOLD. The arguments are those of `prepare`."""
+    from rigs.fuzz.household.run import HouseholdRun  # it loads esptool, which takes a while
+
+    options = options_for_seed(seed, nodes, HOUSEHOLD)
+    options = {name: options[name] for name in ("nodes", "drift_ppm")}
+    replay = _replay(seed, HOUSEHOLD, options["nodes"], seconds, only)
+    return HouseholdRun(seed, seconds=seconds, only=only, replay=replay, **options)
 
 
 def catch_violation(world: World, play: Callable[[], object]) -> Violation | None:
@@ -143,20 +158,13 @@ def run(
         ValueError: `only` or `profile` is unknown.
     """
     profile = choose_profile(seed, seconds, only, profile)
+    if profile == HOUSEHOLD:
+        household = new_household(seed, nodes, seconds, only)
+        with closing(household.world):
+            result = _play(household.world, household.features, household.play, record)
+        result |= {"profile": profile, "expired": [], "actions": household.succeeded}
+        return result | {"steps": household.steps, "diary": household.diary}
     world, faults = prepare(seed, nodes, seconds, only=only, profile=profile)
-    with closing(world), PROFILES[profile].last_phase(world, seconds) as last_phase:
-        return _play(world, faults, last_phase, seconds, record) | {"profile": profile}
-
-
-def _play(
-    world: World, faults: RandomFaults, last_phase, seconds: float, record: str | None
-) -> dict:
-    first_nodes = len(world.nodes)
-    if record:
-        recorder = Recorder(world)
-        recording = recorder.live.record(record)
-        recorder.note("faults: " + ", ".join(faults.kinds))
-    began_s = time.perf_counter()
 
     def play():
         world.run_until(seconds * 1000)
@@ -164,6 +172,18 @@ def _play(
         last_phase.play()
         check_linearizability(world)
 
+    with closing(world), PROFILES[profile].last_phase(world, seconds) as last_phase:
+        result = _play(world, faults.kinds, play, record)
+    return result | {"profile": profile, "expired": sorted(last_phase.expired)}
+
+
+def _play(world: World, kinds: list[str], play: Callable[[], None], record: str | None) -> dict:
+    first_nodes = len(world.nodes)
+    if record:
+        recorder = Recorder(world)
+        recording = recorder.live.record(record)
+        recorder.note("faults: " + ", ".join(kinds))
+    began_s = time.perf_counter()
     broken = catch_violation(world, play)
     if record:
         if broken is not None:
@@ -173,13 +193,12 @@ def _play(
         "ok": broken is None,
         "seed": world.seed,
         "nodes": first_nodes,
-        "faults": faults.kinds,
+        "faults": kinds,
         "virtual_seconds": round(world.now_us / 1e6, 3),
         "seconds": round(time.perf_counter() - began_s, 3),
         "events": world.events,
         **{kind: world.checks.counts[kind] for kind in KINDS},
         "operations": len(world.proposals) + len(world.readings),
-        "expired": sorted(last_phase.expired),
         "hash": world.hash(),
     }
     if broken is not None:
@@ -224,9 +243,10 @@ def fuzz(
 
     Returns:
         A JSON-serializable report with totals over all runs. `present` is the share of runs with
-        each kind of event, and `expired` the number of runs in which each timer expired. `ok` is
-        False if there was a `violation`, or if some events or timers were too `rare` to count as
-        tested. Only a campaign with all profiles is checked for that.
+        each kind of event, `expired` the number of runs in which each timer expired, and `actions`
+        how often each action of a household's owner succeeded. `ok` is False if there was a
+        `violation`, or if some of these were too `rare` to count as tested. Events and timers are
+        checked only in a campaign with all profiles.
 
     Raises:
         ValueError: There is no such profile.
@@ -253,6 +273,12 @@ def fuzz(
     expired = {name: sum(name in result["expired"] for result in results) for name in timers}
     if checks_coverage and runs >= _COVERAGE_TIMER_RUNS and not nodes and seconds >= FAULTS_S:
         rare += [name for name in timers if not expired[name]]
+    households = [result["actions"] for result in results if "actions" in result]
+    actions = {
+        name: sum(each[name] for each in households) for one in households[:1] for name in one
+    }
+    if result["ok"] and len(households) >= _COVERAGE_HOUSEHOLDS:
+        rare += [name for name, count in actions.items() if not count]
     report = {
         "ok": result["ok"] and not rare,
         "runs": len(results),
@@ -260,6 +286,7 @@ def fuzz(
         "seconds": round(time.perf_counter() - began_s, 3),
         "present": present,
         "expired": expired,
+        "actions": actions,
         "profiles": Counter(result["profile"] for result in results),
         "nodes": sorted({result["nodes"] for result in results}),
         "first_seed": first_seed,

@@ -12,13 +12,14 @@ from raftnow.tools.sim.timing import MHZ
 from raftnow.tools.sim.world import World
 from rigs.fuzz import (
     api_runs,
-    app_runs,
     endurance,
     expiry_runs,
     output_runs,
     overload_runs,
     router_runs,
 )
+
+HOUSEHOLD = "household"  # its runs have their own steps instead of faults and a last phase
 
 
 @dataclass(frozen=True)
@@ -87,13 +88,10 @@ PROFILES = {
         new_faults=api_runs.new_faults,
         last_phase=api_runs.last_phase,
     ),
-    "apps": Profile(
+    HOUSEHOLD: Profile(
         4,
-        "Apps and settings are pushed, and the MQTT gateway suffers outages",
-        new_world=_world_of(app_runs.AppRun),
-        sizes=tuple(nodes for nodes, _ in app_runs.PLANS),
-        last_phase=app_runs.last_phase,
-        timers=app_runs.TIMERS,
+        "A random mix of features, and an owner who follows the guides between the faults",
+        sizes=(3, 1, 3, 2, 3, 5, 3, 4, 3),  # of voters
     ),
     "outputs": Profile(
         4,

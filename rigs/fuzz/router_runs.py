@@ -44,7 +44,7 @@ class RouterFaults(HealthyRun, Observer):
         ValueError: `only` names an unknown kind.
     """
 
-    expired = ()  # the profile "apps" covers the gateway's timers
+    expired = ()
 
     def __init__(self, world: World, seconds: float, only: str = "") -> None:
         random = Random("%d/router" % world.seed)

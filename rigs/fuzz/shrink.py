@@ -3,7 +3,7 @@
 The run is first transcribed as scenario commands (`Transcript`). Then ever smaller groups of
 commands are removed, as long as the same invariant is still violated (ddmin; Zeller and
 Hildebrandt, 2002). Timeouts, loss and delay depend on the seed and on all earlier frames, so each
-attempt tries several seeds.
+attempt tries several seeds. A household's run loses its steps and its features instead.
 """
 
 import textwrap
@@ -16,12 +16,13 @@ from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 from rigs.fuzz import campaign
-from rigs.fuzz.profiles import PROFILES
+from rigs.fuzz.profiles import HOUSEHOLD, PROFILES
 
 LIMIT_S = 600
 _SLACK_US = 1_000_000  # with fewer commands, the violation may occur this much later
 _SEEDS = 4  # seeds that are tried for each attempt
 _WIDTH = 96
+_NO_VIOLATION = "seed %d violates no invariant: choose a seed that fails in 'make fuzz'"
 
 
 class NotShrunk(Exception):
@@ -129,7 +130,10 @@ def shrink(
     """
     on_progress = on_progress or (lambda text: None)
     until_s = time.monotonic() + limit_s
-    scenario = _told(seed, nodes, seconds, campaign.choose_profile(seed, seconds, profile=profile))
+    profile = campaign.choose_profile(seed, seconds, profile=profile)
+    if profile == HOUSEHOLD:
+        return _shrink_household(seed, nodes, seconds, until_s, on_progress)
+    scenario = _told(seed, nodes, seconds, profile)
     on_progress("%d actions: %s" % (len(scenario.actions), scenario.violation))
     if not scenario.breaks():
         raise NotShrunk("seed %d violates an invariant, but not when played as a scenario" % seed)
@@ -141,6 +145,31 @@ def shrink(
                 "%d actions, at %.0f ms" % (len(scenario.actions), scenario.violation.at_ms)
             )
     return scenario.text(seed)
+
+
+def _shrink_household(seed, nodes, seconds, until_s, on_progress):
+    """Return the diary of a run with fewer steps and features, and the command that plays it."""
+
+    def played(only=""):
+        return campaign.run(seed, nodes, seconds, only=only, profile=HOUSEHOLD)
+
+    result = played()
+    if result["ok"]:
+        raise NotShrunk(_NO_VIOLATION % seed)
+    kept = [*result["faults"], *map(str, result["steps"])]
+    untried = list(kept)
+    while untried and time.monotonic() < until_s:
+        word = untried.pop()
+        fewer = [other for other in kept if other != word]
+        attempt = played(",".join(fewer) or "0")  # there is no step 0
+        if (
+            not attempt["ok"]
+            and attempt["violation"]["property"] == result["violation"]["property"]
+        ):
+            result, kept, untried = attempt, fewer, list(fewer)
+            on_progress("it fails with only " + ",".join(kept))
+    ending = "broken: %(property)s: %(facts)s\nto run it again: %(replay)s" % result["violation"]
+    return "\n".join([*result["diary"], ending])
 
 
 def _told(seed, nodes, seconds, profile):
@@ -166,7 +195,7 @@ def _told(seed, nodes, seconds, profile):
     if not campaign.run(seed, nodes, seconds, profile=profile)["ok"]:
         text = "seed %d fails in its endurance phase, which cannot be shrunk: use 'make sim'"
         raise NotShrunk(text % seed)
-    raise NotShrunk("seed %d violates no invariant: choose a seed that fails in 'make fuzz'" % seed)
+    raise NotShrunk(_NO_VIOLATION % seed)
 
 
 def _smaller(scenario):

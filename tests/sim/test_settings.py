@@ -17,7 +17,7 @@ from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
-from rigs.fuzz.settings_pushes import (
+from tests.support.settings_pushes import (
     INVALID,
     demand_no_rollback,
     demand_one_settings,

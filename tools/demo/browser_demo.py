@@ -49,6 +49,9 @@ class End:
             if end is not self:
                 end._received.append(bytes(datagram))
 
+    def close(self) -> None:
+        pass
+
 
 class BrowserDemo:
     """A simulated cluster that produces view states for the web UI."""

@@ -58,13 +58,12 @@ def codec_of(config: Config, *station: int) -> Codec:
     return Codec(cluster_hash(config.cluster), secrets, *station)
 
 
-def _reader(config: Config) -> Callable[[bytes], Message | None]:
+def reader_of(codec: Codec) -> Callable[[bytes], Message | None]:
     """Return a function that decodes a frame to a Message, or to None if it is not valid here.
 
     Each frame is decoded once for all receivers, which saves a third of the run time. The Message
     is therefore shared and must not be modified.
     """
-    codec = codec_of(config, 0, 0)
 
     @lru_cache(64)  # more frames than are ever in flight at once
     def read(frame: bytes) -> Message | None:
@@ -97,7 +96,7 @@ class Environment:
         self.unix_offset_us = 1_000_000 * _NEW_YEAR_S
         self.events = 0
         self.air = Air(Random("%d/air" % seed))
-        self.message_of = _reader(config)
+        self.message_of = reader_of(codec_of(config, 0, 0))
         self.sent: deque[bytes] = deque(maxlen=_REMEMBERED)
         self.receivers: dict[bytes, Callable[[bytes, int], None]] = {}
         self.held: dict[bytes, tuple[int, list[bytes]]] = {}

@@ -163,7 +163,7 @@ class World(Environment, Generic[Node]):
             self.observers += [FrameChecks(self, self.checks, drift_ppm), self.checks]
         self.observers += observers
         for node_id in voter_ids:
-            node = self._new_node(node_id)
+            node = self.add_node(node_id)
             if joined:
                 node.initialize_journal(node.open_storage())
                 node.identity.mark_joined()
@@ -173,7 +173,8 @@ class World(Environment, Generic[Node]):
             self.join(node_id)
         kind.begin(self, self.nodes)
 
-    def _new_node(self, node_id: int, **settings: object) -> Node:
+    def add_node(self, node_id: int, **settings: object) -> Node:
+        """Create a node without power, in place of any other with this id."""
         kind = self._own_kinds.get(node_id, self._kind)
         drift_ppm = self.random.randint(-self.drift_ppm, self.drift_ppm)
         node = kind(self, self.config_of(node_id) | settings, self.timing, drift_ppm)
@@ -272,7 +273,7 @@ class World(Environment, Generic[Node]):
         """Power on a new node with id N, which asks to join the cluster."""
         if number in self.nodes or not 1 <= number < FIRST_CLIENT_ID:
             raise ValueError("a new node needs an unused id from 1 to %d" % (FIRST_CLIENT_ID - 1))
-        self._new_node(number, voters=[]).power_on()
+        self.add_node(number, voters=[]).power_on()
 
     @action("stall A TIME")
     def stall(self, node_id: int, ms: float) -> None:
@@ -375,6 +376,11 @@ class World(Environment, Generic[Node]):
         self.add_to_hash(b"told", proposal.node, pack("<BII", code, index, term))
         for observer in self.observers:
             observer.answered(proposal)
+
+    def forget_results(self) -> None:
+        """Make all writes so far indeterminate, and forget the reads: a recovery loses entries."""
+        self.proposals = [Proposal(each.node, each.command, each.at_us) for each in self.proposals]
+        self.readings, self._known_index = [], 0
 
     def set_time(self, unix_s: int) -> None:
         """Set the time of day of all running nodes, as a host that reaches each of them would."""

@@ -70,8 +70,6 @@ class Appointer:
         replica: The node's replica.
         channels: The service that moves the cluster to another channel.
         nodes: The ids of the nodes that may be the gateway. If it is empty, any node may.
-
-    Its public attributes are for observers: the fuzzer counts with them which timers have expired.
     """
 
     due_ms = wakes_on = 0

@@ -98,8 +98,6 @@ class Gateway(Appointer):
         router: The network that the broker is in.
         random_bytes: `random_bytes(n)` returns n random bytes.
         nodes: As for Appointer.
-
-    Its public attributes are for observers: the fuzzer counts with them which timers have expired.
     """
 
     def __init__(

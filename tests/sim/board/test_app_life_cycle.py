@@ -20,12 +20,12 @@ from raftnow.host_ui.client.apps import AppStatus
 from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board.apps import SimulatedPlatform
-from rigs.fuzz.settings_pushes import push_settings, revision_of
 from tests.demo.test_world import LEADER_MS
 from tests.portable.network import make_message
 from tests.portable.testbed import Testbed
 from tests.sim.board.test_apps import runs, shown
 from tests.support import app_endings
+from tests.support.settings_pushes import push_settings, revision_of
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 IDLE = "async def main(cluster):\n    print('idle')\n"

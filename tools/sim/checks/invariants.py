@@ -127,7 +127,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._committed_us = []  # when each entry was committed
         self._apps = {0}  # apps that the cluster has committed
         self._executions = {}  # index -> {applied command: its result code}
-        self._proposal_counts = {}  # command -> how often clients proposed it
+        self.proposal_counts = {}  # command -> how often clients proposed it
         self._rejected = {}  # command -> the Proposal that was definitely rejected
         self._committed_at = {}  # command -> index at which it is committed
 
@@ -147,7 +147,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._seen[node.id].restart_index = 0
 
     def proposed(self, proposal: Proposal) -> None:
-        self._proposal_counts[proposal.command] = self._proposal_counts.get(proposal.command, 0) + 1
+        self.proposal_counts[proposal.command] = self.proposal_counts.get(proposal.command, 0) + 1
 
     def answered(self, proposal: Proposal) -> None:
         self._answers.append(proposal)
@@ -281,9 +281,19 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         """The state machine after all committed entries."""
         return self._state_machine
 
+    @property
+    def metadata(self) -> tuple[int, ...]:
+        """The cluster metadata after all committed entries."""
+        return self._sessions.metadata
+
+    @property
+    def configuration(self) -> membership.Configuration:
+        """The last committed configuration."""
+        return self._configurations[-1]
+
     def configurations(self) -> list[membership.Configuration]:
         """Return the configurations in use: the last committed one, and each node's latest."""
-        return [self._configurations[-1]] + [
+        return [self.configuration] + [
             seen.configuration for seen in self._seen.values() if seen.configuration.members
         ]
 
@@ -403,8 +413,10 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
         super().commits(node_id, raft, seen, index)
-        if index < len(self._digests):
-            return
+        if index == len(self._digests):
+            self._apply_committed(index)
+
+    def _apply_committed(self, index: int) -> None:
         entry = self.committed[index - 1]
         self.counts["committed"] += 1
         self._committed_us.append(self.world.now_us)
@@ -414,10 +426,22 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._tables.append(snapshot_digest(self._sessions.snapshot_parts()))
         self.counts["apps"] += entry[1] == METADATA
         self._apps.add(self._sessions.metadata[metadata.APP])
-        before = self._configurations[-1]
+        before = self.configuration
         is_change = entry[1] == CONFIGURATION
         self._configurations.append(membership.decode(entry[2]) if is_change else before)
-        self.counts["changes"] += self._configurations[-1].members != before.members
+        self.counts["changes"] += self.configuration.members != before.members
+
+    def continue_from(self, older: "Checks", raft: Raft) -> None:
+        """Begin with the committed entries of `raft`, which a recovery has chosen.
+
+        `older` has checked the previous generation. The last entry changes all voters at once.
+        """
+        self.proposal_counts = older.proposal_counts
+        self.known_changes = older.known_changes | {(raft.log.last_index, raft.log.last_term)}
+        for index in range(1, raft.commit_index + 1):
+            self.committed.append(older.committed[index - 1])
+            self.committed_in.append(older.committed_in[index - 1])
+            self._apply_committed(index)
 
     def _execute(self, command: bytes) -> int:
         """Apply `command`, from the committed entry at `_index`, to the reference state machine."""
@@ -428,7 +452,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         return code
 
     def _once(self, index: int, command: bytes) -> None:
-        if self._proposal_counts.get(command) != 1:
+        if self.proposal_counts.get(command) != 1:
             return  # proposed more than once: the copies are indistinguishable
         first_index = self._committed_at.setdefault(command, index)
         if first_index != index:
@@ -483,7 +507,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                     known,
                 )
                 self.broken("durability", template, *facts)
-        elif proposal.code >= REJECTED and self._proposal_counts[proposal.command] == 1:
+        elif proposal.code >= REJECTED and self.proposal_counts[proposal.command] == 1:
             code = self._executions.get(proposal.index, {}).get(proposal.command)
             if code is not None:
                 # The state machine itself rejected the command, so the codes must match.

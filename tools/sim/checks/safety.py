@@ -46,7 +46,7 @@ class SafetyChecks:
         self.committed_in = []  # for each committed entry, the term in which it was committed
         self.entries = {}  # (index, term) -> (entry, term of the entry before it)
         self.counts = Counter()  # how often each kind of event has happened
-        self._known_changes = set()  # (index, term) of configurations that were checked
+        self.known_changes = set()  # (index, term) of configurations that were checked
 
     def broken(self, name: str, template: str, *facts: object) -> None:
         """Raise an exception: property `name` is violated, as `template % facts` describes."""
@@ -154,8 +154,8 @@ class SafetyChecks:
             if known != (entry, before):
                 template = "node %d holds %s after term %d at index %d, elsewhere it is %s after %d"
                 self.broken("log matching", template, node_id, entry, before, index, *known)
-            if entry[1] == CONFIGURATION and (index, entry[0]) not in self._known_changes:
-                self._known_changes.add((index, entry[0]))
+            if entry[1] == CONFIGURATION and (index, entry[0]) not in self.known_changes:
+                self.known_changes.add((index, entry[0]))
                 self._one_voter_changes(node_id, raft, index, entry)
             if entry[0] > raft.term or entry[0] < before:
                 template = "node %d in term %d holds an entry of term %d after one of %d, index %d"

@@ -1,9 +1,4 @@
-"""Pushes of settings into a simulated cluster, and what must hold once they have ended.
-
-One invariant holds for apps too:
-
-    trial rule   No node rolls back a push that is proven.
-"""
+"""Pushes of settings into a simulated cluster, and what must hold once they have ended."""
 
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_FAILS
 from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN

@@ -1,0 +1,12 @@
+"""The fuzz runs in which a household uses many features at once, and its owner follows the guides.
+
+A run is a list of steps, each a fault or an action of the owner. Then it must end well.
+
+house.py       the features, the boards, and the faults
+apps.py        the apps that the owner flashes and pushes
+host.py        connects the real commands to the simulated boards, by radio and by USB
+owner.py       the owner's actions
+invariants.py  what must hold throughout
+ending.py      what must hold in the end
+run.py         chooses the steps, and plays them
+"""

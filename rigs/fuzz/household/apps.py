@@ -1,0 +1,82 @@
+"""The apps of a household. All use the features of their house, and differ in a few statements."""
+
+from collections.abc import Sequence
+from textwrap import indent
+
+LOCKS = {"pump": 5, "heater": 18}  # name -> the output that its holder switches on
+ON_BATTERY, IS_LOGGING, IS_BROKEN = 25, 26, 27  # inputs
+CRASH = "crashes its node"  # the node does that when an app prints it
+
+# {name: the statements with which `main` begins}. Add further apps here.
+GOOD = {"plain": "pass"}
+BAD = {
+    "raises": "1 / 0",
+    "raises on node 1": "1 / (cluster.node.id - 1)",
+    "resets": "machine.reset()",
+    "crashes": "print(%r)" % CRASH,
+}
+
+_APP = """\
+# version %(version)d
+import asyncio, machine, raftnow
+from machine import Pin
+FEATURES = %(features)r
+
+async def main(cluster):
+%(statements)s
+    while Pin(%(ON_BATTERY)d, Pin.IN).value():
+        await attempt(report, cluster)
+        if not cluster.node.voter:
+            machine.deepsleep(4000)
+        await asyncio.sleep(2)
+    if "full" in FEATURES:
+        await attempt(log, cluster)  # it takes the space that the last app's locks have left
+        asyncio.create_task(repeat(1, log, cluster))
+    if "locks" in FEATURES:
+        for name, pin in %(LOCKS)r.items():
+            asyncio.create_task(repeat(0.1, hold, cluster, name, Pin(pin, Pin.OUT, value=0)))
+    if "ephemeral" in FEATURES:
+        asyncio.create_task(repeat(3, announce, cluster))
+    await repeat(2, report, cluster)
+
+async def attempt(action, *arguments):
+    try:
+        await action(*arguments)
+    except raftnow.Error:
+        pass
+
+async def repeat(pause_s, action, *arguments):
+    while True:
+        await attempt(action, *arguments)
+        await asyncio.sleep(pause_s)
+
+async def report(cluster):
+    if Pin(%(IS_BROKEN)d, Pin.IN).value():
+        raise OSError("the sensor does not answer")
+    await cluster.get("goal")
+    if "expiring" in FEATURES:
+        await cluster.set("seen/%%d" %% cluster.node.id, True, ttl=3)
+
+async def announce(cluster):
+    await cluster.set("here/%%d" %% cluster.node.id, True, ephemeral=True)
+
+async def hold(cluster, name, output):
+    async with cluster.lock(name):
+        try:
+            output.on()
+            await asyncio.Event().wait()
+        finally:
+            output.off()
+
+async def log(cluster):
+    while Pin(%(IS_LOGGING)d, Pin.IN).value():  # until the store is full
+        count = len(await cluster.items("log/", stale=True))
+        await cluster.set("log/%%d" %% count, "x" * (60 if count < 3 else 1))
+"""
+
+
+def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes]:
+    """Return {module name: source} of the app `name`. Each `version` is another app to a node."""
+    statements = indent((GOOD | BAD)[name], 4 * " ")
+    values = {"version": version, "features": features, "statements": statements}
+    return {"app": (_APP % (globals() | values)).encode()}

@@ -1,0 +1,216 @@
+"""The end of a household's run. All boards have power, and the router works.
+
+Once the owner has finished each recipe, the cluster must elect, run what was last pushed and
+proven, and hand every lock on. It must do so again after a restart of all nodes. Then `raftnow
+status` may name only sleeping nodes and weak links. Otherwise the run violates *liveness*.
+"""
+
+from collections.abc import Callable
+
+from raftnow.firmware.node.admin import ADMIN_FAILS
+from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS, TURN
+from raftnow.firmware.storage import nvs
+from raftnow.firmware.store.kvstore import delete_command, update_command
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.printing import node_label
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.cluster import status
+from raftnow.tools.sim.liveness import demand
+from raftnow.tools.sim.world import CLUSTER
+from rigs.fuzz.household import apps
+from rigs.fuzz.household.house import House, HouseNode
+from rigs.fuzz.household.invariants import Invariants
+from rigs.fuzz.household.owner import Owner
+
+_LIMIT_MS = 40_000  # an election in a row takes about 10 s, and may need several attempts
+_PATIENT_MS = 200_000  # for what waits for the firmware's long timers
+_POLL_MS = 100
+_CHORES_MAX = 12
+_STATUS_TRIES = 3  # on weak links, it may see an election
+_TIME_ERROR_S = 2
+_WEAK_LINK = "has a weak signal", "do not reach the collector"
+
+
+class Ending:
+    """The ending of the run in `house`. It calls `note(text)` for each thing that it does."""
+
+    def __init__(
+        self, house: House, invariants: Invariants, owner: Owner, note: Callable[[str], object]
+    ) -> None:
+        self._house, self._world = house, house.world
+        self._invariants, self._owner, self._note = invariants, owner, note
+
+    def play(self) -> None:
+        """Raise Violation unless the run ends well."""
+        self._house.await_calm()
+        self._world.repair()
+        self._note("the faults are over")
+        self._finish_recipes()
+        self._fail_what_is_proven()
+        self._demand_time()
+        self._hand_on_locks()
+        self._make_room()
+        self._demand_gateway()
+        self._note("all nodes restart")
+        for node in self._house.nodes(with_battery=True):
+            node.kill(0.5)
+        self._demand_write()
+        self._demand_holders()
+        self._demand_keys()
+        self._demand_gateway()
+        self._check_status()
+        self._invariants.check_history()
+
+    def _demand(self, what: str, is_done: Callable[[], object], limit_ms: int = _LIMIT_MS) -> None:
+        """Like `demand`, but cheaper: it looks only now and then."""
+        end_ms = self._world.now_ms + limit_ms
+        while not is_done() and self._world.now_ms < end_ms:
+            self._world.run(_POLL_MS)
+        demand(self._world, is_done, "%s, after %d s" % (what, limit_ms // 1000), 0)
+
+    def _finish_recipes(self) -> None:
+        for _ in range(_CHORES_MAX):
+            if not self._owner.next_chore():
+                self._demand_write()
+                self._demand(
+                    "the cluster's app and settings on all nodes, and the end of their trials",
+                    lambda: self._is_settled() or self._owner.must_push_settings(),
+                    _PATIENT_MS,
+                )
+            chore = self._owner.next_chore()
+            if chore is None:
+                return
+            chore()
+            self._world.run(1000)
+        raise self._world.violation("liveness", "the owner cannot finish a recipe")
+
+    def _is_settled(self) -> bool:
+        metadata, members = self._world.checks.metadata, self._world.checks.configuration
+        is_changing = max(metadata[APP + 1], metadata[SETTINGS + 1]) >= ON_TRIAL
+        return not (is_changing or metadata[TURN] & 0xFF) and all(
+            (node.apps.running_app, node.config.pushed) == (metadata[APP], metadata[SETTINGS])
+            and node.identity.numbers.get(nvs.TRIAL) <= 0
+            and members.contains(node.durable.identity)
+            and (node.alive or node.board.is_on_battery)
+            for node in self._house.nodes(with_battery=True)
+        )
+
+    def _demand_write(self) -> None:
+        """Demand that a write of each node that does not sleep is committed."""
+        world = self._world
+        for node in self._house.nodes():
+            tries = [(node.boots, world.propose(node.id, delete_command("nothing")))]
+
+            def is_written(node: HouseNode = node, tries: list = tries) -> bool:
+                boots, write = tries[-1]
+                if write.code != COMMITTED and (write.code or node.boots != boots):
+                    tries.append((node.boots, world.propose(node.id, delete_command("nothing"))))
+                return write.code == COMMITTED
+
+            self._demand("a write of node %d" % node.id, is_written)
+
+    def _fail_what_is_proven(self) -> None:
+        """Let all nodes report that the app and the settings fail. The trial rule must hold."""
+        for node in self._world.alive():
+            for number in filter(None, self._world.checks.metadata[APP : SETTINGS + 1 : 4]):
+                node.call(lambda d, n=number: d.replica.send_admin(d.raft.leader, ADMIN_FAILS, n))
+        self._world.run(300)
+
+    def _demand_time(self) -> None:
+        def has_spread() -> bool:
+            times = [node.alive and node.time_of_day.unix_ms() for node in self._house.nodes()]
+            errors_s = [abs((ms or 0) / 1000 - self._owner.host.unix_s()) for ms in times]
+            return not any(times) or max(errors_s) < _TIME_ERROR_S
+
+        self._demand("the right time of day on all nodes, if one knows it", has_spread)
+
+    def _demand_holders(self) -> None:
+        for lock in apps.LOCKS if "locks" in self._house.features else ():
+            self._demand("a holder of the " + lock, lambda k=lock: self._invariants.holders(k))
+
+    def _hand_on_locks(self) -> None:
+        """Switch each holder off: for good if the others can do without it, else for a moment."""
+        for lock in apps.LOCKS if "locks" in self._house.features else ():
+            self._demand_holders()
+            for holder in self._invariants.holders(lock):
+                self._note("node %d, which holds the %s, loses power" % (holder.id, lock))
+                holder.kill(0 if self._can_spare(holder) else 3)
+                self._demand_holders()
+                holder.start()
+
+    def _can_spare(self, holder: HouseNode) -> bool:
+        """Return True if the other nodes are connected, and include a majority of the voters."""
+        others = [node for node in self._house.nodes() if node is not holder]
+        rooms = {node.board.room for node in others}
+        members = self._world.checks.configuration
+        votes = sum(node.durable.identity in members.voters for node in others)
+        is_split = "row" in self._house.features and rooms == {0, 2}
+        return votes >= members.majority and not is_split
+
+    def _make_room(self) -> None:
+        self._house.is_logging = False
+        for node in self._house.nodes(with_battery=True):
+            node.set_input(apps.IS_LOGGING, False)
+
+        def delete_log() -> bool:
+            keys = [key for key, _ in self._world.checks.store.items("log/")]
+            if keys and (leader := self._world.leader()):
+                self._world.propose(leader, update_command(dict.fromkeys(keys[:8]), {}))
+            return not keys
+
+        self._demand("room in the store", delete_log)
+
+    def _demand_keys(self) -> None:
+        """Demand the ephemeral and expiring keys of the nodes that are awake, and of no others."""
+        awake = {node.id for node in self._house.nodes()}
+        present = {node.id for node in self._house.nodes(with_battery=True)}
+        for feature, prefix in ("ephemeral", "here/"), ("expiring", "seen/"):
+
+            def are_right(prefix: str = prefix) -> bool:
+                keys = self._world.checks.store.items(prefix)
+                return awake <= {int(key.removeprefix(prefix)) for key, _ in keys} <= present
+
+            if feature in self._house.features:
+                self._demand("the right %s keys" % feature, are_right)
+
+    def _demand_gateway(self) -> None:
+        """Demand that a change from the broker is committed, and published."""
+        broker, topic = self._house.wifi.broker, "raftnow/%s/store/goal" % CLUSTER
+        goal = "%d" % self._world.now_ms
+
+        def is_published() -> bool:
+            if broker.kept.get(topic) != goal and not broker.unacknowledged():
+                broker.want(topic + "/set", goal)
+            return broker.kept.get(topic) == goal
+
+        if "gateway" in self._house.features:
+            self._demand("a change from the broker", is_published, _PATIENT_MS)
+
+    def _check_status(self) -> None:
+        problems: list[dict] = []
+
+        def ask() -> None:
+            found = status.collect(ClusterConfig.load(self._owner.file))
+            problems[:] = [each for each in found["problems"] if not self._is_excused(each, found)]
+
+        for _ in range(_STATUS_TRIES):
+            is_answered = self._owner.command("status", ask)
+            if is_answered and not problems:
+                return
+            if any("bug" in problem["do"] for problem in problems):
+                break
+            self._world.run(5000)
+        facts = "; ".join("%(what)s: %(do)s" % problem for problem in problems)
+        raise self._world.violation("liveness", "'raftnow status' says: " + facts)
+
+    def _is_excused(self, problem: dict, found: dict) -> bool:
+        what, house = problem["what"], self._house
+        sleepers = [node for node in house.nodes(with_battery=True) if node.board.is_on_battery]
+        if "everything depends on it" in what:  # it is true, unless two more could vote
+            leader = self._world.nodes[found["leader"]]
+            near = [node for node in house.nodes() if house.are_in_range(node, leader)]
+            able = [node for node in near if node is not leader and node.config.settings.vote]
+            is_planned = leader.config.settings.planned_voters > 1
+            return not (is_planned and len(able) > 1) or "real_timers" in house.features
+        names = tuple(node_label(node.id, node.config.name) + " " for node in sleepers)
+        return what.startswith(names) or any(text in what for text in _WEAK_LINK)

@@ -1,0 +1,203 @@
+"""The owner's host. Its commands are the real ones, but wait in the world's time.
+
+By radio, they reach the real collector code over an in-memory cable. By USB, they read and write
+the files of a simulated board, and their MicroPython snippets run with a fake `os` and `esp32`.
+"""
+
+import builtins
+import contextlib
+import hashlib
+import io
+import json
+import socket
+import sys
+from collections.abc import Callable
+from random import Random
+from types import SimpleNamespace
+from typing import Any, Self, cast
+from unittest.mock import patch
+
+import typer
+
+from raftnow.collector.bridge import Collector
+from raftnow.collector.finder import ChannelFinder
+from raftnow.firmware.config import Config
+from raftnow.host_ui.client import admin, cluster_config, link
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.requests import DONE, Command
+from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID
+from raftnow.tools.boards import BoardError, flash, provision
+from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.demo.browser_demo import End
+from raftnow.tools.sim.board.app_node import BOOT_MS
+from raftnow.tools.sim.collector_radio import CollectorRadio
+from rigs.fuzz.household.house import Board, House
+
+_POLL_MS = 10  # between two steps of the collector
+_UPTIME_MS = 1_000_000  # of the host, when the run begins
+_USB_MS = 300  # for which a command stops a board
+_IS_FOLDER = 0x4000
+_CHANGE = link.Link.change
+
+
+class Usb:
+    """The stand-in for a SerialBoard that is connected to `board`."""
+
+    def __init__(self, house: House, board: Board) -> None:
+        self.port, self._house, self._board = board.mac, house, board
+        self._is_stopped = False
+
+    def __enter__(self) -> Self:
+        self._is_stopped = True
+        if self._board.node:
+            self._board.node.stop()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._is_stopped:
+            self.restart()
+
+    def identify(self) -> provision.BoardIdentity:
+        return provision.BoardIdentity(self.port, "simulated", True, self._board.identity.joined)
+
+    def files(self) -> dict[str, str]:
+        paths = ["/" + name for name in self._board.files.contents]
+        return {path: hashlib.sha256(self.read(path)).hexdigest() for path in paths}
+
+    def read(self, path: str) -> bytes:
+        return self._board.files.open(path[1:], "rb").read()
+
+    def write(self, path: str, data: bytes) -> None:
+        self._board.files.put(path[1:], data)
+
+    def run(self, code: str) -> str:
+        def listdir(folder: str) -> list[str]:
+            prefix = folder.rstrip("/") + "/"
+            inside = [path.removeprefix(prefix) for path in self.files() if path.startswith(prefix)]
+            return sorted({path.partition("/")[0] for path in inside})
+
+        def find_journal(*_: object, **__: object) -> tuple[()]:
+            assert self._board.node is None, "a command erases the journal of a node"
+            return ()
+
+        numbers, files = self._board.identity.numbers, self._board.files
+        nvs = SimpleNamespace(erase_key=lambda name: numbers.set(name, 0), commit=lambda: None)
+        modules = {
+            "os": SimpleNamespace(
+                listdir=listdir,
+                stat=lambda path: [_IS_FOLDER * bool(listdir(path))],
+                remove=lambda path: path in self.files() and files.remove(path[1:]),
+            ),
+            "esp32": SimpleNamespace(
+                NVS=lambda _: nvs, Partition=SimpleNamespace(find=find_journal, TYPE_DATA=1)
+            ),
+        }
+        names = vars(builtins) | {"__import__": lambda name, *_: modules[name]}
+        with contextlib.redirect_stdout(io.StringIO()) as output:
+            exec(code, {"__builtins__": names})
+        return output.getvalue()
+
+    def restart(self) -> None:
+        self._is_stopped, world = False, self._house.world
+        world.run(_USB_MS)
+        settings = provision.config_of(cast(SerialBoard, self))
+        if settings.get("role") == flash.NODE:
+            node = self._board.node or world.add_node(settings["id"], voters=[])
+            node.install(self._board, settings)
+            node.is_halted = False
+            node.kill(BOOT_MS / 1000)
+
+    def wait_for(self, text: str, timeout_s: float) -> str:
+        self._house.world.run(BOOT_MS)
+        return text
+
+
+class Host:
+    """The host of `house`. It is also the Reporter of its USB commands, and declines questions."""
+
+    def __init__(self, house: House) -> None:
+        self._house, self._world = house, house.world
+        self._radio = CollectorRadio(house.world)
+        self._random = Random("%d/host" % house.world.seed)
+        self._collector: Collector
+        config = json.dumps(house.first_file.collector_config()).encode()
+        self.usb(house.collector.mac).write(provision.CONFIG, config)
+
+    def usb(self, mac: str) -> Any:
+        """Return the SerialBoard of the board with this address, which is also its port."""
+        boards = [*self._house.boards, self._house.collector]
+        return Usb(self._house, next(board for board in boards if board.mac == mac))
+
+    def unix_s(self) -> float:
+        return (self._world.now_us + self._world.unix_offset_us) / 1e6
+
+    def run(self, command: Callable[[], object]) -> str:
+        """Call `command()`. Return "" if it succeeds, else the error that the user reads last."""
+        with contextlib.ExitStack() as stack:
+            for owner, names in self._replacements():
+                stack.enter_context(patch.multiple(owner, **names))
+            output = stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+            errors = stack.enter_context(contextlib.redirect_stderr(io.StringIO()))
+            try:
+                command()
+            except UserError as error:
+                return str(error)
+            except SystemExit:
+                return errors.getvalue().splitlines()[-1].removeprefix("raftnow: ")
+            except typer.Exit as ending:
+                return output.getvalue().splitlines()[-1] if ending.exit_code == 1 else ""
+        return ""
+
+    def _replacements(self) -> list[tuple[object, dict[str, Any]]]:
+        world, random_bytes = self._world, self._random.randbytes
+        time = SimpleNamespace(monotonic=lambda: world.now_us / 1e6, time=self.unix_s)
+
+        def change(to: link.Link, node: int | None, data: bytes, timeout_s: float) -> Command:
+            """Add the write to the world's history."""
+            proposal = world.begin_proposal(FIRST_CLIENT_ID, data)
+            done = _CHANGE(to, node, data, timeout_s)
+            if done.state == DONE:
+                world.end_proposal(proposal, COMMITTED, done.log_index, done.log_term, done.output)
+            return done
+
+        return [
+            (link, {"time": time, "clock_ms": lambda: _UPTIME_MS + world.now_us // 1000}),
+            (link, {"os": SimpleNamespace(urandom=random_bytes)}),
+            (link, {"select": SimpleNamespace(select=self._wait)}),
+            (link.Link, {"_open_socket": lambda _: self._connect(), "change": change}),
+            (admin, {"time": time}),
+            (cluster_config, {"secrets": SimpleNamespace(token_bytes=random_bytes)}),
+            (flash, {"SerialBoard": self.usb, "connect": lambda port: self.usb(port.name)}),
+            (provision, {"identify": Usb.identify}),
+        ]
+
+    def _connect(self) -> socket.socket:
+        """Switch on the collector, and return the host's end of the cable."""
+        radio, random_bytes = self._radio, self._random.randbytes
+        while radio.receive():
+            pass
+        own = Config(provision.config_of(self.usb(self._house.collector.mac))).collector
+        identity = own.clusters, own.discovery_key, own.secret_number
+        tunings = [lambda channel: None] * 2  # its radio is always on the cluster's channel
+        finder = ChannelFinder(*identity, radio, random_bytes, int(self._world.now_ms), *tunings)
+        cable: list[End] = []
+        udp = End(cable)
+        self._collector = Collector(radio, udp, identity[1], identity[0], random_bytes, finder)
+        return cast(socket.socket, End(cable))
+
+    def _wait(self, readers: list, writers: list, errors: list, timeout_s: float) -> None:
+        for _ in range(max(1, round(1000 * timeout_s / _POLL_MS))):
+            self._collector.step(int(self._world.now_ms))
+            self._world.run(_POLL_MS)
+        self._collector.step(int(self._world.now_ms))
+
+    # tools.boards.Reporter
+
+    def info(self, port: str, text: str) -> None:
+        print(text, file=sys.stderr)
+
+    def progress(self, port: str, done: int, of: int) -> None:
+        pass
+
+    def confirm(self, question: str) -> None:
+        raise BoardError(question + " No, so nothing was changed")

@@ -1,0 +1,308 @@
+"""A house: its features, its boards, and the faults that befall them."""
+
+from collections.abc import Callable
+from random import Random
+
+from raftnow.firmware.auth import SecretRing
+from raftnow.firmware.board.crashes import Crashes
+from raftnow.firmware.frame_types import Codec
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.raft.interfaces import Buffer
+from raftnow.raft.message import Message
+from raftnow.raft.wire import FRAME_MAX, HEADER_SIZE, cluster_of
+from raftnow.tools.sim.air import Frame, Station
+from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.sim.environment import reader_of
+from raftnow.tools.sim.faults import AssumedFaults
+from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
+from rigs.fuzz.household import apps
+from rigs.wifi import GATEWAY_SETTINGS, Wifi
+
+# {name: the share of the runs that have it}
+FEATURES = {
+    "row": 0.4,  # a board reaches only those in its own room and in the next
+    "weak_links": 0.3,  # each link always loses some frames, and long ones more often
+    "battery": 0.4,  # a further board, which sleeps
+    "spare": 0.2,  # a further board, which may become a voter
+    "gateway": 0.35,
+    "locks": 0.6,
+    "ephemeral": 0.4,
+    "expiring": 0.4,
+    "full": 0.3,  # the apps fill the store
+    "time": 0.5,  # the cluster knows the time of day
+    "real_timers": 0.03,  # see run.SHORT_TIMERS
+}
+ROOMS = 3
+CRASHING, UNHEARD = ("led", 6), ("txpower", 2)  # settings that are valid, but not on these boards
+_SHORT_SETTINGS = {"promote_ms": 3000, "remove_ms": 30_000}
+_SMALL_STORE = 400
+_TURN_US = 50_000  # between two turns of an app: with one every 10 ms, a run costs twice as much
+_WEAK_LOSS = 0.3  # of the longest frames, on the weakest link
+
+
+def _sealing_of(frame: Buffer) -> tuple[int, int]:
+    """Return the cluster hash and the number of the secret in a frame's header."""
+    return cluster_of(frame), frame[0] % 16
+
+
+class Board:
+    """A board, with or without firmware.
+
+    Attributes:
+        mac: Its address, as in the cluster file.
+        node: The simulated node, once it has been flashed as one.
+    """
+
+    def __init__(self, number: int, room: int = 0, is_on_battery: bool = False) -> None:
+        self.mac = "%012x" % number
+        self.room, self.is_on_battery = room, is_on_battery
+        self.node: HouseNode | None = None
+        self.erase()
+
+    def erase(self) -> None:
+        """Erase the whole flash."""
+        self.files, self.identity = MemoryFiles(), MemoryIdentity(int(self.mac, 16))
+        if self.node is not None:
+            self.node.wipe()
+
+
+class HouseNode(AppNode):
+    """The node on a `board`. It does not boot while it `is_halted`: lost, or stopped by USB."""
+
+    house: "House"
+    board: Board
+    is_halted = False
+
+    def install(self, board: Board, settings: dict) -> None:
+        """Run on `board` from the next boot on, with the `settings` of its config file."""
+        if board.node is None:  # it must not draw the epoch of an earlier board with this id
+            self.random = Random("%d/board %s" % (self.world.seed, board.mac))
+        self.board, board.node = board, self
+        self.files, self.identity = board.files, board.identity
+        self.crashes = Crashes(board.identity.numbers)
+        self.flash(settings | ({} if "real_timers" in self.house.features else _SHORT_SETTINGS))
+        self.set_input(apps.ON_BATTERY, board.is_on_battery)
+        self.set_input(apps.IS_LOGGING, self.house.is_logging)
+
+    def stop(self) -> None:
+        self.is_halted = True
+        self.kill()
+
+    def power_on(self) -> None:
+        if not self.is_halted:
+            super().power_on()
+
+    def boot(self) -> None:
+        super().boot()
+        if getattr(self.config, UNHEARD[0]) == UNHEARD[1]:
+            self.radio.is_mute = lambda: True
+        if getattr(self.config, CRASHING[0]) == CRASHING[1]:
+            self.crash_soon()
+
+    def crash_soon(self) -> None:
+        """Let the firmware crash after the present step."""
+        self.world.after(0, lambda: self.alive and self.reset("by a crash", is_crash=True))
+
+    def restart(self, reason: str) -> None:
+        if "settings" not in reason and "repair" not in reason:
+            facts = "node %d restarts, because %s" % (self.id, reason)
+            raise self.world.violation("needless restart", facts)
+        super().restart(reason)
+
+    def give_app_a_turn(self) -> None:
+        if self.world.now_us % _TURN_US == 0:
+            super().give_app_a_turn()
+
+    def _decode(self, frame: Buffer, length: int, message: Message) -> str | None:
+        """Share the world's decoding only if the sender has this node's generation and secret."""
+        codec = self.running.transport.codec
+        if _sealing_of(frame) == (codec.cluster, codec.secrets.secret_number):
+            return super()._decode(frame, length, message)
+        return Codec.decode(codec, frame, length, message)
+
+
+class House(Observer[HouseNode]):
+    """A new cluster with these `features`, and as many `voters`. `options` are those of World.
+
+    Attributes:
+        first_file: The cluster file with which the boards were flashed.
+        boards: The nodes' boards that the owner has.
+        is_logging: True while the apps fill the store.
+    """
+
+    def __init__(self, seed: int, voters: int, features: list[str], **options) -> None:
+        self.features, self.is_logging = features, "full" in features
+        self.wifi = Wifi()
+        self._random = Random("%d/house" % seed)
+        self._made = 0  # boards so far
+        self._length_max = FRAME_MAX  # of the frames that pass
+        self._calm_ms = 0.0  # when the last fault ends
+        self._nodes: dict[bytes, HouseNode] = {}  # by MAC
+        self._weakness: dict[frozenset[bytes], float] = {}
+        self._readers: dict[tuple[int, int], Callable[[bytes], Message | None]] = {}
+        self.collector = self.new_board()
+        rooms = self._random.sample(range(voters), voters)
+        self.boards = [self.new_board(ROOMS * room // max(ROOMS, voters)) for room in rooms]
+        for feature in "battery", "spare":
+            if feature in features and self.has_space():
+                self.boards.append(
+                    self.new_board(self._random.randrange(ROOMS), feature != "spare")
+                )
+        self.close_gaps()
+        file = self.first_file = self._new_file(voters)
+        configs = {entry.id: file.node_config(entry.id) for entry in file.boards if entry.id}
+        self.world = World(
+            seed,
+            voters,
+            kind=HouseNode,
+            own_settings=configs,
+            observers=[self, self.wifi],
+            joined=False,
+            **options,
+        )
+        self.world.own_app = apps.modules("plain", 0, features)
+        self.world.air.reach, self.world.message_of = self._reach, self._message_of
+        for node_id, board in enumerate(self.boards, 1):
+            node = self.world.nodes.get(node_id) or self.world.add_node(node_id, voters=[])
+            node.install(board, configs[node_id])
+            if node_id > voters:
+                self.world.after(0, node.power_on)
+
+    def _new_file(self, voters: int) -> ClusterConfig:
+        file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")
+        file.settings = {"planned_voters": voters | 1, "ephemeral_s": 3}
+        file.settings |= {"bytes_max": _SMALL_STORE} if "full" in self.features else {}
+        file.gateway = GATEWAY_SETTINGS["gateway"] if "gateway" in self.features else {}
+        file.boards = [BoardEntry(self.collector.mac, "collector", 0, is_ready=True)]
+        for node_id, board in enumerate(self.boards, 1):
+            vote = not board.is_on_battery
+            file.boards.append(BoardEntry(board.mac, "node", node_id, is_ready=True, vote=vote))
+        file.begin(list(range(1, voters + 1)))
+        return file
+
+    # Boards
+
+    def new_board(self, room: int = 0, is_on_battery: bool = False) -> Board:
+        self._made += 1
+        return Board(self._made, room, is_on_battery)
+
+    def has_space(self) -> bool:
+        """Return True if a board may be added: six in a row may need minutes to elect."""
+        return len(self.boards) < (5 if "row" in self.features else 6)
+
+    def nodes(self, with_battery: bool = False) -> list[HouseNode]:
+        """Return the nodes of `boards`, by default only those that do not sleep."""
+        boards = [board for board in self.boards if with_battery or not board.is_on_battery]
+        return [board.node for board in boards if board.node]
+
+    def close_gaps(self) -> None:
+        """Move the boards together until each is in range of one that does not sleep."""
+        rooms = sorted({board.room for board in self.boards if not board.is_on_battery})
+        for board in self.boards:
+            is_far = board.room not in rooms or board.is_on_battery
+            board.room = min(board.room, len(rooms)) if is_far else rooms.index(board.room)
+
+    def are_in_range(self, one: HouseNode, other: HouseNode) -> bool:
+        return "row" not in self.features or abs(one.board.room - other.board.room) <= 1
+
+    def _reach(self, frame: Frame, stations: list[Station]) -> list[Station]:
+        if frame.length > self._length_max:
+            return []
+        sender = self._nodes.get(frame.sender.mac)
+        return [each for each in stations if self._passes(sender, self._nodes.get(each.mac), frame)]
+
+    def _passes(self, sender: HouseNode | None, receiver: HouseNode | None, frame: Frame) -> bool:
+        if sender is None or receiver is None:  # the collector
+            return True
+        if "weak_links" in self.features:
+            link, random = frozenset((sender.mac, receiver.mac)), self._random.random
+            loss = self._weakness.setdefault(link, _WEAK_LOSS * random()) * frame.length / FRAME_MAX
+            if random() < loss:
+                return False
+        return self.are_in_range(sender, receiver)
+
+    # The world's events
+
+    def added(self, node: HouseNode) -> None:
+        node.house = self
+        self._nodes[node.mac] = node
+
+    def booted(self, node: HouseNode) -> None:
+        config, cluster = node.config, node.running.transport.codec.cluster
+        for at, secret in enumerate(filter(None, (config.secret, config.next_secret))):
+            number = config.secret_number + at
+            if (cluster, number) not in self._readers:
+                codec = Codec(cluster, SecretRing(secret, number), 0, 0)
+                self._readers[cluster, number] = reader_of(codec)
+
+    def _message_of(self, frame: bytes) -> Message | None:
+        """Decode a frame of any generation, with any secret that a node has had."""
+        read = len(frame) >= HEADER_SIZE and self._readers.get(_sealing_of(frame))
+        return read(frame) if read else None
+
+    def printed(self, node: HouseNode, text: str) -> None:
+        if text == apps.CRASH:
+            node.crash_soon()
+
+    def repaired(self) -> None:
+        self._length_max, broker = FRAME_MAX, self.wifi.broker
+        broker.reason = 0
+        if not broker.has_router:
+            self.wifi.set_router(broker.channel)
+        for node in self.world.nodes.values():
+            node.set_input(apps.IS_BROKEN, False)
+
+    # Faults. Each returns what it has done, or "" if the house lacks what it needs.
+
+    def suffer(self, fault: Callable[[], object], delay_s: float, seconds: float) -> None:
+        """Call `fault()` after `delay_s`, and end all faults `seconds` later."""
+        self.world.after(round(1e6 * delay_s), fault)
+        end_us = self.world.now_us + round(1e6 * (delay_s + seconds))
+        self.world.at(end_us, self.world.repair)
+        self._calm_ms = max(self._calm_ms, end_us / 1000)
+
+    def await_calm(self) -> None:
+        """Run until the last fault has ended."""
+        self.world.run_until(max(self._calm_ms, self.world.now_ms))
+
+    def _victim(self, random: Random) -> HouseNode:
+        nodes = self.nodes(with_battery=True)
+        leaders = [node for node in nodes if node.id == self.world.leader()]
+        return random.choice(random.choice((nodes, leaders or nodes)))
+
+    def fault_power(self, random: Random, seconds: float) -> str:
+        victim, nodes = self._victim(random), self.nodes(with_battery=True)
+        chosen = random.choice(([victim], [victim], nodes, [n for n in nodes if n is not victim]))
+        for node in chosen:
+            node.kill()
+        return "nodes %s lose power" % [node.id for node in chosen] if chosen else ""
+
+    def fault_isolation(self, random: Random, seconds: float) -> str:
+        victim = self._victim(random)
+        self.world.partition([[victim.id]])
+        return "node %d is cut off" % victim.id
+
+    def fault_long_frames(self, random: Random, seconds: float) -> str:
+        self._length_max = random.choice((60, 90, 150))
+        return "frames of over %d bytes are lost" % self._length_max
+
+    def fault_storm(self, random: Random, seconds: float) -> str:
+        faults = AssumedFaults(self.world, seconds, random.getrandbits(20))
+        return "there are " + ", ".join(faults.kinds)
+
+    def fault_sensors(self, random: Random, seconds: float) -> str:
+        for node in self.nodes(with_battery=True):
+            node.set_input(apps.IS_BROKEN, True)
+        return "all sensors fail, so the apps raise"
+
+    def fault_router(self, random: Random, seconds: float) -> str:
+        if "gateway" not in self.features:
+            return ""
+        broker, channel = self.wifi.broker, random.choice((0, 0, 1, 6, 11))
+        self.wifi.set_router(channel)
+        if channel and random.random() < 0.3:
+            broker.reason = 0x88  # the server is unavailable
+        text = "the router restarts on channel %d" % channel if channel else "the router is off"
+        return text + (", and the broker is down" if broker.reason else "")

@@ -1,0 +1,168 @@
+"""What must hold throughout a household's run, in addition to the invariants of every run:
+
+    trial rule         The app and the settings change only as the host asks, or by a rollback to
+                       the previous ones before they are proven.
+    needless restart   The firmware restarts a node only for its app, its settings, a repair or a
+                       recovery. So a node that is merely alone keeps its app and the time of day.
+    one output         No two nodes have the output of one lock on at the same time.
+
+A recovery may lose committed entries, so the usual invariants then begin anew from the log of the
+chosen node. They leave out the nodes that have yet to learn of the recovery.
+"""
+
+from collections.abc import Callable
+
+from raftnow.firmware.frame_types import ADMIN_REQUEST
+from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_RUN
+from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS
+from raftnow.firmware.services.gateway import appointer
+from raftnow.firmware.services.gateway.gateway import Gateway
+from raftnow.raft.core import Raft
+from raftnow.raft.message import FIRST_CLIENT_ID, Message
+from raftnow.tools.sim.checks.invariants import Checks
+from raftnow.tools.sim.checks.safety import Seen
+from raftnow.tools.sim.histories import check_linearizability, recorded
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
+from rigs.fuzz.household import apps
+from rigs.fuzz.household.house import House, HouseNode
+
+SERIAL, DAMAGED = (
+    "serial",
+    2,
+)  # a key that is always 1, except in a store that the owner must repair
+_FIELDS = {ADMIN_RUN: APP, ADMIN_CONFIGURE: SETTINGS}
+
+
+def _in_generation(event: Callable[..., None]) -> Callable[..., None]:
+    def observe(self: "_Generation", node: SimulatedNode, *arguments: object) -> None:
+        if self.includes(node):
+            event(self, node, *arguments)
+
+    return observe
+
+
+class _Generation(Checks):
+    """The usual checks for the nodes of one generation. They replace the world's present ones."""
+
+    stepped = _in_generation(Checks.stepped)
+    interrupted = _in_generation(Checks.interrupted)
+    writing = _in_generation(Checks.writing)
+    applying = _in_generation(Checks.applying)
+    sending = _in_generation(Checks.sending)
+
+    def __init__(self, invariants: "Invariants", generation: int) -> None:
+        world = self._world = invariants.world
+        super().__init__(world, world.nodes[1].config)
+        self._invariants, self.generation = invariants, generation
+        self.boots: set[tuple[int, int]] = set()  # (node id, boot) in this generation
+        self.counts = world.checks.counts
+        for node in world.nodes.values():
+            self.added(node)
+        world.observers[world.observers.index(world.checks)] = world.checks = self
+
+    def includes(self, node: SimulatedNode) -> bool:
+        return (node.id, node.boots) in self.boots
+
+    def booted(self, node: SimulatedNode) -> None:
+        if node.running.replica.generation == self.generation:
+            self.boots.add((node.id, node.boots))
+            super().booted(node)
+
+    def others(self) -> list[tuple[int, Raft]]:
+        return [each for each in super().others() if self.includes(self._world.nodes[each[0]])]
+
+    def answered(self, proposal: Proposal) -> None:
+        if proposal.node >= FIRST_CLIENT_ID or self.includes(self._world.nodes[proposal.node]):
+            super().answered(proposal)
+
+    def read_confirmed(self, read: SimulatedRead) -> None:
+        if (read.node, read.boot) in self.boots:
+            super().read_confirmed(read)
+
+    def commits(self, node_id: int, raft: Raft, seen: Seen, index: int) -> None:
+        before = self.metadata
+        super().commits(node_id, raft, seen, index)
+        for field in APP, SETTINGS:
+            if self.metadata[field] != before[field]:
+                self._invariants.check_change(field, before, self.metadata[field])
+
+    def broken(self, name: str, template: str, *facts: object) -> None:
+        if not (name in ("store", "no false alarm") and facts[0] in self._invariants.damaged):
+            super().broken(name, template, *facts)
+
+
+class Invariants(Observer[HouseNode]):
+    """The checker of `house`, which has not begun to run.
+
+    Attributes:
+        requests: (APP or SETTINGS, number) of each change that the host has asked for.
+        changes: The same for each change that was committed.
+        permitted: The requests that may still take effect.
+        damaged: The ids of the nodes whose store was damaged, until they discard it.
+    """
+
+    def __init__(self, house: House) -> None:
+        self.world = house.world
+        self.requests: list[tuple[int, int]] = []
+        self.changes: list[tuple[int, int]] = []
+        self.permitted: set[tuple[int, int]] = set()
+        self.damaged: set[int] = set()
+        self.checks = _Generation(self, 1)
+        self.world.observers.insert(0, self)  # before `checks`, which `booted` may replace
+
+    def check_change(self, field: int, before: tuple, number: int) -> None:
+        """Check that the metadata `before` allow `field` to become `number`."""
+        self.changes.append((field, number))
+        if (field, number) not in self.permitted and before[field + 1] != number | ON_TRIAL:
+            what = "app" if field == APP else "settings"
+            facts = "the nodes replace the %s %d by %d, unasked" % (what, before[field], number)
+            raise self.world.violation("trial rule", facts)
+        self.permitted.discard((field, number))
+
+    def check_history(self) -> None:
+        """Check that the history of this generation is linearizable."""
+        self.world.readings = [
+            read
+            for read in self.world.readings
+            if (read.node, read.boot) in self.checks.boots
+            and (read.values or {}).get(SERIAL) != DAMAGED
+        ]
+        check_linearizability(self.world)
+
+    def booted(self, node: HouseNode) -> None:
+        generation, older = node.running.replica.generation, self.checks
+        if generation > older.generation:
+            self.check_history()
+            self.world.forget_results()
+            self.checks = _Generation(self, generation)
+            self.checks.continue_from(older, node.raft)
+            self.permitted.update(self.requests)  # its log may have entries that were not committed
+        if gateway := node.running.replica.find(Gateway):
+            gateway.replica = gateway.writer.replica = recorded(self.world, node)
+
+    def stepped(self, node: HouseNode) -> None:
+        gateway = node.config.gateway and node.service(Gateway)
+        if gateway and gateway.own_report == appointer.FAILED:
+            raise self.world.violation("no node fails", "the gateway of node %d raises" % node.id)
+
+    def wiping(self, node: HouseNode) -> None:
+        self.damaged.discard(node.id)
+
+    def accepted(self, node: HouseNode, frame: bytes, message: Message) -> None:
+        if message.type == ADMIN_REQUEST and (field := _FIELDS.get(message.operation)):
+            self.requests.append((field, message.argument))
+            if message.argument != self.checks.metadata[field]:
+                self.permitted.add(self.requests[-1])
+
+    def holders(self, lock: str) -> list[HouseNode]:
+        """Return the nodes that have the output of `lock` on."""
+        return [node for node in self.world.nodes.values() if node.output_level(apps.LOCKS[lock])]
+
+    def output_changed(self, node: HouseNode) -> None:
+        for lock in apps.LOCKS:
+            holders = [holder.id for holder in self.holders(lock)]
+            self.checks.counts["locks"] += holders == [node.id]
+            if len(holders) > 1:  # raise it outside the app, which could catch it
+                facts = "nodes %s switch on the %s" % (holders, lock)
+                self.world.after(0, self.checks.broken, "one output", facts)

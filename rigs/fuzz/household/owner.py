@@ -1,0 +1,409 @@
+"""The owner of a house, who follows docs/how-to/manage-a-cluster.md and the guides beside it.
+
+Each `do_` method is an action, and returns whether it has succeeded. Faults may make a command
+fail, so the owner leaves some recipes unfinished, and takes them up again in `next_chore`.
+"""
+
+import re
+from collections.abc import Callable
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from random import Random
+
+from raftnow.firmware.node.metadata import APP, SETTINGS
+from raftnow.firmware.storage import nvs
+from raftnow.firmware.store.kvstore import KeyValueStore, set_command
+from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.raft.membership import Configuration
+from raftnow.raft.message import REMOVED
+from raftnow.tools.app.packing import pack
+from raftnow.tools.boards import provision, recovery
+from raftnow.tools.boards.flash import Flasher
+from raftnow.tools.boards.ports import Port
+from raftnow.tools.boards.secret_rotation import run_rotation
+from raftnow.tools.boards.update import UsbTarget
+from raftnow.tools.cli import apps as app_commands
+from raftnow.tools.cli import cluster as cluster_commands
+from raftnow.tools.cli import config as config_commands
+from raftnow.tools.cli import store as store_commands
+from raftnow.tools.cli.common import connect
+from raftnow.tools.sim.liveness import demand
+from rigs.fuzz.household import apps
+from rigs.fuzz.household.host import Host
+from rigs.fuzz.household.house import CRASHING, ROOMS, UNHEARD, Board, House, HouseNode
+from rigs.fuzz.household.invariants import DAMAGED, SERIAL, Invariants
+
+_REJECTED = re.compile(
+    "nothing (has|was) changed|nothing to recover|no previous app", re.IGNORECASE
+)
+_SILENT_MS = 1000  # until then, the leader may rely on a lost node in a change of the members
+_ELECTION_MS = 3000
+_STEP_DOWN_MS = 10_000
+
+
+class Owner:
+    """The owner of `house`, whose files are in `folder`. It calls `note(text)` for each command.
+
+    Attributes:
+        file: The path of the cluster file.
+        random: The source of the present action's choices.
+    """
+
+    def __init__(
+        self, house: House, invariants: Invariants, folder: Path, note: Callable[[str], object]
+    ) -> None:
+        self.host, self.random = Host(house), Random(0)
+        self.file = str(folder / "cluster.toml")
+        self._house, self._world, self._invariants = house, house.world, invariants
+        self._old_file, self._note = folder / "old.toml", note
+        self._copies: list[bytes] = []  # each content that the cluster file has had
+        self._backup = folder / "backup.json"
+        self._versions = 0
+        self._bad_apps: set[int] = set()
+        self._settings: int | None = 0  # the number of the file's settings; None: not pushed yet
+        house.first_file.save(self.file)
+
+    def command(self, text: str, function: Callable[[], object]) -> bool:
+        """Run the command `text`, and return whether it succeeds. A rejected one has no effect."""
+        invariants, content = self._invariants, Path(self.file).read_bytes()
+        self._copies += [content] * (content not in self._copies)
+        configs, requests, changes = self._configs(), *map(len, self._changes())
+        self._note("raftnow " + text)
+        error = self.host.run(function)
+        if error:
+            self._note("  fails: " + error)
+        if _REJECTED.search(error):
+            asked = set(invariants.requests[requests:])
+            invariants.permitted -= asked
+            if self._configs() != configs or asked.intersection(invariants.changes[changes:]):
+                raise self._world.violation("rejected command", "it has an effect: " + error)
+        return not error
+
+    def _changes(self) -> tuple[list, list]:
+        return self._invariants.requests, self._invariants.changes
+
+    def _configs(self) -> list[dict]:
+        return [provision.config_of(self.host.usb(board.mac)) for board in self._house.boards]
+
+    @contextmanager
+    def _editing(self):
+        cluster = ClusterConfig.load(self.file)
+        yield cluster
+        cluster.save(self.file)
+
+    def _entry(self, cluster: ClusterConfig, board: Board) -> BoardEntry:
+        return next(entry for entry in cluster.boards if entry.chip == board.mac)
+
+    # Apps and settings
+
+    def do_push_app(self, kinds: dict[str, str] = apps.GOOD) -> bool:
+        name = self.random.choice(list(kinds))
+        self._versions += 1
+        app = pack("app.py", apps.modules(name, self._versions, self._house.features))
+        if name in apps.BAD:
+            self._bad_apps.add(app.number)
+
+        def push() -> None:
+            with connect(self.file) as link:
+                holders = app_commands.deploy(link, app, members := link.present())
+                app_commands.await_switch(link, members, holders, app.number)
+
+        return self.command("app push '%s' (app %d)" % (name, app.number), push)
+
+    def do_push_bad_app(self) -> bool:
+        """It succeeds if the cluster rolls back."""
+        changes = len(self._invariants.changes)
+        self.do_push_app(apps.BAD)
+        return [field for field, _ in self._invariants.changes[changes:]].count(APP) == 2
+
+    def do_go_back(self) -> bool:
+        return self.command("app back", partial(app_commands.back, self.file))
+
+    def _push_settings(self, what: str = "") -> bool:
+        self._settings = None
+        if self.command("config push " + what, partial(config_commands.push, True, self.file)):
+            self._settings = self._world.checks.metadata[SETTINGS]
+        return self._settings is not None
+
+    def do_push_settings(self) -> bool:
+        name, values = self.random.choice((("ephemeral_s", (2, 4)), ("planned_voters", (1, 3, 5))))
+        with self._editing() as cluster:
+            others = [value for value in values if value != cluster.settings[name]]
+            value = cluster.settings[name] = self.random.choice(others)
+        return self._push_settings("(%s = %d)" % (name, value))
+
+    def do_push_bad_settings(self) -> bool:
+        """It succeeds if the cluster rolls back. The owner then corrects the file."""
+        name, value = self.random.choice((CRASHING, CRASHING, CRASHING, UNHEARD))
+        board, changes = self.random.choice(self._house.boards), len(self._invariants.changes)
+        with self._editing() as cluster:
+            setattr(entry := self._entry(cluster, board), name, value)
+        before = self._settings
+        self._push_settings("(%s = %d on node %d)" % (name, value, entry.id))
+        with self._editing() as cluster:
+            setattr(self._entry(cluster, board), name, None)
+        is_back = [field for field, _ in self._invariants.changes[changes:]].count(SETTINGS) == 2
+        self._settings = before if is_back else None
+        return is_back
+
+    # Boards
+
+    def _flash(self, board: Board, file: str = "", vote: bool | None = None) -> bool:
+        def flash() -> None:
+            if not Flasher(file or self.file, self.host, vote=vote).run([Port(board.mac)]):
+                raise SystemExit(1)
+
+        words = "flash" + " --no-vote" * (vote is False) + " --cluster old.toml" * bool(file)
+        which = "node %d" % board.node.id if board.node else "a new board"
+        return self.command("%s (%s, in room %d)" % (words, which, board.room), flash)
+
+    def _add(self, room: int, is_on_battery: bool) -> bool:
+        board = self._house.new_board(room, is_on_battery)
+        self._house.boards.append(board)
+        if not self._flash(board, vote=False if is_on_battery else None):
+            self._house.boards.remove(board)
+        self._house.close_gaps()
+        return board.node is not None
+
+    def do_add(self) -> bool:
+        is_on_battery = "battery" in self._house.features and self.random.random() < 0.3
+        return self._house.has_space() and self._add(self.random.randrange(ROOMS), is_on_battery)
+
+    def _spare(self, count: int = 1, voters: bool = False) -> list[HouseNode]:
+        """Choose `count` nodes, but leave one that has healthy data and may vote. Or return []."""
+        members, cluster = self._world.checks.configuration, ClusterConfig.load(self.file)
+        keepers = [
+            node
+            for node in self._house.nodes()
+            if members.contains(node.durable.identity) and node.durable.last_index
+            if self._entry(cluster, node.board).vote and node.id not in self._invariants.damaged
+            if self._invariants.checks.includes(node)
+        ]
+        keeper = keepers and self.random.choice(keepers)
+        nodes = [node for node in self._house.nodes(with_battery=True) if node is not keeper]
+        nodes = [node for node in nodes if not voters or node.durable.identity in members.voters]
+        return self.random.sample(nodes, count) if keeper and len(nodes) >= count else []
+
+    def do_demote(self) -> bool:
+        for node in self._spare(voters=True):
+            if self.random.random() < 0.5:
+                return self._flash(node.board, vote=False)
+            with self._editing() as cluster:
+                self._entry(cluster, node.board).vote = False
+            return self._push_settings("(vote = false on node %d)" % node.id)
+        return False
+
+    def _lose(self, nodes: list[HouseNode]) -> None:
+        self._note("nodes %s break" % [node.id for node in nodes])
+        for node in nodes:
+            node.stop()
+            self._house.boards.remove(node.board)
+        self._world.run(_SILENT_MS)
+
+    def _forget(self, nodes: list[HouseNode]) -> None:
+        with self._editing() as cluster:
+            for node in nodes:
+                cluster.boards.remove(self._entry(cluster, node.board))
+
+    def _remove(self, node_id: int) -> bool:
+        remove = partial(cluster_commands.remove, str(node_id), self.file)
+        return self.command("cluster remove %d" % node_id, remove)
+
+    def _retire(self, node: HouseNode) -> bool:
+        """Do steps 1 to 3 of the guide on replacing a board."""
+        is_removed = False
+        if self._lacks_majority():
+            is_removed = self._recover()
+        elif self._world.run_until_true(self._world.leader, _ELECTION_MS):
+            is_removed = self._remove(node.id)
+        self._forget([node])
+        return is_removed
+
+    def do_remove(self) -> bool:
+        for node in self._spare():
+            self._lose([node])
+            self._house.close_gaps()
+            return self._retire(node)
+        return False
+
+    def do_replace(self) -> bool:
+        for node in self._spare():
+            self._lose([node])
+            self._retire(node)
+            return self._add(node.board.room, node.board.is_on_battery)
+        return False
+
+    def do_erase(self) -> bool:
+        for node in self._spare():
+            self._note("the flash of node %d is erased" % node.id)
+            node.stop()
+            self._world.run(_SILENT_MS)
+            node.board.erase()
+            return self._flash(node.board) and (not self._lacks_majority() or self._recover())
+        return False
+
+    def do_use_old_file(self) -> bool:
+        """It succeeds if the command notices."""
+        if not self._copies:
+            return False
+        old = self._old_file
+        old.write_bytes(self.random.choice(self._copies))
+        if self.random.random() < 0.7:
+            is_accepted = self._flash(self.random.choice(self._house.boards), str(old))
+        else:
+            push = partial(config_commands.push, True, str(old))
+            is_accepted = self.command("config push --cluster old.toml", push)
+        if is_accepted:
+            self._settings = None
+        return not is_accepted
+
+    # Disasters
+
+    def _lacks_majority(self) -> bool:
+        """Return True if the remaining voters are too few, in any configuration that may count."""
+        checks, nodes = self._invariants.checks, self._house.nodes(with_battery=True)
+        nodes = [node for node in nodes if checks.includes(node)]
+        intact = [node.durable.identity for node in nodes]
+        configurations: list[Configuration] = [checks.configuration]
+        for node in nodes:
+            if node.alive and node.raft.configuration_index > len(checks.committed):
+                configurations.append(node.raft.configuration)
+        return any(sum(map(intact.__contains__, c.voters)) < c.majority for c in configurations)
+
+    def _recover(self) -> bool:
+        def recover() -> None:
+            cluster = ClusterConfig.load(self.file)
+            found = recovery.examine(cluster)
+            with self.host.usb(self._world.nodes[found.seed[0]].board.mac) as board:
+                recovery.recover(cluster, self.file, found, board)
+
+        self._house.await_calm()  # "Power on all remaining boards near the collector"
+        self._world.run_until_true(lambda: not self._world.leader(), _STEP_DOWN_MS)
+        return self.command("cluster recover", recover)
+
+    def do_recover(self) -> bool:
+        voters = self._world.checks.configuration.voters
+        lost = self._spare(len(voters) - len(voters) // 2, voters=True)
+        if not lost:
+            return False
+        self._lose(lost)
+        is_recovered = self._recover()
+        if self.random.random() < 0.5:  # with more, the old generation could go on
+            self._note("node %d comes back" % (node := lost.pop()).id)
+            self._house.boards.append(node.board)
+            node.is_halted = False
+            node.start()
+        self._forget(lost)
+        self._house.close_gaps()
+        return is_recovered
+
+    def _rotate(self, boards: list[Board], lost: tuple[int, ...] = ()) -> bool:
+        def rotate() -> None:
+            cluster, update = ClusterConfig.load(self.file), Flasher(self.file, self.host).update
+            targets = [UsbTarget(Port(b.mac, chip=b.mac), cluster, update) for b in boards]
+            run_rotation(self.file, targets, print, lost)
+
+        words = "".join(" --lost %d" % node_id for node_id in lost)
+        plugged = [board.node.id if board.node else "collector" for board in boards]
+        return self.command("cluster rotate-secret%s (on %s)" % (words, plugged), rotate)
+
+    def _all_boards(self) -> list[Board]:
+        return [*self._house.boards, self._house.collector]
+
+    def do_rotate(self) -> bool:
+        boards = self._all_boards()
+        if self.random.random() < 0.5:  # the others follow another day
+            boards = self.random.sample(boards, self.random.randrange(1, len(boards)))
+        return self._rotate(boards)
+
+    def do_lock_out(self) -> bool:
+        for node in self._spare():
+            self._lose([node])
+            self._house.close_gaps()
+            if self._lacks_majority():
+                self._recover()
+            self._settings = None
+            return self._rotate(self._all_boards(), (node.id,)) and self.do_push_app()
+        return False
+
+    def _repair(self, node_id: int) -> bool:
+        repair = partial(cluster_commands.repair, str(node_id), True, self.file)
+        is_repaired = self.command("cluster repair %d" % node_id, repair)
+        if is_repaired:
+            self._invariants.damaged.discard(node_id)
+        return is_repaired
+
+    def do_repair(self) -> bool:
+        """Damage a store, if most voters can tell. Repair it now, or leave that for later."""
+        self._house.await_calm()
+        world, damaged = self._world, self._invariants.damaged
+        nodes = [node for node in self._house.nodes() if node.alive and node.raft.is_current()]
+        voters = [node for node in nodes if node.raft.identity in world.checks.configuration.voters]
+        if damaged or not 3 <= len(voters) == len(world.checks.configuration.voters):
+            return False
+        # A damaged leader could send its snapshot to a node that wakes up.
+        for node in self._spare(voters=True):
+            if node.id == world.leader() or not node.running.state_machine.get(SERIAL):
+                return False
+            self._note("the store of node %d is damaged" % node.id)
+            damaged.add(node.id)
+            KeyValueStore.apply(node.running.state_machine, set_command(SERIAL, DAMAGED))
+            boots, numbers = node.boots, node.identity.numbers
+            demand(
+                world,
+                lambda n=node, b=boots, nv=numbers: nv.get(nvs.DIVERGED) > 0 or n.boots != b,
+                "the detection of the damage",
+            )
+            return self.random.random() < 0.5 and self._repair(node.id)
+        return False
+
+    # The store
+
+    def do_back_up(self) -> bool:
+        self._backup.unlink(missing_ok=True)
+        return self.command("backup", partial(store_commands.backup, str(self._backup), self.file))
+
+    def do_restore(self) -> bool:
+        """Change a value by mistake, and restore the last backup."""
+        if not (self._backup.exists() or self.do_back_up()):
+            return False
+        path, goal = str(self._backup), self.random.randrange(1, 100)
+        self._world.propose(self.random.choice(self._house.nodes()).id, set_command("goal", goal))
+        self._world.run(500)
+        return self.command("restore", partial(store_commands.restore, path, self.file, True))
+
+    def do_set_time(self) -> bool:
+        set_time = partial(cluster_commands.set_time, self.file)
+        return "time" in self._house.features and self.command("time set", set_time)
+
+    # Unfinished recipes
+
+    def next_chore(self) -> Callable[[], bool] | None:
+        """Return the next step of a recipe that is unfinished, or None."""
+        cluster, checks = ClusterConfig.load(self.file), self._world.checks
+        nodes = self._house.nodes(with_battery=True)
+        if self._lacks_majority():
+            return self._recover
+        if cluster.is_compromised:
+            return partial(self._rotate, self._all_boards())
+        for member, _, role, chip in checks.configuration.members:
+            is_there = any(node.id == member and chip in (0, node.identity.chip) for node in nodes)
+            if role != REMOVED and not is_there:
+                return partial(self._remove, member)
+        if cluster.next_secret:
+            return partial(self._rotate, self._all_boards())
+        if checks.metadata[APP] in self._bad_apps:
+            return self.do_push_app
+        for node in nodes:
+            if node.alive and node.running.replica.is_diverged:
+                return partial(self._repair, node.id)
+        return self._push_settings if self.must_push_settings() else None
+
+    def must_push_settings(self) -> bool:
+        """Return True if those of the file were not kept, or have failed three times on a node."""
+        settings = self._world.checks.metadata[SETTINGS]
+        return settings != self._settings or any(
+            0 < settings == -numbers.get(nvs.TRIAL) and not numbers.get(nvs.TRIAL_BOOTS)
+            for numbers in [board.identity.numbers for board in self._house.boards]
+        )

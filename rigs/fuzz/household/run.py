@@ -1,0 +1,115 @@
+"""The steps of a household's run, which its seed determines."""
+
+import contextlib
+import io
+import tempfile
+from collections import Counter
+from pathlib import Path
+from random import Random
+from unittest.mock import patch
+
+from raftnow.firmware.api import runner
+from raftnow.firmware.board import housekeeping
+from raftnow.firmware.services import apps, rollout
+from raftnow.firmware.services.gateway import appointer, gateway
+from raftnow.firmware.store.kvstore import update_command
+from raftnow.tools.sim.liveness import demand
+from rigs.fuzz.household.ending import Ending
+from rigs.fuzz.household.house import FEATURES, House
+from rigs.fuzz.household.invariants import SERIAL, Invariants
+from rigs.fuzz.household.owner import Owner
+
+ACTIONS = [name.removeprefix("do_") for name in vars(Owner) if name.startswith("do_")]
+FAULTS = [name.removeprefix("fault_") for name in vars(House) if name.startswith("fault_")]
+# Idle time costs as much as any other, so all but a few runs shorten the firmware's long timers.
+SHORT_TIMERS: dict[object, dict] = {
+    apps: {"_APP_TRIAL_MS": 8000, "_APP_TRIAL_MAX_MS": 16_000},
+    runner: {"_STABLE_MS": 8000},
+    rollout: {"TRIAL_MS": 15_000, "TURN_MS": 30_000},
+    housekeeping: {"_DEAF_MS": 3000},
+    gateway: {"_RETRY_MS": 15_000},
+    appointer: {"_BROKER_MS": 15_000},
+}
+_STEP_S = 5  # a run has one step for so many of its `seconds`
+_FAULT_SHARE = 0.4  # of the steps
+
+
+class HouseholdRun:
+    """One run. It takes the options of World, of which `nodes` is the number of voters.
+
+    Args:
+        seconds: Determines the number of steps.
+        only: Comma-separated features, kinds of steps, and numbers of steps to keep. If it is
+            empty, the seed chooses the features, and all steps are kept.
+
+    Attributes:
+        steps: {number: the name of a fault or of an action}.
+        succeeded: How often each action has succeeded.
+        diary: What has happened so far, as lines for a person to read.
+
+    Raises:
+        ValueError: `only` has an unknown word.
+    """
+
+    def __init__(self, seed: int, nodes: int, seconds: float, only: str, **options) -> None:
+        random, words = Random("%d/household" % seed), only.split(",") if only else []
+        known = [*FEATURES, *FAULTS, *ACTIONS]
+        if not all(word.isdigit() or word in known for word in words):
+            raise ValueError("unknown feature or step; choose from: " + ",".join(known))
+        features = [name for name, share in FEATURES.items() if random.random() < share]
+        features = [name for name in FEATURES if name in words] if words else features
+        named = [word for word in words if word in FAULTS + ACTIONS]
+        self.steps = {
+            number: random.choice(named or (FAULTS if random.random() < _FAULT_SHARE else ACTIONS))
+            for number in range(1, 1 + int(seconds / _STEP_S))
+        }
+        if words and not named:
+            self.steps = {
+                number: self.steps[number] for number in self.steps if str(number) in words
+            }
+        self.features = features
+        self.succeeded = Counter(dict.fromkeys(ACTIONS, 0))
+        self.diary = ["%d voters; features: %s" % (nodes, ", ".join(features) or "none")]
+        self._house = House(seed, nodes, features, **options)
+        self.world = self._house.world
+        self._invariants = Invariants(self._house)
+
+    def _note(self, text: str) -> None:
+        self.diary.append("%6.1f s  %s" % (self.world.now_ms / 1000, text))
+
+    def play(self) -> None:
+        """Play the steps and the ending. Raises Violation."""
+        world, house = self.world, self._house
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(contextlib.redirect_stdout(io.StringIO()))  # the firmware prints
+            for module, timers in {} if "real_timers" in house.features else SHORT_TIMERS.items():
+                stack.enter_context(patch.multiple(module, **timers))
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            owner = Owner(house, self._invariants, folder, self._note)
+            demand(world, world.leader, "a first leader", 30_000)
+            world.propose(world.leader() or 1, update_command({SERIAL: 1, "goal": 0}, {}))
+            if "time" in house.features:
+                world.set_time(round(owner.host.unix_s()))
+            world.run(1000)
+            for number, name in self.steps.items():
+                random = owner.random = Random("%d/step %d" % (world.seed, number))
+                if name in FAULTS:
+                    self._begin_fault(name, random)
+                else:
+                    self.succeeded[name] += getattr(owner, "do_" + name)()
+                    world.run(1000 * random.choice((0, 0, 1, 4)))
+            Ending(house, self._invariants, owner, self._note).play()
+
+    def _begin_fault(self, name: str, random: Random) -> None:
+        """Begin a fault soon. Half of the time, the next step does not wait for its end."""
+        seconds, fault = random.uniform(1, 8), getattr(self._house, "fault_" + name)
+
+        def begin() -> None:
+            if text := fault(random, seconds):
+                self._note("for %.1f s, %s" % (seconds, text))
+
+        if random.random() < 0.5:
+            self._house.suffer(begin, random.uniform(0, 3), seconds)
+        else:
+            self._house.suffer(begin, 0, seconds)
+            self._house.await_calm()

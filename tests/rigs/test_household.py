@@ -1,0 +1,76 @@
+"""The checks of a household's run. `make mutants` has those that need a bug in the firmware."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from raftnow.firmware.services.gateway import gateway
+from raftnow.tools.boards import BoardError, flash, provision
+from raftnow.tools.cli import store
+from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.world import World
+from rigs.fuzz import campaign
+from rigs.fuzz.household import run
+from rigs.fuzz.household.house import Board
+from rigs.fuzz.shrink import shrink
+
+
+def played(only, seed=1, seconds=5):
+    return campaign.run(seed, 1, seconds, only=only, profile="household")
+
+
+@pytest.mark.slow
+def test_run_is_reproducible():
+    first, again = (played("locks,add,rotate,push_app", seconds=15) for _ in range(2))
+    assert first["ok"] and (first["hash"], first["diary"]) == (again["hash"], again["diary"])
+
+
+@pytest.mark.slow
+def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
+    def write_and_deny(*_):
+        flash.SerialBoard(Board(2).mac).write(provision.CONFIG, b"{}")
+        raise BoardError("nothing was changed")
+
+    monkeypatch.setattr(store, "backup", write_and_deny)
+    monkeypatch.setattr(run, "FAULTS", ["router"])
+    monkeypatch.setattr(run, "ACTIONS", ["back_up"])
+    seed, found = next((seed, one) for seed in range(20) if not (one := played("", seed, 15))["ok"])
+    assert found["violation"]["property"] == "rejected command"
+    house, command, failure, _, replay = shrink(seed, 1, 15, profile="household").splitlines()
+    assert house.endswith("features: none") and "raftnow backup" in command
+    assert played(replay.partition("ONLY=")[2], seed, 15)["diary"] == [house, command, failure]
+
+
+@pytest.mark.slow
+def test_gateway_that_never_retries_is_detected(monkeypatch):
+    monkeypatch.setitem(run.SHORT_TIMERS, gateway, {"_RETRY_MS": 1 << 29})
+    results = (played("gateway,router", seed) for seed in range(1, 20))
+    violation = next(result["violation"] for result in results if not result["ok"])
+    assert "a change from the broker" in violation["facts"]
+
+
+@pytest.mark.real_time
+def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
+    actions = dict.fromkeys(run.ACTIONS, 1) | {"recover": 0}
+    result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
+    result |= dict.fromkeys(campaign._SUMS, 1)
+    monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
+    monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
+    report = campaign.fuzz(100, profile="household")
+    assert not report["ok"] and report["rare"] == ["recover"] and report["actions"]["add"] == 100
+
+
+def test_final_write_is_repeated_if_its_node_restarts():
+    """An app may call machine.reset() after the faults are healed. That was a false alarm."""
+    world = World(1, nodes=3)
+    propose = world.propose
+
+    def propose_and_restart(node_id, command):
+        world.propose = propose
+        proposal = propose(node_id, command)
+        world.reset(node_id)
+        return proposal
+
+    world.propose = propose_and_restart
+    settle(world)
+    assert world.propose == propose
