@@ -9,6 +9,8 @@ from collections.abc import Callable
 
 from raftnow.firmware.node.admin import ADMIN_FAILS
 from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS, TURN
+from raftnow.firmware.services.gateway.appointer import SCAN_ABORTED
+from raftnow.firmware.services.gateway.gateway import Gateway
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import delete_command, update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -179,12 +181,25 @@ class Ending:
         goal = "%d" % self._world.now_ms
 
         def is_published() -> bool:
+            self._help_gateway()
             if broker.kept.get(topic) != goal and not broker.unacknowledged():
                 broker.want(topic + "/set", goal)
             return broker.kept.get(topic) == goal
 
         if "gateway" in self._house.features:
             self._demand("a change from the broker", is_published, _PATIENT_MS)
+
+    def _help_gateway(self) -> None:
+        """Put the router on the cluster's channel, as `status` advises if a scan is cut short.
+
+        To follow it, the cluster needs a node that the quorum can spare, and that can tell so.
+        """
+        house, voters = self._house, self._world.checks.configuration.voters
+        if len(voters) == 2 or "row" in house.features:
+            for node in self._world.alive():
+                is_aborted = node.service(Gateway).own_report == SCAN_ABORTED
+                if is_aborted and house.wifi.broker.channel != node.channels.home:
+                    house.wifi.set_router(node.channels.home)
 
     def _check_status(self) -> None:
         problems: list[dict] = []
