@@ -41,6 +41,7 @@ NEAR = ("127.0.0.1", "192.168.4.1", "255.255.255.255")
 FIND_EVERY_MS = 300
 FILE_EVERY_MS = 1000
 AWAY_MS = 1000  # a longer gap between polls means this host was busy or suspended
+CALL_MS = 700  # without a leader for this long, the nodes are polled
 NODES_SPEAK_MS = 1500  # every node in range sends a frame within this time
 # Clocks that keep running while the host is suspended: the first on Linux, the second on macOS.
 _CLOCKS = ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")
@@ -129,6 +130,7 @@ class Link:
         self._address = None  # address of the discovered collector
         self._finds = not host
         self._find_at_ms = 0
+        self._uncalled: list[int] = []  # the nodes of the cluster file, until `_call_nodes`
         self._socket = udp or self._open_socket()
 
     def _open_socket(self) -> socket.socket:
@@ -157,6 +159,8 @@ class Link:
         at = cluster.host, cluster.port
         link = cls(*at, cluster.network_name, cluster.secret, on_frame, cluster.path)
         link.client.names.update(cluster.names)  # until the nodes have told their own
+        link.client.codec.secrets.secret_number = cluster.secret_number  # likewise
+        link._uncalled = sorted(cluster.node_ids)
         return link
 
     def __enter__(self) -> Self:
@@ -201,10 +205,12 @@ class Link:
             self._find()
         if self._file is not None and self.client.subscription.denied:
             self._reload_secret(self._file)
-        self.client.tick(self.now_ms())
-        self.flush()
         if self.client.subscription.last_seen_ms is None:
             self._subscribed_ms = began_ms
+        elif self._uncalled and began_ms - self._subscribed_ms >= CALL_MS and not self.leader():
+            self._call_nodes()
+        self.client.tick(self.now_ms())
+        self.flush()
         received = self.client.received()
         _date_back(received, self._polled_ms)
         self._polled_ms = self.now_ms()
@@ -212,6 +218,13 @@ class Link:
             for frame in received:
                 self._on_frame(frame)
         return received
+
+    def _call_nodes(self) -> None:
+        """Poll the nodes that have not been seen: a learner without a leader sends nothing."""
+        for node in self._uncalled:
+            if node not in self.client.nodes:
+                self.client.read(node, self.now_ms(), STALE, MEMBERS)
+        self._uncalled = []
 
     def _reload_secret(self, file: pathlib.Path) -> None:
         """Reload the secret from the cluster file, after the collector has rejected this client."""

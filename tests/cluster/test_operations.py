@@ -540,3 +540,12 @@ def test_commands_do_not_take_the_founders_for_the_members(founders):
         cluster.kill(2)
         cluster.sleep(1)
         assert "node 2 does not answer" in run_cli("logs", on=cluster).stderr
+
+
+def test_learners_are_found_after_the_loss_of_all_voters():
+    """Without a leader, they send nothing unasked."""
+    with DemoCluster(1, learners=["shed", "cellar"]) as demo:
+        time.sleep(5)
+        demo.kill(1)
+        time.sleep(5)
+        assert recovery.examine(demo.cluster).logs.keys() == {2, 3}
