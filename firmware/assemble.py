@@ -111,7 +111,7 @@ def assemble(
     apps, restart = AppManager(replica, status, hardware.files, identity.numbers), hardware.restart
     replica.add(apps)
     replica.add(SettingsManager(replica, apps, config, identity.numbers, restart))
-    replica.add(Restarts(replica, restart))
+    replica.add(Restarts(replica, identity.numbers, restart))
     replica.add(TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc))
     replica.on_demand += add_leases, add_expiry
     router, nodes = hardware.new_router(), config.gateway_nodes

@@ -23,11 +23,13 @@ from typing import Any, Self
 from raftnow.firmware.api.run import BLOCKED
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import check_unix_time
+from raftnow.firmware.storage.base import WearCounters
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.firmware.store.results import FULL, RESULT_TEXTS
 from raftnow.host_ui.client.cluster_config import check_names, check_size
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.client.time_of_day import encode_zone, zone_named
+from raftnow.host_ui.model.node_state import WEARS_OUT, WEARS_OUT_ADVICE, YEARS_LOW
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.app.budget import WARNING, Footprint
@@ -39,12 +41,16 @@ from raftnow.tools.sim.board.hardware import Board, attach_to, load
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
 from raftnow.tools.sim.histories import check_linearizability
+from raftnow.tools.sim.memory_flash import SECTOR
 from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.timing import SECTORS
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 
 __all__ = ["Board", "SimulationNode", "Simulation", "SimulationFailure"]
 
 _LINES_SHOWN = 10
+_ENTRIES_MIN = 50  # fewer log entries may be those of the start
+_DAY_S = 86_400
 
 
 class SimulationFailure(AssertionError):
@@ -177,7 +183,8 @@ class _Watcher(Observer[AppNode]):
 
     def __init__(self, simulation: "Simulation") -> None:
         self._simulation = simulation
-        self._applied: dict[int, int] = {}  # node id -> its applied index
+        self.applied: dict[int, int] = {}  # node id -> its applied index
+        self.storages: dict[int, set[WearCounters]] = {}  # node id -> that of each boot
 
     def printed(self, node: AppNode, text: str) -> None:
         self._simulation._on_output(node.id, text)
@@ -193,8 +200,9 @@ class _Watcher(Observer[AppNode]):
         self._simulation._check_conditions()
 
     def stepped(self, node: AppNode) -> None:
-        if self._applied.get(node.id) != node.raft.applied_index:
-            self._applied[node.id] = node.raft.applied_index
+        if self.applied.get(node.id) != node.raft.applied_index:
+            self.applied[node.id] = node.raft.applied_index
+            self.storages.setdefault(node.id, set()).add(node.storage)
             self._simulation._check_conditions()
 
     def died(self, node: AppNode, how: str) -> None:
@@ -207,7 +215,8 @@ class Simulation:
     Time passes only in `run`, `run_until`, `chaos`, `set`, `delete` and a node's `click`. They
     raise `SimulationFailure` if the app raises an exception, blocks its node or does not leave a
     lock in time, if a condition of `always` is false, or if one of Raft's invariants is violated.
-    Leaving the `with` block checks that all reads and writes were linearizable. Where a method
+    Leaving the `with` block checks that all reads and writes were linearizable, and issues a
+    `UserWarning` if the app writes so often that a board's flash would wear out. Where a method
     takes a node, its id or name works too.
 
     The constructor prints about how much heap the app's code takes on an ESP32. It issues a
@@ -256,6 +265,8 @@ class Simulation:
         self._failure: SimulationFailure | None = None
         self._console: list[str] = []
         self._chaos_calls = 0
+        self._own_writes = 0  # by `set` and `delete`
+        self._watcher = _Watcher(self)
         self._stamps = count()  # of the writes with a TTL; a node's stamp is larger
         self._date = date(2026, 1, 1)  # of the last `set_time`
         self._world = World(
@@ -265,7 +276,7 @@ class Simulation:
             kind=AppNode,
             settings={"zone_rules": encode_zone(timezone).hex()},
             own_settings=own,
-            observers=[_Watcher(self)],
+            observers=[self._watcher],
             drift_ppm=DRIFT_MAX_PPM,
             replay="the same test",
         )
@@ -287,8 +298,24 @@ class Simulation:
         try:
             if kind is None:
                 self._do(check_linearizability, self._world)
+                self._warn_of_wear()
         finally:
             self._world.close()
+
+    def _warn_of_wear(self) -> None:
+        """Estimate the flash's life as a node does, if the app went on writing like this."""
+        entries = max(self._watcher.applied.values(), default=0)
+        app_entries = entries - self._own_writes
+        if app_entries < _ENTRIES_MIN:
+            return
+        written = max(sum(each.written for each in of) for of in self._watcher.storages.values())
+        wear = WearCounters()
+        wear.sectors = SECTORS
+        wear.erases = round(written * app_entries / entries / SECTOR * _DAY_S / self.now)
+        if 0 < (wear.years(_DAY_S) or 0) <= YEARS_LOW:
+            text = "the app makes %.0f log entries per second; %s: %s"
+            facts = app_entries / self.now, WEARS_OUT % "each board", WEARS_OUT_ADVICE
+            warnings.warn(text % facts, stacklevel=3)
 
     # State
 
@@ -344,6 +371,7 @@ class Simulation:
             proposal = self._do(world.propose, leader.id, command)
             self._run(lambda p=proposal, node=leader: p.code or not node.alive, end - self.now)
             if proposal.code == COMMITTED:
+                self._own_writes += 1
                 return
             if proposal.code == FULL:
                 raise self._fail("the write was " + RESULT_TEXTS[FULL])

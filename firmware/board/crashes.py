@@ -22,6 +22,7 @@ ENTRY_MAX = 1500  # bytes; truncates the repetitive traceback of a deep recursio
 CRASHES_MAX = 3  # after this many consecutive crashes, the board enters safe mode
 
 CAUSES = ("unknown", "power on", "reset", "watchdog", "deep sleep", "soft reset")
+_POWER_ON = 1  # also after a brownout
 _RESET = 2
 _WATCHDOG = 3
 
@@ -53,6 +54,7 @@ class Crashes:
     def crashed(self) -> bool:
         """Record a crash. Return False if the count could not be saved."""
         self.set("running", 0)
+        self.set("restarts", self.get("restarts") + 1)  # for firmware.services.restarts
         return self.set("crashes", self.get("crashes") + 1)
 
     def record_app_reset(self, backoff_s: int) -> None:
@@ -89,6 +91,8 @@ class Crashes:
         if cause == _RESET:
             self.crashed()
             return "the chip was reset, or has panicked"
+        # A node that sleeps is never up for long enough to clear this count otherwise.
+        self.set("restarts", self.get("restarts") + 1 if cause == _POWER_ON else 0)
         self.record_clean_stop()
         return None
 

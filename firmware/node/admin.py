@@ -19,6 +19,7 @@ TIME = const(8)  # firmware.services.time_of_day
 LOGS = const(9)  # a piece of the output or of the crash log (firmware.board.console)
 SETTINGS_STATUS = const(10)  # firmware.services.settings
 SETTINGS_VALUES = const(11)  # firmware.storage.settings_files
+RESTARTS = const(12)  # firmware.services.restarts
 
 # The operations that an ADMIN_REQUEST asks the leader to perform.
 ADMIN_TRANSFER = const(1)

@@ -1,33 +1,44 @@
-"""A restart at a client's request."""
+"""A restart at a client's request, and the report of those that nobody has requested."""
 
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.replica import IDLE_MS
+from raftnow.firmware.storage import nvs
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.firmware.interfaces import Integers
     from raftnow.firmware.node.replica import Replica
 
 _ANSWER_MS = const(100)  # time to send the reply to the client
+STABLE_MS = const(900_000)  # a node that is up for this long forgets its crashes and power cuts
 
 
 class Restarts:
-    """The restarts of one node that are requested by radio.
+    """The restarts of one node.
 
     Args:
         replica: The node's replica.
+        numbers: Its persistent integers.
         restart: `restart(reason)` resets the chip.
     """
 
     due_ms = wakes_on = 0
 
-    def __init__(self, replica: "Replica", restart: "Callable[[str], object]") -> None:
+    def __init__(
+        self, replica: "Replica", numbers: "Integers", restart: "Callable[[str], object]"
+    ) -> None:
         self._replica = replica
+        self._numbers = numbers
         self._restart = restart
         self._restart_ms = 0  # when to restart; 0 if that is not requested
         replica.on_admin(admin.ADMIN_RESTART, self._on_request)
+        replica.on_poll(admin.RESTARTS, self._report)
+
+    def _report(self) -> bytes:
+        return bytes([min(self._numbers.get(nvs.RESTARTS), 255)])
 
     def _on_request(self, sender: int, epoch: int) -> None:
         """Restart soon if `epoch` is ours. So a request that is repeated restarts a node once."""
@@ -37,6 +48,8 @@ class Restarts:
 
     def tick(self, now_ms: int) -> int:
         """Restart if that is due."""
+        if now_ms - self._replica.started_ms >= STABLE_MS:
+            self._numbers.set(nvs.RESTARTS, 0)
         if 0 < self._restart_ms <= now_ms:
             self._restart_ms = 0
             self._restart("requested by a client")

@@ -108,10 +108,10 @@ class WearCounters:
     def years(self, uptime_s: int) -> int | None:
         """Estimate the flash lifetime in years from the wear in the last `uptime_s` seconds.
 
-        Returns None if it is unknown or over 1000 years.
+        Returns at least 1, or None if it is unknown or over 1000 years.
         """
         erases = self.erases_incurred()
         if erases < _ERASES_MIN or not uptime_s:
             return None
         years = _ENDURANCE * self.sectors * uptime_s // erases // _YEAR_S
-        return years if years <= 1000 else None
+        return max(1, years) if years <= 1000 else None

@@ -6,5 +6,6 @@ SETTINGS = "settings"  # the number of the pushed settings that have passed thei
 PREVIOUS_SETTINGS = "old settings"  # the same, before the latest trial
 TRIAL = "trial"  # the number of the settings that are on trial, negated if they have failed
 TRIAL_BOOTS = "trial boots"  # how many more times the node may boot with those
+RESTARTS = "restarts"  # the recent crashes and power cuts, which firmware.board.crashes counts
 # The incarnation whose store has diverged, negated once its journal is to be discarded.
 DIVERGED = "diverged"

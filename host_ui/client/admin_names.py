@@ -57,6 +57,7 @@ PART_TEXTS = {
     admin.LOGS: "a piece of the node's output or crash log",
     admin.SETTINGS_STATUS: "the numbers and digests of the node's settings",
     admin.SETTINGS_VALUES: "those settings, encrypted once more; empty if they cannot be read",
+    admin.RESTARTS: "one byte: the crashes and power cuts since the node was last up for long",
 }
 
 # Every code that a RESULT frame can carry.

@@ -55,6 +55,7 @@ class BoardEntry:
         name: The node's name; empty for the default.
         vote: False if the node must not be a voter, for example because it sleeps.
         model: Its chip (tools.app.chips); empty if unknown.
+        image: The file from `raftnow flash --image`, relative to the cluster file; usually empty.
         frozen: The digests of the app's modules that are frozen on it, separated by spaces.
         txpower, led, led_low, button: Its own value of that setting, or None for the cluster's.
     """
@@ -69,6 +70,7 @@ class BoardEntry:
     name: str = ""
     vote: bool = True
     model: str = ""
+    image: str = ""
     frozen: str = ""
     txpower: int | None = None
     led: int | None = None

@@ -111,6 +111,7 @@ BOARD = Section(
         "is_ready": (bool, "Whether the board has received its config." + _AUTOMATIC),
         "was_erased": (bool, "Whether its flash was erased after that." + _AUTOMATIC),
         "model": (str, "Its chip, which decides how much heap an app may hold." + _AUTOMATIC),
+        "image": (str, "The file of its last `--image`, which later runs use too." + _AUTOMATIC),
         "frozen": (str, "The digests of the app's modules that are frozen on it." + _AUTOMATIC),
     },
     required=("role", "id"),

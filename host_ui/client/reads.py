@@ -18,6 +18,7 @@ from raftnow.firmware.node.admin import (
     LOGS,
     MEMBERS,
     NEIGHBOURS,
+    RESTARTS,
     SETTINGS_STATUS,
     SETTINGS_VALUES,
     STORE,
@@ -69,6 +70,7 @@ _READ = {
     LOGS: LogPiece.read,
     SETTINGS_STATUS: SettingsStatus.read,
     SETTINGS_VALUES: bytes,
+    RESTARTS: sum,
 }
 
 

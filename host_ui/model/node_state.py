@@ -18,6 +18,9 @@ CRASHED = "crashed"  # shown instead of the role of a node that `is_off`
 # A burst of writes can take this much more than a quiet cluster needs, and the app is then stopped.
 LOW_MEMORY_KB = 3
 LOW_MEMORY = "%s is low on memory: at times, only %d KB were free for its app"
+YEARS_LOW = 2  # of the flash's lifetime
+WEARS_OUT = "at this rate, the flash of %s wears out in two years or less"
+WEARS_OUT_ADVICE = "write only values that have changed, and less often or several at once"
 APP_ERROR = "⚠ app error"  # shown beside the role of a node that has an `app_error`
 
 

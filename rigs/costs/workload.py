@@ -86,8 +86,9 @@ class Workload:
         raise NotImplementedError
 
     def _peer(self):
-        """Return a simulated node that is not the leader."""
-        return next(node for node in self._world.alive() if node.id != self._world.leader())
+        """Return a simulated node that is not the leader, if there is one."""
+        leader = self._world.leader()
+        return min(self._world.alive(), key=lambda node: node.id == leader)
 
     def _pause(self, time_ms: int) -> Script:
         end_ms = self._world.now_ms + time_ms

@@ -34,12 +34,13 @@ _DECISIONS = _DOCS / "design" / "decisions" / "README.md"
 def readme_parts():
     """Return {name: Markdown} for the generated parts of README.md."""
     app = (ROOT / "examples" / "lamp.py").read_text()
-    sizes = "**Memory is tight.** An app may hold [%d KB of heap on an ESP32](%s), %d KB beside\n"
-    sizes += (
-        "the MQTT gateway, and %d KB on an S3. The store holds %s bytes, for at most %d nodes.\n"
-    )
+    sizes = "**Memory is tight.** In an ordinary cluster, an app may hold [%d KB of heap on an"
+    sizes += " ESP32](%s), %d KB beside\nthe MQTT gateway, and %d KB on an S3. With a full store,"
+    sizes += " locks and many writers, that falls to %d, %d and %d KB.\n"
+    sizes += "The store holds %s bytes, for at most %d nodes.\n"
     esp32, s3 = chips.MODELS[chips.ESP32], chips.MODELS["ESP32-S3"]
-    heap = esp32.app_kb(), "docs/reference/app-environment.md#size", esp32.app_kb(True), s3.app_kb()
+    ordinary, worst = zip(esp32.app_kb(), esp32.app_kb(True), s3.app_kb(), strict=True)
+    heap = ordinary[0], "docs/reference/app-environment.md#size", *ordinary[1:], *worst
     return {
         "lamp": "```python\n%s```\n" % app,
         "sizes": sizes % (*heap, format(BYTES_MAX, ","), NODES_MAX),
@@ -76,7 +77,7 @@ def first_boards_tables():
         steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
         rows.append((state, "`%s`" % "".join("#" if on else "." for on in steps)))
     memory = [
-        (name, "%d KB" % model.app_kb(), "%d KB" % model.app_kb(may_be_gateway=True))
+        (name, "%d KB (%d)" % model.app_kb(), "%d KB (%d)" % model.app_kb(may_be_gateway=True))
         for name, model in _usable_chips().items()
     ]
     offsets = [(kind.name, "`0x%x`" % kind.offset) for kind in images.KINDS.values()]
@@ -106,8 +107,8 @@ def teaching_tables():
 
 
 def _usable_chips() -> dict[str, chips.Model]:
-    models = {name: model for name, model in chips.MODELS.items() if model.app_kb()}
-    return models | {"any chip" + chips.WITH_PSRAM: chips.PSRAM}
+    models = {name: model for name, model in chips.MODELS.items() if model.app_kb().worst}
+    return models | {"a board whose image uses its PSRAM": chips.PSRAM}
 
 
 def app_environment_parts():
@@ -115,9 +116,9 @@ def app_environment_parts():
     rows = [
         (
             name,
-            model.app_kb(),
-            model.app_kb(app_wifi=True),
-            model.app_kb(True),
+            "%d (%d)" % model.app_kb(),
+            "%d (%d)" % model.app_kb(app_wifi=True),
+            "%d (%d)" % model.app_kb(True),
             "yes" if model.has_tls else "no",
         )
         for name, model in _usable_chips().items()
@@ -129,14 +130,13 @@ def app_environment_parts():
         "on a node that may be the gateway",
         "memory for TLS",
     )
-    fewer_kb = chips.APP_KB - chips.LARGE_APP_KB
-    tasks = "A task takes %d bytes, or %d while it waits in `set`. The figure for a gateway is for"
-    tasks += " %d writing tasks instead of eight.\nWith only one, an app may hold %d KB more."
-    tasks += " In a cluster of 15 nodes, it may hold %d KB less.\n"
+    fewer_kb = chips.APP_KB.worst - chips.LARGE_APP_KB
+    tasks = "A task takes %d bytes, or %d while it waits in `set`. A gateway's worst case has"
+    tasks += " %d writing tasks instead of eight.\nWith 15 nodes, the worst case is %d KB lower.\n"
     task_bytes = [_ram_results()["basics"][name] for name in ("task_bytes", "waiting_task_bytes")]
     return {
         "size": table(head, rows),
-        "tasks": tasks % (*task_bytes, chips.GATEWAY_TASKS, chips.FEW_TASKS_KB, fewer_kb),
+        "tasks": tasks % (*task_bytes, chips.GATEWAY_TASKS, fewer_kb),
         "bundle": "An app has at most %d KB of compiled code and files, libraries included.\n"
         % (packing.SIZE_MAX // 1024),
     }
@@ -176,6 +176,9 @@ def internals_tables():
         return "`%s`" % case, text, heap, held, "%d KB" % found["spare_kb"], block, allocation
 
     heap = [
+        row("ordinary", "one of three, with few keys and one task"),
+        row("ordinary_wifi", "the same with `app_wifi`"),
+        row("ordinary_gateway", "the same as the active gateway"),
         row("node", "a node that uses no router"),
         row("wifi", "with `app_wifi`"),
         row("gateway", "the active gateway, with five entities and %d tasks" % chips.GATEWAY_TASKS),
@@ -207,7 +210,7 @@ def internals_tables():
 def home_assistant_parts():
     """Return {name: Markdown} for docs/how-to/home-assistant.md."""
     costs = ", ".join("`%s` %d" % item for item in _ram_results()["entities"].items())
-    text = "The %d KB for an app beside the gateway allow for five entries, which take these bytes"
+    text = "The %s for an app beside the gateway allow for five entries, which take these bytes"
     text += " of heap:\n%s. Each further one takes about as much from the app.\n"
     rows = [
         ("`%s`" % name, ", ".join("`%s`" % option for option in component.options.split()))

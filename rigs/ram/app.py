@@ -1,7 +1,7 @@
 """The app of `make ram`. It holds a lock, prints, and its tasks keep writing.
 
 The rig sets the keys `tasks`, `pause` (ms), `held` (bytes) and `leak` (bytes per 10 ms).
-It sees the progress in the store.
+If `alive` is "no lock", the app takes no lock. It sees the progress in the store.
 """
 
 import asyncio
@@ -39,7 +39,8 @@ def hold(size):
 
 
 async def main(cluster):
-    asyncio.create_task(keep_lock(cluster))
+    if await cluster.get("alive", stale=True) != "no lock":
+        asyncio.create_task(keep_lock(cluster))
     pause_ms = await cluster.get("pause", 0, stale=True)
     started = held_bytes = 0
     while True:

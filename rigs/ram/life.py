@@ -3,6 +3,8 @@
 The store is full, all sessions are open, and each node holds a lock. The board's app has TASKS that
 keep writing. Four of its peers have as many. They are simulated and take no time, so their
 tasks pause: they would otherwise leave the board behind. One of them follows the board's logs.
+That is the worst case. An ordinary cluster goes through the same, with few keys, no locks, and
+one writing task.
 """
 
 import pathlib
@@ -47,6 +49,8 @@ _PEER_PAUSE_MS = 1000  # between the writes of a peer's task
 _LED_PEER_PAUSE_MS = 4000
 _KEY = "sensor %03d"
 _KEYS = 300  # more than fit
+ORDINARY_KEYS = 20
+_ORDINARY_PAUSE_MS = 500  # between the single writes of a peer
 _SPARE_KEYS = 8  # their space is for the board's lock and the keys of its app
 _LOCK_MS = 60_000
 _LOAD_MS = 1500
@@ -71,6 +75,7 @@ class Case(NamedTuple):
         nodes: The size of the cluster.
         is_gateway: Whether the node is the active MQTT gateway.
         app_wifi: The node's setting of that name.
+        is_ordinary: Whether there are few keys and sessions, nobody locks, and peers write little.
         pause_ms: How long each of the app's tasks pauses after two writes.
         tasks: How many of the app's tasks write.
         also_runs: An app that runs beside APP, or None. It may import those of rigs.libraries. Both
@@ -82,6 +87,7 @@ class Case(NamedTuple):
     nodes: int = 5
     is_gateway: bool = False
     app_wifi: bool = False
+    is_ordinary: bool = False
     pause_ms: int = 0
     tasks: int = TASKS
     also_runs: pathlib.Path | None = None
@@ -177,8 +183,14 @@ class _Life(Workload):
             own_settings={CHIP: own},
         )
         self._prepare(lambda: len(self._peer().raft.configuration.members) == case.nodes)
-        self._open_sessions()
-        self._fill_store()
+        if case.is_ordinary:
+            self._keys = ORDINARY_KEYS
+            self._commit([set_command(key, 0) for key in ("tasks", "held", "leak", "writes")])
+            self._commit([set_command("alive", "no lock")])
+            self._commit([set_command(_KEY % key, 1 << 20) for key in range(self._keys)])
+        else:
+            self._open_sessions()
+            self._fill_store()
         bundle, self._frozen = _build(case)
         self._held_bytes = max(0, case.app_bytes - len(bundle))
         world.push(bundle)
@@ -246,9 +258,10 @@ class _Life(Workload):
     def _write_at_next_peer(self) -> None:
         world, peers = self._world, self._world.alive()[: _VOTERS - 1]
         pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
+        pause_ms, tasks = (_ORDINARY_PAUSE_MS, 1) if self._case.is_ordinary else (pause_ms, TASKS)
         self._writes_ms = world.now_ms + pause_ms / len(peers)
-        node = peers[self._written // TASKS % len(peers)]
-        for _ in range(TASKS):
+        node = peers[self._written // tasks % len(peers)]
+        for _ in range(tasks):
             self._written += 1
             key = _KEY % (self._written % self._keys)
             world.propose(node.id, set_command(key, (1 << 20) + self._written))
@@ -284,7 +297,7 @@ class _Life(Workload):
     # Phases.
 
     def _boot_and_play(self) -> Script:
-        yield lambda: self._store.get("alive")  # the app runs, and has its lock
+        yield lambda: self._store.get("alive") and "tasks:" in self.chip.output()  # the app runs
         if self._case.is_gateway:
             yield lambda: "the MQTT gateway is active" in self.chip.output()
         yield from self._set("tasks", self._case.tasks)

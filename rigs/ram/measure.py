@@ -1,8 +1,9 @@
 """Measure raftnow's heap usage on a board: `make ram`.
 
-Each of CASES runs an emulated board with an app in a busy cluster, and takes about half a minute.
+Each of CASES runs an emulated board with an app in a cluster, and takes about half a minute.
 """
 
+import functools
 import json
 import pathlib
 from collections.abc import Callable, Sequence
@@ -38,11 +39,21 @@ gc.collect()
 print(gc.mem_alloc() - before)
 """
 
+_ORDINARY = functools.partial(Case, nodes=3, tasks=1, is_ordinary=True)
+
 CASES = {
-    "node": Case(chips.APP_KB * 1024),
-    "wifi": Case(chips.WIFI_APP_KB * 1024, app_wifi=True),
+    "ordinary": _ORDINARY(chips.APP_KB.ordinary * 1024),
+    "ordinary_wifi": _ORDINARY(chips.WIFI_APP_KB.ordinary * 1024, app_wifi=True),
+    "ordinary_gateway": _ORDINARY(
+        chips.GATEWAY_APP_KB.ordinary * 1024, is_gateway=True, entities=_ENTITIES
+    ),
+    "node": Case(chips.APP_KB.worst * 1024),
+    "wifi": Case(chips.WIFI_APP_KB.worst * 1024, app_wifi=True),
     "gateway": Case(
-        chips.GATEWAY_APP_KB * 1024, is_gateway=True, tasks=chips.GATEWAY_TASKS, entities=_ENTITIES
+        chips.GATEWAY_APP_KB.worst * 1024,
+        is_gateway=True,
+        tasks=chips.GATEWAY_TASKS,
+        entities=_ENTITIES,
     ),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),

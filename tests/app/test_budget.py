@@ -14,8 +14,8 @@ from tests.support.cli import run_cli
 
 MAIN = "async def main(cluster):\n    pass\n"
 ESP32 = chips.MODELS[chips.ESP32]
-MOST_KB = ESP32.app_kb() + chips.FEW_TASKS_KB
-FONT = "DATA = b'%s'" % ("x" * 1024 * ESP32.app_kb())  # it takes no heap if it is frozen
+MOST_KB = ESP32.app_kb().ordinary
+FONT = "DATA = b'%s'" % ("x" * 1024 * MOST_KB)  # it takes no heap if it is frozen
 FUNCTIONS = "".join("def f%d(): pass\n" % number for number in range(30 * MOST_KB))
 
 
@@ -37,18 +37,24 @@ def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path
         cluster, range(1, 6)
     )
     assert flashed.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
-    assert plain.startswith("node 3: ") and "hold %d KB on an ESP32" % ESP32.app_kb() in plain
+    assert (
+        plain.startswith("node 3: ")
+        and "hold %d KB (%d KB in the worst case) on" % ESP32.app_kb() in plain
+    )
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
     assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
-    assert "hold %d KB on an ESP32-C6" % chips.MODELS["ESP32-C6"].app_kb() in large
-    assert "%d KB on an ESP32 that may be the gateway" % ESP32.app_kb(True) in gateway
+    assert (
+        "hold %d KB (%d KB in the worst case) on an ESP32-C6" % chips.MODELS["ESP32-C6"].app_kb()
+        in large
+    )
+    assert "%s on an ESP32 that may be the gateway" % str(ESP32.app_kb(True)) in gateway
 
 
-def test_code_that_fits_only_beside_few_tasks_is_no_warning(tmp_path):
-    size = (ESP32.app_kb(True) + 1) * 1024 * 2 // 3  # loaded, it takes 1 KB too much
+def test_code_that_fits_only_in_an_ordinary_cluster_is_told_so(tmp_path):
+    size = (ESP32.app_kb(True).worst + 1) * 1024 * 2 // 3  # loaded, it takes 1 KB too much
     write(tmp_path, {"lamp.py": "DATA = b'%s'\n" % ("x" * size) + MAIN})
     _, note = Footprint(tmp_path).describe(Target(may_be_gateway=True))
-    assert "only a few tasks" in note and "warning" not in note
+    assert note.startswith("that exceeds the %d KB of the worst case" % ESP32.app_kb(True).worst)
 
 
 @pytest.mark.parametrize("command", ["demo --plain --seconds 0.1 --port 0", "flash --dry-run"])
@@ -67,7 +73,7 @@ def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
     Simulation(write(tmp_path, {"lamp.py": "import big\n" + MAIN, "big.py": FONT}))
     estimate, advice = capsys.readouterr().out.splitlines()
     assert "takes about 0.2 KB of heap if it is flashed" in estimate and "flash --app" in advice
-    with pytest.warns(UserWarning, match="too large for an ESP32, mostly because of big.py"):
+    with pytest.warns(UserWarning, match="for an ESP32, even in an ordinary cluster .* of big.py"):
         Simulation(write(tmp_path, {"big.py": FUNCTIONS}))
 
 

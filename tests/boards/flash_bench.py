@@ -207,6 +207,7 @@ def main():
     detect, chip.esptool.detect_chip = chip.esptool.detect_chip, enter
     ports.find = lambda: [ports.Port(port, url, port, chip) for port, url, _, chip in there]
     chip.esptool.reset_chip = restart
+    chip.Chip.mac = lambda self: next(mac for port, _, _, mac in there if port == self.port)
     writer.ImageWriter.firmware = lambda self: pickle.loads(Path(os.environ[MODULES]).read_bytes())
     firmware.freeze = small_freeze.freeze
     flash._parallel_map = parallel_map

@@ -12,6 +12,8 @@ from types import SimpleNamespace
 
 import pytest
 from esptool import ESPLoader, FatalError
+from esptool.targets import CHIP_DEFS
+from serial.tools.list_ports_common import ListPortInfo
 from typer.testing import CliRunner
 
 from raftnow.firmware.config import Config
@@ -220,6 +222,20 @@ def test_a_run_that_was_killed_is_completed_by_the_next(boards, tmp_path, small,
         assert not [path for path in board.files() if path.endswith(".new")]
 
 
+def test_image_is_remembered_for_its_board(boards, tmp_path, small):
+    file = tmp_path / "cluster.toml"
+    words = ("flash", "--all", "--cluster", file)
+    with Bench(boards, 1, small) as bench:  # its boards boot no other image
+        assert bench.run(*words, "--image", small).returncode == 0
+        bench.stop("board1")  # so that only its bootloader can tell which board it is
+        done = bench.run(*words, version=2)
+        assert done.returncode == 0 and "writing MicroPython" in done.stderr, done.stderr
+        assert ClusterConfig.load(file).boards[0].image == small.name
+        small.unlink()
+        gone = bench.run(*words)
+    assert gone.returncode == 1 and "small.bin, which is gone: pass one with" in gone.stderr
+
+
 # --- each failure is reported in one line that says what to do ---
 
 
@@ -315,6 +331,51 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(monkeypatch,
     with contextlib.closing(loader), contextlib.closing(Chip(Port("/dev/ttyUSB0"))) as real:
         real.write(image, True, lambda done, of: None)
         assert real.holds(*image.application) and real._esp._port.baudrate == 115200
+
+
+def test_failure_to_load_the_stub_names_the_driver_for_a_mac(mock, monkeypatch):
+    url, detect, command = mock("esp32").loader, chip.esptool.detect_chip, ESPLoader.command
+
+    def send(esp, op=None, *others, **named):
+        is_lost = op == ESPLoader.ESP_CMDS["MEM_DATA"]
+        return (0, b"\1\7\0\0") if is_lost else command(esp, op, *others, **named)
+
+    monkeypatch.setattr(ESPLoader, "command", send)
+    with detect(url, connect_mode="no-reset") as esp:
+        monkeypatch.setattr(chip.esptool, "detect_chip", lambda *_, **__: esp)
+        with pytest.raises(BoardError, match=r"target RAM \(result was 0107.* CH9102 needs WCH's"):
+            Chip(Port("/dev/cu.usbmodem52780006671"))
+
+
+def test_board_with_two_ports_on_a_mac_is_found_once(monkeypatch):
+    present = []
+    for name, location in ("usbmodem5A4B", "1-1"), ("wchusbserial5A4B", "1-1"), ("usbmodem7", "2"):
+        present.append(ListPortInfo("/dev/cu." + name))
+        present[-1].vid, present[-1].location = 0x1A86, location
+    monkeypatch.setattr("serial.tools.list_ports.comports", lambda: present)
+    assert [port.name for port in ports.find()] == ["/dev/cu.usbmodem7", "/dev/cu.wchusbserial5A4B"]
+
+
+@pytest.mark.parametrize(
+    "name, efuse, is_used, told",
+    [
+        ("esp32s3", ("get_psram_cap", 1), False, "8MB .* --image ESP32_GENERIC_S3-SPIRAM_OCT-2"),
+        ("esp32s3", ("get_psram_cap", 1), True, None),
+        ("esp32s2", ("get_psram_cap", 0), False, None),  # "No Embedded PSRAM"
+        ("esp32", ("get_pkg_version", 6), False, "--image ESP32_GENERIC-SPIRAM-2"),
+    ],
+)
+def test_psram_that_the_image_does_not_use_is_reported(monkeypatch, name, efuse, is_used, told):
+    monkeypatch.setattr(CHIP_DEFS[name], efuse[0], lambda esp: efuse[1])
+    monkeypatch.setattr(chip.esptool, "reset_chip", lambda *_: None)
+    monkeypatch.setattr(ImageWriter, "write", lambda *_: None)
+    monkeypatch.setattr(flash, "connect", lambda port: contextlib.nullcontext())
+    identity = provision.BoardIdentity("0123456789ab", "", is_ours=False, has_psram=is_used)
+    monkeypatch.setattr(provision, "identify", lambda board: identity)
+    reporter = FakeReporter()
+    with contextlib.closing(flash_bench.Loader(name)) as loader:
+        flash.Flasher(NO_FILE, reporter)._install(Port("/dev/ttyX", loader.url), {}, True, True)
+    assert re.search("^warning: .*" + told if told else "^starting", reporter.lines[-1])
 
 
 def test_a_small_flash_is_rejected(mock, monkeypatch):

@@ -7,6 +7,7 @@ import pytest
 
 from raftnow.collector import protocol
 from raftnow.firmware.node.admin import MEMBERS
+from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client import requests as client_requests
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
@@ -192,12 +193,31 @@ def test_frames_that_a_serial_collector_drops_are_shown_and_are_no_problem_of_a_
     assert "the collector dropped 60 overheard frames" in "\n".join(status.lines(found))
 
 
+def test_node_that_restarts_often_is_named():
+    with DemoCluster(nodes=3) as cluster:
+        for node, count in (2, status.RESTARTS_HIGH), (3, status.RESTARTS_HIGH - 1):
+            cluster.world.nodes[node].identity.numbers.set(nvs.RESTARTS, count)
+        (problem,) = status.collect(cluster.cluster)["problems"]
+    assert problem["what"].startswith("node 2 restarts often: 5 times in a row")
+    assert "cable or supply, or a lower txpower" in problem["do"]
+
+
+@pytest.mark.parametrize(
+    "channel, fourth, is_told", [(11, REMOVED, False), (12, REMOVED, True), (12, LEARNER, False)]
+)
+def test_three_nodes_are_told_that_their_gateway_cannot_fail_over(channel, fourth, is_told):
+    counts = COUNTS | {"gateway": {"what": None, "channel": channel}}
+    found = status_of(1, ROLES | {4: fourth}, counts, node4={"silent": fourth == REMOVED})
+    advice = [problem["do"] for problem in found["problems"]]
+    assert advice == ["set the router to a channel from 1 to 11"] * is_told
+
+
 def test_a_flash_that_wears_out_is_reported():
     good = {"years": 0, "bad": 0, "sectors": 64}
     wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}
     problems = status_of(**wear)["problems"]
     assert [problem["what"] for problem in problems] == [
-        "at this rate, the flash of node 2 wears out in a year or two",
+        "at this rate, the flash of node 2 wears out in two years or less",
         "2 of 64 flash sectors of node 3 are bad",
     ]
 

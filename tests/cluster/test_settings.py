@@ -10,6 +10,7 @@ from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.watch import watch
+from raftnow.tools.app import chips
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cluster import settings
 from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings
@@ -84,7 +85,7 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     garden.edit(change)
     output = garden.run_command("config", "push")[1]
     assert "warning: only shed, node 3 may vote" in output and "writes pause" not in output
-    assert "warning: an app may then hold only 9 KB on an ESP32 with app_wifi" in output
+    assert "warning: an app may then hold only %s on" % str(chips.WIFI_APP_KB) in output
     garden.kill(3)
     assert "writes pause" in garden.run_command("config", "push")[1]
     garden.edit(lambda cluster: [setattr(board, "vote", False) for board in cluster.boards])

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from raftnow.tools.image import images
-from rigs import libraries
+from rigs import libraries, official_images
 from rigs.docs.browsing import CHROMIUM
 from rigs.interpreter import InterpreterMissing, micropython
 
@@ -40,6 +40,10 @@ def _images() -> str | None:
     return "needs the official MicroPython images: build/venv/bin/python -m rigs.official_images"
 
 
+def _other_images() -> str | None:
+    return "needs more MicroPython images: make images" if official_images.missing() else None
+
+
 def _libraries() -> str | None:
     return None if libraries.are_fetched() else "needs MicroPython libraries: make libraries"
 
@@ -59,6 +63,7 @@ _CHECKS = {
     "micropython": _micropython,
     "virtual boards": _virtual_boards,
     "images": _images,
+    "other images": _other_images,
     "libraries": _libraries,
     "browser": _browser,
     "broker": lambda: _program(

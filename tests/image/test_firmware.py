@@ -15,6 +15,7 @@ from raftnow.tools.image import ImageError, firmware, images, partitions
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.firmware import firmware_image
 from raftnow.tools.image.freeze import Interpreter, freeze
+from rigs.official_images import OTHERS, OTHERS_FOLDER
 from tests.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("images")
@@ -31,21 +32,34 @@ def official(chip):
 @pytest.mark.parametrize("chip", slow_except(["ESP32", "ESP32-C3"], images.KINDS))
 def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
     """tests/firmware/test_official.py shows that MicroPython can read our tables."""
-    release = official(chip)
-    image = firmware_image(release)
-    old, new = (Application(one.application[1]) for one in (release, image))
+    image = check_freezing(official(chip))
     assert len(image.application[1]) + HEADROOM <= partitions.APPLICATION.size
+
+
+@pytest.mark.slow
+@pytest.mark.needs("other images")
+def test_builds_for_psram_and_of_the_next_release_are_frozen_alike():
+    modules = build.modules()
+    for name, chip in OTHERS.items():
+        check_freezing(images.get(images.KINDS[chip], OTHERS_FOLDER / name), modules)
+
+
+def check_freezing(release, modules=None):
+    """Return `release` with the firmware, and check what that has changed."""
+    image = firmware_image(release, modules)
+    old, new = (Application(one.application[1]) for one in (release, image))
     changed = 0
     for address, data in old.segments.items():
         form = "<%dI" % (len(data) // 4)
         words = zip(struct.unpack_from(form, data), new.read(address, form), strict=True)
         changed += sum(before != after for before, after in words)
     # Allowed: the last qstr pool, the memory map, and the code that loads the module lists.
-    assert changed - 4 - 2 <= (2 if chip in XTENSA else 8)
+    assert changed - 4 - 2 <= (2 if release.kind.name in XTENSA else 8)
     found = Interpreter(old)
     assert new.read(found.pool + 8, "<2I") == (0, 0), "MicroPython would write strings into flash"
     taken = new.read(found.region, "<I")[0] - old.read(found.region, "<I")[0]
     assert taken >> 16 >= (new.end >> 16) - (old.end >> 16), "ESP-IDF would reuse the added pages"
+    return image
 
 
 def test_only_the_plain_esp32_has_slow_flash():

@@ -175,3 +175,18 @@ async def main(cluster):
     with Simulation(tmp_path / "app.py", nodes=1) as sim:
         sim.run(1)
         assert sim.nodes[0].output == ["caught"]
+
+
+@pytest.mark.parametrize("pause_s, own_writes, is_worn", [(0.05, 0, True), (1, 100, False)])
+def test_app_that_would_wear_out_the_flash_gets_a_warning(
+    tmp_path, recwarn, pause_s, own_writes, is_worn
+):
+    source = "import asyncio\nasync def main(cluster):\n    while cluster.node.id == 1:\n"
+    source += "        await cluster.set('lamp', 1)\n        await asyncio.sleep(%s)\n" % pause_s
+    (tmp_path / "app.py").write_text(source)
+    with Simulation(tmp_path / "app.py") as sim:
+        sim.run(5)
+        for value in range(own_writes):
+            sim.set("goal", value)
+    told = ["the flash of each board wears out" in str(each.message) for each in recwarn]
+    assert told == [True] * is_worn

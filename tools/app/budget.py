@@ -46,9 +46,9 @@ class Target(NamedTuple):
         return cls(model or chips.ESP32, cluster.may_be_gateway(node), frozen, app_wifi)
 
     @property
-    def app_bytes(self) -> int:
+    def app_kb(self) -> chips.Heap:
         """The heap that an app may hold."""
-        return 1024 * chips.model(self.model).app_kb(self.may_be_gateway, self.app_wifi)
+        return chips.model(self.model).app_kb(self.may_be_gateway, self.app_wifi)
 
     def __str__(self) -> str:
         if self.may_be_gateway:
@@ -105,39 +105,42 @@ class Footprint:
     def describe(self, target: Target) -> Iterator[str]:
         """Yield what the code takes on `target`, and warnings."""
         sizes = self.module_bytes(target.frozen)
-        text = "the code of %s takes about %s of heap, and an app may hold %d KB on %s"
-        yield text % (self._name, _kb(sum(sizes.values())), target.app_bytes // 1024, target)
+        text = "the code of %s takes about %s of heap, and an app may hold %s on %s"
+        yield text % (self._name, _kb(sum(sizes.values())), target.app_kb, target)
         yield from self._warnings(target, sizes)
 
     def forecast(self, may_be_gateway: bool = False) -> Iterator[str]:
         """Yield what the code would take on a plain ESP32, and warnings if flashing cannot help."""
         target = Target(may_be_gateway=may_be_gateway, frozen=self._digests.values())
         text = "the code of %s takes about %s of heap if it is flashed, and up to %s if it is"
-        text += " pushed; an app may hold %d KB on %s"
-        sizes = _kb(self.flashed_bytes), _kb(self.pushed_bytes), target.app_bytes // 1024
+        text += " pushed; an app may hold %s on %s"
+        sizes = _kb(self.flashed_bytes), _kb(self.pushed_bytes), target.app_kb
         yield text % (self._name, *sizes, target)
-        if self.flashed_bytes <= target.app_bytes < self.pushed_bytes:
+        if self.flashed_bytes <= 1024 * target.app_kb.worst < self.pushed_bytes:
             yield "so use 'raftnow flash --app' once: a push then loads only the changed modules"
         yield from self._warnings(target, self.module_bytes(target.frozen))
 
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
         yield from self._files.describe()
         yield from (WARNING + text for text in self._suspicions)
-        excess = sum(sizes.values()) - target.app_bytes
-        if 0 < excess <= 1024 * chips.FEW_TASKS_KB:
-            yield "that leaves room for only a few tasks: watch the free memory in 'raftnow status'"
-        elif excess > 0:
+        size_kb, (ordinary_kb, worst_kb) = sum(sizes.values()) / 1024, target.app_kb
+        if size_kb > ordinary_kb:
             largest = sorted(sizes, key=sizes.__getitem__, reverse=True)[:_LARGEST]
             listed = ", ".join("%s.py (%s)" % (name, _kb(sizes[name])) for name in largest)
             advice = "use fewer modules, or a chip with more memory"
-            if self.flashed_bytes <= target.app_bytes:
+            if self.flashed_bytes <= 1024 * ordinary_kb:
                 advice = "'raftnow flash --app' reduces that to " + _kb(self.flashed_bytes)
-            text = "the code of %s is too large for %s, mostly because of %s: %s"
-            yield WARNING + text % (self._name, target, listed, advice)
+            text = "the code of %s is too large for %s, even in an ordinary cluster (%d KB),"
+            text += " mostly because of %s: %s"
+            yield WARNING + text % (self._name, target, ordinary_kb, listed, advice)
+        elif size_kb > worst_kb:
+            text = "that exceeds the %d KB of the worst case, but not the %d KB of an ordinary"
+            text += " cluster: watch the free memory in 'raftnow status'"
+            yield text % (worst_kb, ordinary_kb)
         if self._tls_import and not chips.model(target.model).has_tls:
-            able = ", ".join(name for name, model in chips.MODELS.items() if model.has_tls)
-            text = "%s, line %d: an %s has too little memory for TLS: use an %s or a chip%s"
-            yield WARNING + text % (*self._tls_import, target.model, able, chips.WITH_PSRAM)
+            able = " or ".join(name for name, model in chips.MODELS.items() if model.has_tls)
+            text = "%s, line %d: an %s has too little memory for TLS: use an %s"
+            yield WARNING + text % (*self._tls_import, target.model, able)
 
 
 def _frozen_bytes(module: mpy.Module) -> int:

@@ -6,15 +6,31 @@ beyond that of an ESP32. Their heaps are estimates from the memory map of each o
 
 from typing import NamedTuple
 
-# What an app may hold on a plain ESP32, besides eight tasks that write.
-APP_KB = 15
-WIFI_APP_KB = 9  # with the setting `app_wifi`
-LARGE_APP_KB = 10  # in a cluster of 15 nodes instead of five
-GATEWAY_APP_KB, GATEWAY_TASKS = 3, 4  # a node that may be the MQTT gateway has room for fewer tasks
-FEW_TASKS_KB = 2  # any app may hold this much more if only one of its tasks writes
+
+class Heap(NamedTuple):
+    """The heap that an app may hold, in KB.
+
+    Attributes:
+        ordinary: In a cluster of three with few keys, beside one task that writes.
+        worst: In a busy cluster of five with a full store, beside eight tasks that write.
+    """
+
+    ordinary: int
+    worst: int
+
+    def __str__(self) -> str:
+        return "%d KB (%d KB in the worst case)" % self
+
+
+# On a plain ESP32.
+APP_KB = Heap(24, 15)
+WIFI_APP_KB = Heap(18, 9)  # with the setting `app_wifi`
+GATEWAY_APP_KB = Heap(9, 3)  # on a node that may be the MQTT gateway
+GATEWAY_TASKS = 4  # even its worst case has room for fewer tasks
+LARGE_APP_KB = 10  # the worst case with 15 nodes instead of five
 
 ESP32 = "ESP32"
-WITH_PSRAM = " with PSRAM"  # follows the name of a chip that uses external RAM
+WITH_PSRAM = " with PSRAM"  # follows the name of a chip whose image uses external RAM
 
 
 class Model(NamedTuple):
@@ -28,10 +44,10 @@ class Model(NamedTuple):
     heap_kb: int
     has_tls: bool = False
 
-    def app_kb(self, may_be_gateway: bool = False, app_wifi: bool = False) -> int:
-        """Return the heap that an app may hold, or 0 if the firmware itself does not fit."""
+    def app_kb(self, may_be_gateway: bool = False, app_wifi: bool = False) -> Heap:
+        """Return the heap that an app may hold, which is 0 if the firmware itself does not fit."""
         on_esp32_kb = GATEWAY_APP_KB if may_be_gateway else WIFI_APP_KB if app_wifi else APP_KB
-        return max(0, on_esp32_kb + self.heap_kb - MODELS[ESP32].heap_kb)
+        return Heap(*(max(0, kb + self.heap_kb - MODELS[ESP32].heap_kb) for kb in on_esp32_kb))
 
 
 MODELS = {

@@ -8,6 +8,7 @@ import contextlib
 import hashlib
 import os
 from collections.abc import Callable, Iterator
+from operator import methodcaller
 from typing import NoReturn, Self, TypeVar
 
 import esptool
@@ -40,6 +41,10 @@ _NO_ANSWER = (
 _NO_ANSWER_WHEN_SLOW = (
     "the adapter at %s only works at 115200 baud, and cannot reset the board: hold its BOOT button,"
     " press RESET, and run this again (in a terminal: with ESPTOOL_BAUD=115200)"
+)
+_NO_STUB = (
+    "on a Mac, a board with a CH9102 needs WCH's driver: install it from"
+    " github.com/WCHSoftGroup/ch34xser_macos. Otherwise use another cable. Then run this again"
 )
 
 _Result = TypeVar("_Result")
@@ -144,6 +149,16 @@ class Chip:
         with contextlib.suppress(OSError):
             self._esp._port.close()
 
+    def mac(self) -> str:
+        """Return the Wi-Fi MAC address in hex."""
+        return bytes(self._call(lambda esp: esp.read_mac("BASE_MAC")) or ()).hex()
+
+    def psram(self) -> str:
+        """Return esptool's words for the PSRAM in the chip, or "". It cannot see one beside it."""
+        # Each chip's class has this method, but their base class does not declare it.
+        features = self._call(methodcaller("get_chip_features"))
+        return next((text for text in features if text.startswith("Embedded PSRAM")), "")
+
     def read(self, address: int, size: int) -> bytes:
         """Read `size` bytes of flash at `address`."""
         return self._call(lambda esp: esp.read_flash(address, size, None))
@@ -213,7 +228,8 @@ class Chip:
             yield
         except esptool.FatalError as error:
             first = str(error).strip().splitlines()[0]
-            raise BoardError("the board at %s: %s; run this again" % (self.port, first)) from None
+            advice = _NO_STUB if "write to target RAM" in first else "run this again"
+            raise BoardError("the board at %s: %s; %s" % (self.port, first, advice)) from None
         except OSError as error:
             raise BoardError(
                 open_error_text(self.port, error) if self._connected is None else gone(self.port)

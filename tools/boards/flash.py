@@ -53,7 +53,7 @@ class Flasher:
     Args:
         path: The cluster file. It is created if it does not exist.
         reporter: Shows the progress, and asks the user.
-        image: A MicroPython image file. Defaults to the official image for each chip.
+        image: A MicroPython image file, which the cluster file then remembers for these boards.
         role: The role, NODE or COLLECTOR, of boards that are not in the cluster file yet.
         app: The file or folder of an app to install on the nodes.
         name: A new name for the node, of which there must be only one. "" restores the default.
@@ -177,9 +177,12 @@ class Flasher:
         """Write the image with `app`. Return the BoardIdentity, and the app that it should have."""
         with Chip(port) as chip:
             self._writer.write(port, chip, is_saved, may_erase, app)
+            kind, psram = chip.kind, chip.psram()
         self._reporter.info(port.name, "starting MicroPython: if it takes long, press RESET")
         with self._writer.restore_official_on_failure(port), connect(port) as board:
             identity = provision.identify(board)
+            if psram and not identity.has_psram:
+                self._reporter.info(port.name, WARNING + _unused_psram(port, kind, psram))
             return identity, self._prepare(board, identity)
 
     def _prepare(self, board: SerialBoard, identity: BoardIdentity) -> Files:
@@ -313,6 +316,7 @@ class Flasher:
             text = "stays node %d of the cluster: to make it the collector, plug in no other board"
             self._reporter.info(port.name, text % entry.id)
         entry.model, entry.frozen = identity.model, identity.frozen
+        entry.image = self._writer.chosen_file() or entry.image
         files = {path: source.read_bytes() for path, source in build.start_files().items()}
         if entry.role == NODE:
             self._report_app(port, cluster, entry)
@@ -341,7 +345,7 @@ class Flasher:
     def _report_app(self, port: Port, cluster: ClusterConfig, entry: BoardEntry) -> None:
         """Say whether the firmware and the app fit on a node, and whether it lacks an app."""
         target = Target.of(cluster, entry.id)
-        if not chips.model(target.model).app_kb():
+        if not chips.model(target.model).app_kb().ordinary:
             text = "an %s without PSRAM probably has too little memory for a node: use another chip"
             self._reporter.info(port.name, WARNING + text % target.model)
         elif self._footprint is not None:
@@ -410,6 +414,16 @@ def _parallel_map(do: Callable[[_Item], _Result], items: Collection[_Item]) -> l
         while not job.ready():
             job.wait(0.2)  # without a timeout, Windows defers Ctrl-C until the job is done
         return job.get()
+
+
+def _unused_psram(port: Port, kind: images.Kind, psram: str) -> str:
+    """Describe the PSRAM of `Chip.psram` that an image does not use, and name one that does."""
+    text = "this %s has %s, which its image does not use" % (kind.name, psram)
+    if variant := images.psram_variant(kind, psram):
+        file = "%s-%s-%s.bin" % (kind.release, variant, images.RELEASE)
+        advice = ". For more heap, download %s%s and run 'raftnow flash --port %s --image %s'"
+        text += advice % (images.URL, file, port.name, file)
+    return text
 
 
 def _contradiction(cluster: ClusterConfig, entry: BoardEntry | None, board: SerialBoard) -> str:

@@ -13,6 +13,8 @@ _MAKERS = {
     0x0403: "FTDI",
     0x067B: "Prolific",
 }
+# On a Mac, these drivers give a board a second port. Apple's remains, but may not work.
+_MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
 
 
 @dataclass(eq=False)
@@ -39,9 +41,11 @@ def find() -> list[Port]:
     from serial.tools import list_ports
 
     present = [port for port in sorted(list_ports.comports()) if port.vid in _MAKERS]
+    doubled = {port.location for port in present if port.device.startswith(_MAKERS_PORTS)}
     return [
         Port(port.device, "", port.location, (port.serial_number or "").replace(":", "").lower())
         for port in present
+        if port.device.startswith(_MAKERS_PORTS) or port.location not in doubled
     ]
 
 

@@ -28,7 +28,8 @@ class ImageWriter:
     Args:
         path: The cluster file, which need not exist.
         reporter: Shows the progress, and asks before data is erased.
-        file: A MicroPython image file. Defaults to the official image for each chip.
+        file: A MicroPython image file. Defaults to the one that the cluster file has for a board,
+            or else to the official image for its chip.
     """
 
     def __init__(
@@ -37,30 +38,53 @@ class ImageWriter:
         self._path = path
         self._reporter = reporter
         self._file = file
-        self._images: dict[tuple, images.Image] = {}  # by (chip model, app file)
-        self._written: dict[Port, images.Kind] = {}
+        self._images: dict[tuple, images.Image] = {}  # by (chip model, image file, app file)
+        self._written: dict[Port, tuple[images.Kind, pathlib.Path | None]] = {}
         self._lock = threading.Lock()  # guards the images
 
     def is_current(self, board: SerialBoard, identity: BoardIdentity, app: Files) -> bool:
         """Return whether the board already runs the image that we would write."""
         if not identity.is_ours or identity.kind is None:  # a virtual board is always current
             return identity.is_ours
-        image = self.image(identity.kind, app)
+        file = self._file_for(identity.chip)
+        image = self.image(identity.kind, app, file)
         if provision.runs(board, image.application[1]):
             return True
-        if self._file or identity.machine.encode() in image.data:
+        if file or identity.machine.encode() in image.data:
             return False
-        text = "keeps its own MicroPython, %s: use IMAGE=file to update its firmware"
+        text = "keeps its own MicroPython, %s: use --image to update its firmware"
         self._reporter.info(board.port, text % identity.machine)
         return True
 
-    def image(self, kind: images.Kind, app: Files) -> images.Image:
-        """Return the image for chip model `kind`, with the firmware and `app` frozen in."""
-        key = kind, *app.values()
+    def chosen_file(self) -> str:
+        """Return the image file of this run as the cluster file stores it, or "" if it has none."""
+        if not self._file:
+            return ""
+        file, folder = self._file.resolve(), self._path.resolve().parent
+        return (file.relative_to(folder) if file.is_relative_to(folder) else file).as_posix()
+
+    def _file_for(self, chip: str) -> pathlib.Path | None:
+        """Return the image file for the board with the MAC `chip`, or None for the official one."""
+        if self._file or not self._path.exists():
+            return self._file
+        for board in ClusterConfig.load(self._path).boards:
+            if board.chip == chip and board.image:
+                file = self._path.resolve().parent / board.image
+                if not file.is_file():
+                    text = "this board was flashed with %s, which is gone: pass one with --image"
+                    raise BoardError(text % file + ", or delete its `image` in %s" % self._path)
+                return file
+        return None
+
+    def image(
+        self, kind: images.Kind, app: Files, file: pathlib.Path | None = None
+    ) -> images.Image:
+        """Return `file` or the official image for `kind`, with the firmware and `app` frozen in."""
+        key = kind, file, *app.values()
         with self._lock:
             if key not in self._images:
                 modules = self.firmware() | app_modules(provision.modules_of(app))
-                image = firmware_image(self.official(kind), modules)
+                image = firmware_image(self._plain(kind, file), modules)
                 self._images[key] = with_fast_flash(image) if self._has_fast_flash() else image
             return self._images[key]
 
@@ -72,8 +96,12 @@ class ImageWriter:
         return build.modules()
 
     def official(self, kind: images.Kind) -> images.Image:
-        """Return the official image, which is restored if a board fails to boot ours."""
-        return images.get(kind, self._file)
+        """Return the official image."""
+        return images.get(kind)
+
+    def _plain(self, kind: images.Kind, file: pathlib.Path | None) -> images.Image:
+        """Return an image without raftnow, which is restored if a board fails to boot ours."""
+        return images.get(kind, file) if file else self.official(kind)
 
     def write(
         self,
@@ -88,7 +116,8 @@ class ImageWriter:
         The board keeps its data only if it has the raftnow partition table and an intact file
         system: MicroPython would not boot with stale bytes there.
         """
-        image = self.image(chip.kind, app or {})
+        file = self._file_for(chip.mac())
+        image = self.image(chip.kind, app or {}, file)
         has_our_table = chip.holds(*image.table)
         keep_data = has_our_table and chip.can_mount()
         if not keep_data and not chip.is_free():
@@ -106,7 +135,7 @@ class ImageWriter:
             )
         what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
         self._reporter.info(port.name, "writing MicroPython: " + what)
-        self._written[port] = chip.kind
+        self._written[port] = chip.kind, file
         chip.write(image, keep_data, partial(self._reporter.progress, port.name))
 
     @contextlib.contextmanager
@@ -119,7 +148,7 @@ class ImageWriter:
                 raise
             self._reporter.info(port.name, "does not start: restoring the official MicroPython")
             output = error.output or _console(port)
-            image = self.official(self._written.pop(port))
+            image = self._plain(*self._written.pop(port))
             with Chip(port) as chip:
                 chip.write(image, True, partial(self._reporter.progress, port.name))
             name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt

@@ -56,7 +56,7 @@ Ports = Annotated[
 ]
 Image = Annotated[
     pathlib.Path | None,
-    typer.Option(exists=True, dir_okay=False, help="The MicroPython firmware image to flash."),
+    typer.Option(exists=True, dir_okay=False, help="A MicroPython image to use from now on."),
 ]
 All = Annotated[bool, typer.Option("--all", help="Use all boards on USB.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Answer yes to all prompts.")]

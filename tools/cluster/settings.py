@@ -164,8 +164,8 @@ def warnings(cluster: ClusterConfig, found: Plan) -> Iterator[str]:
         yield "only %s may vote, so the cluster stops if one voter fails" % labels(cluster, able)
     for node in found.with_less_heap:
         target = Target.of(cluster, node)
-        facts = target.app_bytes // 1024, target, labels(cluster, [node])
-        yield "an app may then hold only %d KB on %s  (%s)" % facts
+        facts = target.app_kb, target, labels(cluster, [node])
+        yield "an app may then hold only %s on %s  (%s)" % facts
 
 
 def _may_vote(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:

@@ -10,9 +10,11 @@ from raftnow.firmware.node.admin import (
     GATEWAY_STATUS,
     MEMBERS,
     NEIGHBOURS,
+    RESTARTS,
     TIME,
     WEAR,
 )
+from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.apps import app_error_texts
 from raftnow.host_ui.client.client import ReceivedFrame
@@ -26,7 +28,13 @@ from raftnow.host_ui.client.time_of_day import NodeTime, local_datetime
 from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import APP_ERROR, LOW_MEMORY
+from raftnow.host_ui.model.node_state import (
+    APP_ERROR,
+    LOW_MEMORY,
+    WEARS_OUT,
+    WEARS_OUT_ADVICE,
+    YEARS_LOW,
+)
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import LEADER, LINEARIZABLE, NOBODY, REMOVED, STALE
 from raftnow.tools.cluster import table
@@ -38,11 +46,12 @@ COLLECTOR_S = 6  # timeout for the collector's response
 READ_S = 3
 PART_S = 1
 RELAYS_S = 1.3  # long enough for two relay requests of each far node
-YEARS_LOW = 2
+RESTARTS_HIGH = 5  # fewer may be the owner's own
 WEAK_DBM = -85  # slightly below this RSSI, most of the leader's frames are lost
 LOSS_HIGH = 0.2  # above this loss rate, a node starts spurious elections
 LOSS_FRAMES = 40  # with fewer frames, the loss rate is not assessed
 BEHIND = 16  # entries; in a busy cluster, a healthy node may lag by up to this many
+SCANNED_CHANNELS = 11  # a node that the quorum depends on aborts its scan after these
 CLOSE_S = 3  # a smaller difference from this host's clock is not worth mentioning
 
 HEALTHY = "healthy"
@@ -117,6 +126,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         for node_id in reachable:
             for part in (WEAR, APP_STATUS):
                 link.read(node_id, PART_S, STALE, part)  # the responses update the model
+        restarts = {n: link.read(n, PART_S, STALE, RESTARTS).values_as(int) for n in reachable}
         differences = settings_problems(cluster, read_reports(link, reachable, PART_S))
         asked = leader or min(reachable, default=None)
         counts["time"] = asked and ask_time(link, asked, cluster.timezone)
@@ -135,7 +145,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     model.tick(now_ms)
     if leader is not None and model.nodes[leader].silent:
         leader = None
-    return build_summary(model, leader, members, counts, now_ms, cluster.names)
+    return build_summary(model, leader, members, counts, now_ms, cluster.names, restarts)
 
 
 def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
@@ -227,6 +237,7 @@ def build_summary(  # noqa: C901
     counts: dict,
     now_ms: int,
     names: dict[int, str] | None = None,
+    restarts: dict[int, int | None] | None = None,
 ) -> dict:
     """Build the result of `collect`. `names`, from the cluster file, is for silent nodes."""
     switched_off = counts.get("switched_off", ())
@@ -236,6 +247,7 @@ def build_summary(  # noqa: C901
         seen = model.nodes.get(node["id"])
         if counts.get("dropped_frames") and seen:
             node["loss"] = None  # which frames the radio has lost is unknown
+        node["restarts"] = (restarts or {}).get(node["id"])
         node["name"] = (seen.name if seen else (names or {}).get(node["id"])) or None
     agreed = _agreed_settings(nodes, leader)
     odd = [node for node in nodes if (node.get("settings") or agreed) != agreed]
@@ -318,6 +330,11 @@ def build_summary(  # noqa: C901
     gateway = counts.get("gateway")
     if gateway and gateway["what"]:
         problems.append((gateway["what"], gateway["do"]))
+    elif gateway and gateway["channel"] > SCANNED_CHANNELS and len(led) == majority + 1:
+        if not any(node["member"] == "learner" and not node["silent"] for node in nodes):
+            what = "the router is on channel %d, so no other node could take over as the gateway"
+            advice = "set the router to a channel from 1 to %d" % SCANNED_CHANNELS
+            problems.append((what % gateway["channel"], advice))
     if counts["is_rotating_secret"]:
         what = "the old secret still works: not all nodes have the new one"
         problems.append((what, "'raftnow cluster rotate-secret' lists them"))
@@ -438,13 +455,16 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
     if node["via"] is None and node["leader_rssi"] and node["leader_rssi"] < WEAK_DBM:
         what = "%s has a weak signal from the leader (%d dBm)" % (name, node["leader_rssi"])
         yield what, "move it closer, or make a central node the leader: 'raftnow transfer'"
+    if (node["restarts"] or 0) >= RESTARTS_HIGH:
+        what = "%s restarts often: %d times in a row, it lost power or crashed within %d minutes"
+        do = "unless 'raftnow logs' shows crashes, use another cable or supply, or a lower txpower"
+        yield what % (name, node["restarts"], STABLE_MS // 60_000), do
     if node["is_low_on_memory"]:
         advice = "use fewer tasks or less data, or move code into flash with 'raftnow flash --app'"
         yield LOW_MEMORY % (name, node["lowest_free_kb"]), advice
     flash = node["flash"]
     if flash and 0 < flash["years"] <= YEARS_LOW:
-        what = "at this rate, the flash of %s wears out in a year or two" % name
-        yield what, "change values less often, or several at once"
+        yield WEARS_OUT % name, WEARS_OUT_ADVICE
     if flash and flash["bad"]:
         what = "%d of %d flash sectors of %s are bad" % (flash["bad"], flash["sectors"], name)
         yield what, "replace the board while it still works"

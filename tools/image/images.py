@@ -123,6 +123,15 @@ def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
         raise ImageError("cannot read %s" % file, str(error.strerror))
 
 
+def psram_variant(kind: Kind, psram: str) -> str:
+    """Return the official build variant for a chip with `psram` (esptool's words), or "" if the
+    usual build is the only candidate.
+    """
+    if kind.name == "ESP32-S3" and re.search(r"\b(8|16)MB", psram):  # smaller ones are quad SPI
+        return "SPIRAM_OCT"
+    return "SPIRAM" if kind.name == "ESP32" else ""
+
+
 def is_cached(kind: Kind) -> bool:
     """Return whether the official image is cached, so that `get` needs no network."""
     path = cache_path(kind)

@@ -5,11 +5,12 @@ import os
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
 from raftnow.firmware.board.files import Files
+from raftnow.firmware.storage.nvs import RESTARTS
 from raftnow.tools.sim.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
 
-POWER_ON, RESET, WATCHDOG, SOFT = 1, 2, 3, 5
+POWER_ON, RESET, WATCHDOG, DEEP_SLEEP, SOFT = 1, 2, 3, 4, 5
 
 
 def read(path=LOG):
@@ -55,6 +56,17 @@ def test_power_cuts_and_manual_restarts_are_not_crashes():
     for _ in range(2 * CRASHES_MAX):
         Crashes(numbers).record_clean_stop()
         assert boot(numbers, RESET) == (None, False)
+
+
+def test_power_cuts_and_crashes_count_as_restarts_until_the_node_sleeps():
+    numbers = MemoryIntegers()
+    for cause in (POWER_ON, POWER_ON, WATCHDOG):
+        boot(numbers, cause)
+    Crashes(numbers).record_clean_stop()  # as before flashing
+    boot(numbers, POWER_ON)
+    assert numbers.get(RESTARTS) == 2
+    boot(numbers, DEEP_SLEEP)
+    assert numbers.get(RESTARTS) == 0
 
 
 def test_a_crash_that_the_firmware_could_not_log_is_counted():

@@ -1,7 +1,9 @@
 """Restarts by radio (firmware.services.restarts)."""
 
 from raftnow.firmware.frame_types import ADMIN_REQUEST
-from raftnow.firmware.node.admin import ADMIN_RESTART
+from raftnow.firmware.node.admin import ADMIN_RESTART, RESTARTS
+from raftnow.firmware.services.restarts import STABLE_MS, Restarts
+from raftnow.firmware.storage import nvs
 from tests.portable.testbed import bootstrapped
 
 
@@ -15,3 +17,13 @@ def test_repeated_request_restarts_a_node_once():
         assert testbed.done == [(2, "requested by a client")]
         testbed.boot(2)
         testbed.run(1000)
+
+
+def test_unrequested_restarts_are_reported_until_the_node_has_been_up_for_long():
+    testbed = bootstrapped()
+    replica = testbed[2].driver.replica
+    testbed[2].identity.numbers.set(nvs.RESTARTS, 300)
+    testbed.introduce(2)
+    for request, up_ms, count in (9, STABLE_MS - 1, 255), (10, STABLE_MS, 0):
+        replica.find(Restarts).tick(replica.started_ms + up_ms)
+        assert testbed.poll(2, request, part=RESTARTS)[0].data[0] == count

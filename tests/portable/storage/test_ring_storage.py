@@ -144,7 +144,8 @@ def test_wear_is_levelled_and_counted():
     # The initial erases at first boot do not count towards the wear rate.
     owed = storage.erases_incurred()
     assert storage.erases - 8 <= owed <= storage.erases
-    assert storage.years(3600) == 100_000 * 8 * 3600 // owed // 31_536_000
+    assert storage.years(36_000) == 100_000 * 8 * 36_000 // owed // 31_536_000 > 2
+    assert storage.years(60) == 1, "0 would be reported as unknown"
 
 
 def test_storage_requests_background_erase_before_a_write_would_block():
