@@ -49,7 +49,7 @@ def test_new_wifi_password_and_unit_take_effect(tmp_path, request):
                 sensors = [
                     told[-1] for topic, told in user.told.items() if topic.endswith("/config")
                 ]
-                return [json.loads(each).get("unit_of_measurement") for each in sensors if each]
+                return [json.loads(each).get("unit_of_meas") for each in sensors if each]
 
             with closing(user):
                 user.until(lambda: unit in units())
