@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Hardware, JournalStorage
+    from raftnow.firmware.services.station import Station
     from raftnow.firmware.store.kvstore import KeyValueStore
     from raftnow.raft.core import Raft
 
@@ -114,19 +115,38 @@ def assemble(
     replica.add(Restarts(replica, identity.numbers, restart))
     replica.add(TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc))
     replica.on_demand += add_leases, add_expiry
-    router, nodes = hardware.new_router(), config.gateway_nodes
-    if router is not None and config.gateway is not None:
+    if config.app_wifi or config.gateway or config.gateway_nodes:
+        apps.station = _add_wifi(config, hardware, replica, channels, neighbours)
+    return Driver(replica, raft, transport, persistence, joining, corruption)
+
+
+def _add_wifi(
+    config: "Config",
+    hardware: "Hardware",
+    replica: Replica,
+    channels: Channels,
+    neighbours: Neighbours,
+) -> "Station | None":
+    """Add Wi-Fi and the gateway: only the leader's side of what this node may not use itself."""
+    station, nodes = None, config.gateway_nodes
+    if config.app_wifi or config.gateway:
+        from raftnow.firmware.services.station import Station
+
+        station = Station(replica, channels, neighbours, hardware.new_router())
+        replica.add(station)
+    else:
+        from raftnow.firmware.services.wifi_turns import Turns
+
+        replica.add(Turns(replica))
+    if station and config.gateway:
         from raftnow.firmware.services.gateway.gateway import Gateway
 
-        random_bytes = hardware.random_bytes
-        replica.add(
-            Gateway(replica, channels, neighbours, config.gateway, router, random_bytes, nodes)
-        )
+        replica.add(Gateway(replica, station, config.gateway, hardware.random_bytes, nodes))
     elif nodes:
         from raftnow.firmware.services.gateway.appointer import Appointer
 
         replica.add(Appointer(replica, channels, nodes))
-    return Driver(replica, raft, transport, persistence, joining, corruption)
+    return station
 
 
 def _new_codec(config: "Config", hardware: "Hardware", raft: "Raft", generation: int) -> Codec:

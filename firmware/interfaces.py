@@ -14,6 +14,7 @@ from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot
 
 Key = int | str
+Network = tuple[str, str]  # the name and the password of a Wi-Fi network
 Value = int | float | bool | str | bytes
 
 
@@ -374,9 +375,9 @@ class Stream(Protocol):
 
 
 class Router(Protocol):
-    """The Wi-Fi network of the MQTT gateway, such as firmware.board.wifi.Router."""
+    """The Wi-Fi network of an app or the MQTT gateway, such as firmware.board.wifi.Router."""
 
-    def join(self) -> None:
+    def join(self, ssid: str, password: str, /) -> None:
         """Start to join the network, without blocking."""
         ...
 
@@ -425,8 +426,8 @@ class Hardware(Protocol):
 
     def open_storage(self) -> JournalStorage: ...
 
-    def new_router(self) -> Router | None:
-        """Return the router if this node can be the MQTT gateway, otherwise None."""
+    def new_router(self) -> Router:
+        """Return the router. Only a node that may join a network calls this."""
         ...
 
     def clock_ms(self) -> int:

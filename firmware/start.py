@@ -85,6 +85,9 @@ def start(collect: "Callable[[Config], object]") -> "Started":
         return None, "the journal cannot be used, so this node does not take part: %s" % error
     if config.gateway is not None:
         unload("config.gateway")
+    if node.apps.station is not None:
+        for name in "board.wifi", "services.station", "services.wifi_turns":
+            unload(name)
     for name in _BOOT_MODULES + _ASSEMBLED_MODULES:
         unload(name)
     return lambda: _run(node), None

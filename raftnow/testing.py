@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from raftnow.firmware.api.run import BLOCKED
+from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import check_unix_time
 from raftnow.firmware.storage.base import WearCounters
@@ -220,7 +221,8 @@ class Simulation:
     takes a node, its id or name works too.
 
     The constructor prints about how much heap the app's code takes on an ESP32. It issues a
-    `UserWarning` if that is too much even for a flashed app, or if the app needs TLS.
+    `UserWarning` if that is too much even for a flashed app, or if the app needs TLS. The nodes
+    have the setting `app_wifi` if the app joins a Wi-Fi network.
 
     Args:
         app: The path of the app: a Python file, or a folder, which may have a `lib`.
@@ -259,6 +261,7 @@ class Simulation:
         check_size(len(voters))
         check_size(len(own))
         check_names({node_id: its["name"] for node_id, its in own.items() if "name" in its})
+        footprint = Footprint(Path(app))
         self.seed: int = seed
         self._allow = allow
         self._conditions: list[Callable[[], object]] = []
@@ -274,7 +277,8 @@ class Simulation:
             len(own),
             voters=min(len(voters), VOTERS_MAX),
             kind=AppNode,
-            settings={"zone_rules": encode_zone(timezone).hex()},
+            settings={"zone_rules": encode_zone(timezone).hex()}
+            | {"app_wifi": bool(footprint.wifi_import)},
             own_settings=own,
             observers=[self._watcher],
             drift_ppm=DRIFT_MAX_PPM,
@@ -282,7 +286,7 @@ class Simulation:
         )
         self._zone = zone_named(timezone)
         self._world.own_app = sources(Path(app))
-        _report_heap(Footprint(Path(app)))
+        _report_heap(footprint)
         self.nodes: list[SimulationNode] = [
             SimulationNode(self, node) for node in self._world.nodes.values()
         ]
@@ -468,6 +472,20 @@ class Simulation:
     def row(self, reach: int = 1) -> None:
         """Place the nodes in a row, in which each reaches only the next `reach` on either side."""
         self._world.row(reach)
+
+    def router_off(self) -> None:
+        """Switch off the Wi-Fi router. At first it is on, and accepts any name and password."""
+        self._world.set_router(0)
+
+    def router_on(self, channel: int = 1) -> None:
+        """Switch on the Wi-Fi router, on `channel`. The cluster begins on channel 1.
+
+        Raises:
+            ValueError: There is no such channel.
+        """
+        if not 1 <= channel <= CHANNELS:
+            raise ValueError("there is no channel %r: use 1 to %d" % (channel, CHANNELS))
+        self._world.set_router(channel)
 
     def heal(self) -> None:
         """Undo every `partition`, `cut` and `row`."""

@@ -1,13 +1,11 @@
-"""An in-memory Wi-Fi router, and an MQTT 5 broker with the session state of one client."""
+"""An in-memory MQTT 5 broker with the session state of one client."""
 
 from struct import pack, unpack_from
 
 from raftnow.firmware.services.gateway.mqtt import read_length
+from raftnow.tools.sim.memory_router import MemoryNetwork
 
 _TAKEN_OVER = 0x8E
-_NOT_FOUND = 201
-_SCAN_MS = 120  # on each channel
-_JOIN_MS = 700
 _MALFORMED = 0x81
 _KEEP_ALIVE_TIMEOUT = 0x8D
 _SESSION_EXPIRY_AT = 12  # its offset in our client's CONNECT
@@ -29,68 +27,6 @@ def _matches(topic_filter: str, topic: str) -> bool:
     return len(wanted) == len(levels) and all(
         [wanted[at] in ("+", level) for at, level in enumerate(levels)]
     )
-
-
-class MemoryRouter:
-    """The Wi-Fi interface of one node. While it scans, the node receives no cluster frames.
-
-    Args:
-        broker: The MemoryBroker behind the router.
-        clock: Returns the time in ms.
-    """
-
-    def __init__(self, broker, clock):
-        self.broker = broker
-        self.tries = 0
-        self.channel = 1
-        self._clock = clock
-        self._since_ms = None  # when the scan for the router began
-        self._joined = 0  # the channel on which it is associated; 0: none
-
-    def tune(self, channel):
-        if self._since_ms is None:
-            self.channel = channel
-        return self.channel == channel
-
-    def listens(self):
-        """Return the channel on which the node currently receives, or 0 for none."""
-        if self._since_ms is None:
-            return self.channel
-        broker = self.broker
-        passed_ms = self._clock() - self._since_ms - broker.channel * _SCAN_MS
-        self.channel = broker.channel if broker.has_router and passed_ms >= 0 else 0
-        if not self.channel or broker.rejection:
-            self._joined = 0
-        elif passed_ms >= _JOIN_MS and not self._joined:
-            self._joined = self.channel
-        return self.channel
-
-    def join(self):
-        self.tries += 1
-        self._since_ms = self._clock()
-
-    def is_connected(self):
-        return self.listens() > 0 and self._joined == self.channel
-
-    def failure_reason(self):
-        return self.broker.rejection or _NOT_FOUND
-
-    def settle(self):
-        return self.channel
-
-    def leave(self, channel):
-        self._since_ms = None
-        self._joined = 0
-        self.channel = channel
-
-    def make_room(self):
-        pass
-
-    def dns_server(self):
-        return "10.0.0.1"
-
-    def connect(self, host, port, is_udp=False):
-        return _Datagrams(self.broker, host, port) if is_udp else _Stream(self.broker)
 
 
 class _Datagrams:
@@ -118,14 +54,12 @@ class _Datagrams:
         self._broker.udp_sockets -= 1
 
 
-class MemoryBroker:
-    """An MQTT 5 broker that serves one client at a time.
+class MemoryBroker(MemoryNetwork):
+    """A network with an MQTT 5 broker that serves one client at a time.
 
     Attributes:
-        clock: Returns the time in ms.
         kept: The retained messages, {topic: payload}.
         reason: The CONNACK reason code; 0 accepts connections.
-        rejection: The reason for which the router rejects stations; 0 accepts them.
         subscription_reason: The SUBACK reason code; 0 accepts subscriptions.
         serve_udp: `serve_udp((host, port), datagram)` stands for the other servers. It returns a
             list of (time of arrival in ms, response). By default, none of them answers.
@@ -133,11 +67,8 @@ class MemoryBroker:
     """
 
     def __init__(self, clock):
-        self.clock = clock
+        super().__init__(clock)
         self.disconnects = []  # reason code of each disconnect caused by a client error
-        self.has_router = True
-        self.channel = 1
-        self.rejection = 0
         self.reason = 0
         self.subscription_reason = 0
         self.serve_udp = lambda to, datagram: []
@@ -149,6 +80,14 @@ class MemoryBroker:
         self._unacked = []  # unacknowledged (packet id, topic, payload)
         self._number = 0
         self._expires_ms = -1  # the session ends then, unless the client is connected
+
+    def connect(self, router, host, port, is_udp):
+        return _Datagrams(self, host, port) if is_udp else _Stream(self)
+
+    def set_router(self, channel):
+        super().set_router(channel)
+        if self.connection is not None:
+            self.disconnect(0x8B)  # the server is shutting down
 
     def _connection(self) -> "_Stream":
         assert self.connection is not None, "no gateway is connected"

@@ -10,45 +10,26 @@ from raftnow.tools.sim.holders import Holder, Keeper
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import World
-from rigs.memory_broker import MemoryBroker, MemoryRouter
+from rigs.memory_broker import MemoryBroker
 
 # Every node may be the gateway.
 GATEWAY_SETTINGS: dict = {"gateway": gateway_settings("10.0.0.5", 1883)}
 
 
 class Wifi(Observer[SimulatedNode]):
-    """The Wi-Fi network. A node neither hears the cluster nor is heard while it scans for it.
-
-    Attributes:
-        broker: The MQTT broker, whose `has_router` and `channel` describe the router.
-        routers: {node id: its Wi-Fi interface since its last boot}.
-    """
+    """Gives a world the network `broker`: a router, with an MQTT broker behind it."""
 
     def __init__(self) -> None:
         self.broker = MemoryBroker(lambda: self._world.now_ms)
-        self.routers: dict[int, MemoryRouter] = {}
+        self._nodes: dict[int, SimulatedNode] = {}
 
     def added(self, node: SimulatedNode) -> None:
-        self._world, radio = node.world, node.radio
-
-        def new_router() -> MemoryRouter:
-            router = self.routers[node.id] = MemoryRouter(self.broker, self.broker.clock)
-            router.channel = radio.channel
-            radio.can_tune = router.tune
-            radio.is_mute = lambda: router.listens() != radio.channel
-            radio.misses = lambda frame: radio.is_mute()
-            return router
-
-        node.new_router = new_router
+        self._world, self._nodes[node.id] = node.world, node
+        node.world.network = self.broker
 
     def set_router(self, channel: int) -> None:
         """Restart the router on `channel`, or switch it off if that is 0."""
-        self._world.links(
-            "the router is on channel %d" % channel if channel else "the router is off"
-        )
-        self.broker.has_router, self.broker.channel = channel > 0, channel or self.broker.channel
-        if self.broker.connection is not None:
-            self.broker.disconnect(0x8B)  # the server is shutting down
+        self._world.set_router(channel)
 
     def has_gateway(self) -> bool:
         """Return True if a node is connected to the broker."""
@@ -56,7 +37,7 @@ class Wifi(Observer[SimulatedNode]):
 
     def scans(self) -> int:
         """Return how often the nodes have scanned for the router since their last boots."""
-        return sum(router.tries for router in self.routers.values())
+        return sum(node.radio.router.tries for node in self._nodes.values() if node.radio.router)
 
 
 class _OwnLock(Keeper):

@@ -26,7 +26,8 @@ class Platform(Protocol):
         """Create an empty event loop for `run`.
 
         From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
-        task exceptions to `run.fail`. The node runs during time.sleep and time.sleep_ms.
+        task exceptions to `run.fail`. The node runs during time.sleep and time.sleep_ms, and
+        `network.WLAN` comes from `Runner.guard_wlan`.
         """
         ...
 

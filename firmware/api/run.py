@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.api.interfaces import Platform
     from raftnow.firmware.api.lock import Lock
+    from raftnow.firmware.api.wlan import GuardedWlan
     from raftnow.firmware.node.replica import Replica
 
 # The violations for which a platform stops an app, besides lock_guard.LOCK_OVERDUE.
@@ -73,7 +74,10 @@ class Run:
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
         cancel_ms: The current task is cancelled if it would sleep until then. None: never.
         is_out_of_memory: True once the node lacks memory until this run has ended.
+        wlan: The app's `network.WLAN`, once it has used that.
     """
+
+    wlan: "GuardedWlan | None" = None
 
     def __init__(self, replica: "Replica", platform: "Platform") -> None:
         self.platform = platform
@@ -277,6 +281,8 @@ class Run:
         self._cancel()  # detach the tasks from events that the node's loop may still set
         self._tasks = []
         end_leases(self.cluster)
+        if self.wlan is not None:
+            self.wlan.close()
         self.platform.close()
 
 

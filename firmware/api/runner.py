@@ -51,10 +51,12 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+    from typing import Any
 
     from raftnow.firmware.api.deep_sleep import DeepSleep
     from raftnow.firmware.api.interfaces import CrashCounter, Platform
+    from raftnow.firmware.api.wlan import GuardedWlan
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 
@@ -241,6 +243,16 @@ class Runner:
         if not must_stop:
             self._note_progress(now_ms)
         self.run.cancel_sleep_if_due(must_stop, now_ms, end_ms)
+
+    def guard_wlan(self, new_wlan: "Any", sleep_ms: "Callable[[int], object]") -> "GuardedWlan":
+        """Return what the app gets instead of the chip's class `new_wlan`."""
+        assert self.run is not None
+        if self.run.wlan is None:
+            from raftnow.firmware.api.wlan import GuardedWlan
+
+            unload("api.wlan")
+            self.run.wlan = GuardedWlan(new_wlan, self._apps.station, sleep_ms)
+        return self.run.wlan
 
     def note_blocking(self, began_ms: int, took_ms: int, frames: list[tuple[str, int]]) -> None:
         """Account for a time slice of at least SLOW_MS, and warn of it, at `frames` if known."""

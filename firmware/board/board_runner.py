@@ -19,7 +19,7 @@ from raftnow.firmware.api import asyncio_internals
 from raftnow.firmware.api.cluster import wake_tasks
 from raftnow.firmware.api.run import OUT_OF_MEMORY, POWER_FUNCTIONS, must_serve
 from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
-from raftnow.firmware.board import app_time, stopper, supervisor
+from raftnow.firmware.board import app_network, app_time, stopper, supervisor
 from raftnow.firmware.board.housekeeping import RESERVE_BYTES
 from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS
 from raftnow.raft.message import const
@@ -108,7 +108,7 @@ class BoardPlatform:
             self._runner.confirm_stopped()
             watch.close()
             asyncio_internals.replace_functions()
-            _replace(_power_functions, time)
+            _replace(_power_functions, time, app_network._network)
             if self._is_halting:
                 micropython.kbd_intr(3)
 
@@ -269,8 +269,9 @@ class BoardPlatform:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
         app_time.sleep_ms = self._sleep_ms
+        app_network._guarded = lambda wlan: self._runner.guard_wlan(wlan, app_time.sleep_ms)
         asyncio_internals.replace_functions(run.create_task, _reject_nested_loop)
-        _replace(run.power_functions(), app_time)
+        _replace(run.power_functions(), app_time, app_network)
 
     def close(self) -> None:
         asyncio.new_event_loop().set_exception_handler(None)  # the handler keeps the run alive
@@ -381,8 +382,8 @@ def _reject_nested_loop(*arguments: object) -> None:
     raise RuntimeError("the event loop is already running: use await instead of asyncio.run")
 
 
-def _replace(power_functions: "dict[str, Callable]", clock: "Any") -> None:
-    """Install these functions, and the module `clock`, where apps look them up.
+def _replace(power_functions: "dict[str, Callable]", clock: "Any", network: "Any") -> None:
+    """Install these functions, and the modules `clock` and `network`, where apps look them up.
 
     On the ESP32, `machine` is a Python wrapper around the built-in module, so it can be patched.
     """
@@ -390,6 +391,7 @@ def _replace(power_functions: "dict[str, Callable]", clock: "Any") -> None:
         setattr(machine, name, function)
     sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
     sys.modules["time"] = sys.modules["utime"] = clock
+    sys.modules["network"] = network
 
 
 def _app_modules() -> set[str]:

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import Router
 
 # Of ESP-IDF's memory, Wi-Fi keeps a third. On an ESP32 that is 32 KB, of which a full send queue
-# needs 10. With a router, it keeps at least what MicroPython itself would leave it there.
-_ROUTER_BYTES = const(42_500)
+# needs 10. With a router it keeps this much, of which an active gateway has used 19 KB.
+_ROUTER_BYTES = const(40_500)
 _AREA_MAX = const(256_000)  # with PSRAM: the collection of megabytes would disturb elections
 _ANCHOR_BYTES = const(32)  # MicroPython 1.27 frees an area in which only the first block is in use
 
@@ -40,7 +40,6 @@ class Board:
     """
 
     def __init__(self, config: "Config") -> None:
-        self._gateway = config.gateway
         self.identity = ChipIdentity()
         channel = self.identity.channel() or config.channel
         self.radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
@@ -61,12 +60,10 @@ class Board:
     def open_storage(self) -> RingStorage:
         return RingStorage(esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")[0])
 
-    def new_router(self) -> "Router | None":
-        if self._gateway is None:
-            return None
+    def new_router(self) -> "Router":
         from raftnow.firmware.board.wifi import Router
 
-        return Router(self.radio, self._gateway.wifi, self._gateway.wifi_password)
+        return Router(self.radio)
 
 
 def grow_heap(uses_router: bool) -> bytes:

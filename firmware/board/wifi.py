@@ -1,4 +1,4 @@
-"""The active gateway's connection to the Wi-Fi router.
+"""A node's connection to the Wi-Fi router.
 
 ESP-NOW shares the radio, so the cluster must be on the router's channel. While a node scans for the
 router, it receives no frames from other nodes for up to 2.4 s.
@@ -17,17 +17,16 @@ if TYPE_CHECKING:
 
 
 class Router:
-    """The Wi-Fi network `ssid`, reached through `radio` (firmware.board.espnow.EspNowRadio)."""
+    """The Wi-Fi network, reached through `radio` (firmware.board.espnow.EspNowRadio)."""
 
-    def __init__(self, radio: "EspNowRadio", ssid: str, password: str) -> None:
+    def __init__(self, radio: "EspNowRadio") -> None:
         self._radio = radio
-        self._wanted = ssid, password
         self._wlan = network.WLAN(network.STA_IF)
 
-    def join(self) -> None:
+    def join(self, ssid: str, password: str) -> None:
         """Start to join the network, without blocking."""
         self._wlan.config(reconnects=0)  # or the Wi-Fi driver would scan for a lost router forever
-        self._wlan.connect(*self._wanted)
+        self._wlan.connect(ssid, password)
 
     def is_connected(self) -> bool:
         """Return True while this node is connected to the network."""

@@ -32,14 +32,15 @@ ADMIN_FAILS = const(7)
 ADMIN_GATEWAY_REPORT = const(8)
 ADMIN_CONFIGURE = const(9)
 ADMIN_TURN = const(10)
-FIRST_FOR_ANY_NODE = const(11)  # from this number on, an operation needs no leader
-ADMIN_RESTART_APP = const(11)
-ADMIN_RESTART = const(12)
-ADMIN_DIVERGED = const(13)
-ADMIN_REPAIR = const(14)
-ADMIN_PACE = const(15)
-ADMIN_RELIEVE = const(16)
-ADMIN_SET_TIME = const(17)
+ADMIN_WIFI_REPORT = const(11)
+FIRST_FOR_ANY_NODE = const(12)  # from this number on, an operation needs no leader
+ADMIN_RESTART_APP = const(12)
+ADMIN_RESTART = const(13)
+ADMIN_DIVERGED = const(14)
+ADMIN_REPAIR = const(15)
+ADMIN_PACE = const(16)
+ADMIN_RELIEVE = const(17)
+ADMIN_SET_TIME = const(18)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message and firmware.store.results.

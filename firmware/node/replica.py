@@ -353,9 +353,16 @@ class Replica:
         fields = [changes.get(field, value) for field, value in enumerate(self.metadata())]
         self._for_update().propose_metadata(tuple(fields))
 
-    def transfer_leadership(self) -> None:
-        """As leader, begin to transfer the leadership to another voter, if one can be elected."""
-        self._for_update().transfer_to_successor()
+    def transfer_leadership(self, node_id: int = NOBODY) -> None:
+        """As leader, begin to transfer the leadership: by default to any voter that can be elected.
+
+        Raises:
+            ValueError: The voter `node_id` cannot be elected.
+        """
+        if node_id == NOBODY:
+            self._for_update().transfer_to_successor()
+        else:
+            self._for_update().transfer(node_id)
 
     def postpone_election(self, until_ms: int) -> None:
         """As follower, restart the election timer from `until_ms`: the leader may be unheard."""

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.node.status import Status
     from raftnow.firmware.services.deploy import Deployment
+    from raftnow.firmware.services.station import Station
     from raftnow.raft.message import Message
 
 # Header of an app status. Four app numbers: this node's, the cluster's, the previous one, and the
@@ -60,8 +61,10 @@ class AppManager:
     Attributes:
         running_app: The number of the app that this node must run, or 0 if none was deployed.
         must_restart: True from a client's request until the app has been loaded again.
+        station: The node's Wi-Fi, if its app may use that.
     """
 
+    station: "Station | None" = None
     due_ms = 0
     wakes_on = METADATA
 

@@ -13,8 +13,8 @@ A collector whose router has changed channel cannot follow the cluster, so it se
 router's channel. Followers visit other channels periodically, more often if a collector is missing,
 and report the collector's channel to the leader.
 
-If an app joins a router's network, the router determines the channel. The node then does not scan,
-and returns to the cluster's channel when the app has left the network.
+While a node is in a router's network (firmware.services.station), the router determines its
+channel, so it does not scan.
 
 DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (firmware.auth). So they
 must not verify a peer for other frames, and have a separate `Peers`.

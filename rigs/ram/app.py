@@ -1,6 +1,6 @@
 """The app of `make ram`. It holds a lock, prints, and its tasks keep writing.
 
-The rig sets the keys `tasks`, `pause` (ms), `held` (bytes) and `leak` (bytes per 10 ms).
+The rig sets the keys `tasks`, `pause` (ms), `held` (bytes), `leak` (bytes per 10 ms) and `wifi`.
 If `alive` is "no lock", the app takes no lock. It sees the progress in the store.
 """
 
@@ -39,6 +39,12 @@ def hold(size):
 
 
 async def main(cluster):
+    if await cluster.get("wifi", stale=True):
+        import network
+
+        network.WLAN().connect("Home")
+        while not network.WLAN().isconnected():
+            await asyncio.sleep(0.1)
     if await cluster.get("alive", stale=True) != "no lock":
         asyncio.create_task(keep_lock(cluster))
     pause_ms = await cluster.get("pause", 0, stale=True)

@@ -74,7 +74,7 @@ class Case(NamedTuple):
             fills with small objects.
         nodes: The size of the cluster.
         is_gateway: Whether the node is the active MQTT gateway.
-        app_wifi: The node's setting of that name.
+        app_wifi: The nodes' setting of that name. The app then joins a network.
         is_ordinary: Whether there are few keys and sessions, nobody locks, and peers write little.
         pause_ms: How long each of the app's tasks pauses after two writes.
         tasks: How many of the app's tasks write.
@@ -173,16 +173,16 @@ class _Life(Workload):
 
     def _new_world(self) -> World:
         case = self._case
-        own: dict = {"app_wifi": True} if case.app_wifi else {}
-        if case.is_gateway:
-            own["gateway"] = _GATEWAY | {"entities": expand(case.entities or {})}
+        gateway = _GATEWAY | {"entities": expand(case.entities or {})}
         world = self._world = peers(
             case.nodes,
-            settings={"gateway_nodes": [CHIP]} if case.is_gateway else {},
+            settings={"gateway_nodes": [CHIP] * case.is_gateway, "app_wifi": case.app_wifi},
             voters=_VOTERS,
-            own_settings={CHIP: own},
+            own_settings={CHIP: {"gateway": gateway} if case.is_gateway else {}},
         )
         self._prepare(lambda: len(self._peer().raft.configuration.members) == case.nodes)
+        if case.app_wifi:
+            self._commit([set_command("wifi", True)])
         if case.is_ordinary:
             self._keys = ORDINARY_KEYS
             self._commit([set_command(key, 0) for key in ("tasks", "held", "leak", "writes")])

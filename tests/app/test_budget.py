@@ -82,13 +82,25 @@ def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
     [
         ("\nimport ssl\n", "", "lamp.py, line 2"),
         ("def f():\n    from tls import SSLContext\n", "", "lamp.py, line 2"),
+        ("import requests\nURL = 'https://example.com'\n", "", "lamp.py, line 2"),
+        ("import requests\nURL = 'http://example.com'\n", "", None),
         ("import web\n", "import ssl\n", "web.py, line 1"),
         ("import web\n", "def https():\n    import ssl\n", None),
     ],
 )
-def test_app_that_imports_ssl_is_told_where_that_cannot_work(tmp_path, main, library, where):
+def test_app_that_needs_tls_is_told_where_that_cannot_work(tmp_path, main, library, where):
     footprint = Footprint(write(tmp_path, {"lamp.py": main + MAIN, "lib/web.py": library}))
     _, *warnings = footprint.describe(Target("ESP32-C3"))
     told = "%s: an ESP32-C3 has too little memory for TLS: use an ESP32-S3" % where
     assert [told in warning for warning in warnings] == [True] * bool(where)
     assert len([*footprint.describe(Target("ESP32-S2 with PSRAM"))]) == 1
+
+
+def test_app_is_warned_of_its_watchdog_and_of_wifi_without_its_setting(tmp_path):
+    code = "import machine, network\nmachine.WDT()\nnetwork.WLAN().connect(network.WLAN().scan())\n"
+    footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))
+    _, watchdog, scan, wifi = footprint.describe(Target())
+    assert "line 2: the chip has one watchdog" in watchdog and "app_wifi = true" in wifi
+    assert "line 3: a scan would cut" in scan
+    for target in Target(app_wifi=True), Target(may_be_gateway=True):
+        assert [*footprint.describe(target)][1:] == [watchdog, scan]

@@ -1,5 +1,6 @@
 """What passes on a simulated node runs on a board: the same snippets run on both."""
 
+import re
 import warnings
 from unittest import mock
 
@@ -233,13 +234,24 @@ def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
         sim.run(seconds=0.5)
 
 
+def test_every_module_of_a_board_can_be_imported(tmp_path):
+    names = re.findall(r"(?m)^(?:module|alias) ([a-z]\S*):", subset.TABLE.read_text())
+    lines = ["import %s\n%s\n" % (name, name) for name in names]
+    lines += [
+        "from %s import %s\n" % (m, n) for m in names for n in subset.names_in(m) if n[0] != "_"
+    ]
+    with warnings.catch_warnings(action="ignore"):  # of TLS
+        with Simulation(write(tmp_path, {"a.py": "".join(lines) + MAIN}), nodes=1) as sim:
+            sim.run(seconds=0.5)
+
+
 @pytest.mark.parametrize(
     "line, path, supplied",
     [
-        ("import requests", "requests", "requests"),
-        ("from machine import TouchPad", "machine.TouchPad", "machine.TouchPad"),
+        ("import bluetooth; bluetooth.BLE", "bluetooth.BLE", "bluetooth.BLE"),
+        ("from machine import TouchPad; TouchPad(4)", "machine.TouchPad", "machine.TouchPad"),
         ("import machine; machine.DAC", "machine.DAC", "machine.DAC"),
-        ("import asyncio; asyncio.start_server", "asyncio.start_server", "asyncio.start_server"),
+        ("from esp32 import RMT; RMT.PULSE_MAX", "esp32.RMT", "esp32.RMT"),
         ("import machine; machine.UART(1).irq", "machine.UART.irq", "machine.UART"),
     ],
 )

@@ -19,4 +19,4 @@ def test_app_with_too_many_tasks_or_data_is_stopped_and_runs_again_without_a_nod
 
 def test_heap_of_an_esp32_leaves_wifi_more_if_the_node_may_use_a_router():
     plain, with_router = (FIRST_AREA_BYTES + second_area_bytes(uses) for uses in (False, True))
-    assert (round(plain, -3), round(with_router, -3)) == (121_000, 112_000)
+    assert (round(plain, -3), round(with_router, -3)) == (121_000, 114_000)

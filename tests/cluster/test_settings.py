@@ -13,7 +13,7 @@ from raftnow.host_ui.watch import watch
 from raftnow.tools.app import chips
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cluster import settings
-from raftnow.tools.demo.gateway import SimulatedRouter, gateway_settings
+from raftnow.tools.demo.gateway import gateway_settings
 from tests.cli.test_commands import raftnow
 from tests.support.demo_cluster import DemoCluster
 
@@ -185,8 +185,7 @@ def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
 def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkeypatch):
     received, drain = [], Client.received
     monkeypatch.setattr(Client, "received", lambda c: received.extend(got := drain(c)) or got)
-    monkeypatch.setattr(SimulatedRouter, "is_connected", lambda router: False)
-    monkeypatch.setattr(SimulatedRouter, "failure_reason", lambda router: 202)
+    garden.world.network.rejection = 202
     monkeypatch.setattr(settings, "GATEWAY_S", 8)
     gateway = gateway_settings("10.0.0.1", 1883, user="me", password="hunter2", ntp_server="")
     gateway["entities"] = {"t": {"component": "sensor", "unit_of_measurement": "°C"}}

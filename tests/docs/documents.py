@@ -9,12 +9,14 @@ DOCUMENTS = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 
 
 def python_files(document: Path) -> dict[str, str]:
-    """Return {file name: source} for the Python blocks of `document`, and its diffs as applied.
+    """Return {file name: source} for the Python and titled JSON blocks, and for diffs as applied.
 
     A block's name is its `title`.
     """
     blocks = re.findall(
-        r'^ *```(python|diff)(?: title="(.*?)")?\n(.*?)^ *```', document.read_text(), re.M | re.S
+        r'^ *```(python|diff|json(?= title))(?: title="(.*?)")?\n(.*?)^ *```',
+        document.read_text(),
+        re.M | re.S,
     )
     files = {}
     for number, (language, name, source) in enumerate(blocks):

@@ -17,9 +17,8 @@ from rigs.docs import tables
 from tests.docs.documents import DOCUMENTS, python_files
 from tests.support.demo_cluster import DemoCluster
 
-# tests/virtual/test_apps.py and test_real_project.py run these: they need Wi-Fi, or a driver.
-ELSEWHERE = "use-wifi.md", "a-real-project.md"
-PAGES = [page for page in DOCUMENTS if python_files(page) and page.name not in ELSEWHERE]
+ELSEWHERE = "a-real-project.md"  # it needs a driver: see test_real_project.py
+PAGES = [page for page in DOCUMENTS if python_files(page) and page.name != ELSEWHERE]
 WRITTEN = "lamp", "visitors", "presses", "online/node1"  # each app without a test sets one of these
 
 

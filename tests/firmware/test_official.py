@@ -31,7 +31,12 @@ FLOATS = {"cluster_arguments"}
 # The modules of the simulator and the rigs that these tests import.
 STAND_INS = ["raftnow/tools/__init__.py", "raftnow/tools/sim/__init__.py"]
 STAND_INS += ["raftnow/tools/sim/memory_flash.py", "raftnow/tools/sim/memory_storage.py"]
-STAND_INS += ["rigs/__init__.py", "rigs/rng.py", "rigs/memory_broker.py"]
+STAND_INS += [
+    "raftnow/tools/sim/memory_router.py",
+    "rigs/__init__.py",
+    "rigs/rng.py",
+    "rigs/memory_broker.py",
+]
 
 START = b"""\
 import json, sys, uctypes
@@ -122,7 +127,8 @@ def run_source(source: str) -> list[str]:
 
 
 POWERS_DOWN = """
-import machine
+import machine, sys
+sys.modules["network"] = sys  # importing the real one needs a chip
 from raftnow.firmware.board.board_runner import BoardPlatform
 from raftnow.firmware.api.run import Run
 

@@ -24,6 +24,7 @@ BUNDLE_AT = 0x20000000
 # What a board does before and after it runs the app at BUNDLE_AT. `%s` is what happens meanwhile.
 SCRIPT = """
 import array, asyncio, framebuf, gc, io, json, machine, re, sys, uctypes
+sys.modules["network"] = sys  # importing the real one needs a chip
 from raftnow.firmware.board import app_mount, board_runner
 
 class Files:

@@ -6,7 +6,7 @@ Helpers:
     backends  both journal storage backends behind one interface
     folder    a temporary folder that works on both interpreters
 
-From tools.sim they use memory_flash (raw flash) and memory_storage (journal storage and node
-identity). From rigs they use rng (the same random numbers on both interpreters) and memory_broker
-(a router and an MQTT broker).
+From tools.sim they use memory_flash (raw flash), memory_storage (journal storage and node
+identity) and memory_router. From rigs they use rng (the same random numbers on both interpreters)
+and memory_broker (an MQTT broker).
 """

@@ -56,7 +56,7 @@ def test_leader_stays_if_a_voter_dies_while_another_scans():
     world, wifi = with_a_gateway()
     wifi.set_router(0)
     assert world.run_until_true(lambda: wifi.scans() > 1, 15_000)
-    (scanner,) = [node.id for node in world.alive() if node.radio.is_mute()]
+    (scanner,) = [node.id for node in world.alive() if node.radio.is_away()]
     (third,) = set(world.nodes) - {scanner, world.leader()}
     world.crash(third)
     world.run(8000)
@@ -73,10 +73,10 @@ def test_leader_without_a_majority_steps_down_once_a_scan_must_have_ended():
 def test_follower_of_a_leader_that_is_cut_off_during_a_scan_notices_it_within_4_s():
     world, wifi = with_a_gateway(5)
     wifi.set_router(0)
-    assert world.run_until_true(lambda: any(node.radio.is_mute() for node in world.alive()), 15_000)
+    assert world.run_until_true(lambda: any(node.radio.is_away() for node in world.alive()), 15_000)
     leader = world.leader()
     follower = next(
-        node for node in world.alive() if node.id != leader and not node.radio.is_mute()
+        node for node in world.alive() if node.id != leader and not node.radio.is_away()
     )
     world.partition([[leader, follower.id], sorted(set(world.nodes) - {leader, follower.id})])
     assert world.run_until_true(lambda: not follower.running.replica.is_current(), 4000)
@@ -111,7 +111,7 @@ def test_gateway_leaves_a_lost_router_even_while_it_waits_for_a_read():
 def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once():
     world, wifi = with_a_gateway()
     node = world.nodes[
-        min(set(world.nodes) - {world.leader()}, key=lambda i: wifi.routers[i].tries)
+        min(set(world.nodes) - {world.leader()}, key=lambda i: world.nodes[i].radio.router.tries)
     ]
     holder = keep_own_lock(world, node.id, 1000)
     world.run(8000)  # until the TTLs are normal again

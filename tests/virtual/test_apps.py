@@ -5,7 +5,7 @@ import re
 import pytest
 
 from raftnow.firmware.api.run import BLOCKED_MS
-from raftnow.firmware.node.admin import ADMIN_MOVE, WEAR
+from raftnow.firmware.node.admin import WEAR
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.raft.message import ACK, STALE
@@ -13,7 +13,6 @@ from raftnow.tools.boards.provision import logs
 from raftnow.tools.build import ROOT, modules, start_files
 from raftnow.tools.cluster.status import collect
 from rigs.virtual.cluster import VirtualCluster
-from tests.docs.documents import python_files
 from tests.harness.waiting import WAIT_S, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
@@ -146,6 +145,9 @@ async def main(cluster):
         )
 
 
+EVADES_THE_GUARD = "from raftnow.firmware.board.espnow import network\n"
+
+
 @pytest.mark.parametrize(
     "source, expected",
     [
@@ -153,7 +155,7 @@ async def main(cluster):
         # Three resets in a row must not lead to safe mode.
         ("import machine\nmachine.reset()\n", "app.py restarts in 4 s"),
         # It switches off the radio, so the node restarts itself.
-        ("import network\nnetwork.WLAN(0).active(False)\n", "app.py is disabled for 10 min"),
+        (EVADES_THE_GUARD + "network.WLAN(0).active(False)\n", "app.py is disabled for 10 min"),
     ],
 )
 def test_an_app_that_cannot_start_does_not_stop_the_node(source, expected):
@@ -286,44 +288,30 @@ def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():
 
 
 JOINS = """
-import asyncio, network
+from network import *
 async def main(cluster):
-    wlan = network.WLAN(network.STA_IF)
-    while cluster.node.id == 1:
-        if await cluster.get(0, stale=True) and not wlan.isconnected():
-            wlan.connect("home", "eight letters")
-            while not wlan.isconnected():
-                await asyncio.sleep(0.1)
-            print("JOINED")
-        await asyncio.sleep(0.1)
-        if wlan.isconnected() and cluster.leader is None:
-            await asyncio.sleep(3)
-            wlan.disconnect()
-            await asyncio.sleep(60)
+    wlan = WLAN(STA_IF)
+    wlan.active(False)
+    wlan.active(True)
+    wlan.connect("home", "eight letters")
+    while not wlan.isconnected():
+        pass
+    print("JOINED", wlan.config("channel"), wlan.config("pm"))
 """
 
 
-def test_documented_app_joins_the_router():
-    (source,) = python_files(EXAMPLES.parent / "docs" / "how-to" / "use-wifi.md").values()
-    router = {"ssid": "home", "key": "password", "channel": 1}
-    with ClusterWithApp(source, wifi=router) as running:
-        running.wait_for(1, "has joined the router's network")
+def test_apps_join_the_router_and_take_the_cluster_to_its_channel():
+    router = {"ssid": "home", "key": "eight letters", "channel": 3}
+    with ClusterWithApp(JOINS, nodes=3, wifi=router, settings={"app_wifi": True}) as running:
+        for node in 1, 2, 3:
+            running.wait_for(node, "JOINED 3 0")
+        assert running.boots() == [1, 1, 1] and "blocked" not in running.console(1)
 
 
-def test_app_connected_to_a_router_pins_its_node_to_that_channel():
-    """The chip rejects channel changes while connected, which once crashed a scanning node."""
-    router = {"ssid": "home", "key": "eight letters", "channel": 1}
-    with ClusterWithApp(JOINS, nodes=3, wifi=router) as running, running.link() as link:
-        link.wait_leader(WAIT_S)
-        link.set(None, 0, 1, WAIT_S)
-        running.wait_for(1, "JOINED")
-        admin.request(link, ADMIN_MOVE, 6, WAIT_S)
-        expected = "Wi-Fi is on channel 1: it cannot reach the cluster on channel 6"
-        running.wait_for(1, expected)
-        assert link.set(None, 0, 2, WAIT_S).state == "committed"
-        running.commits(1, 0, 3)  # the node is back as soon as the app disconnects
-        assert running.boots() == [1, 1, 1]
-        assert "crash" not in running.console(1)
+def test_connect_names_the_setting_that_it_needs():
+    with ClusterWithApp(JOINS) as running:
+        running.wait_for(1, "app.py line 7: OSError: Wi-Fi needs memory: write app_wifi = true")
+        running.commits(1, 0, 1)
 
 
 NAMES = "blink buzzer counter greenhouse house lamp pump rainbow standby thermostat wall_switch"

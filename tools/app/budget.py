@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnow.firmware.api.wlan import NEEDS_APP_WIFI, NO_SCAN
 from raftnow.firmware.storage.app_files import loaded_bytes
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import node_names
@@ -19,6 +20,8 @@ _FUNCTION_BYTES = 37
 _TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import runs
 _POOL_BYTES = 100  # a module that is not frozen also makes the pool of interned strings grow
 _TLS = ("ssl", "ussl", "tls")
+_HTTP = ("requests", "urequests", "aiohttp")
+_WLAN_SCAN = r"(?i).*(wlan|wifi|sta|net|nic).*\.scan"  # unlike that of an I2C or 1-Wire bus
 _LARGEST = 3  # modules that a warning names
 
 
@@ -59,6 +62,9 @@ class Target(NamedTuple):
 class Footprint:
     """The heap that the code of the app in the file or folder `path` takes.
 
+    Attributes:
+        wifi_import: (file, line) where it imports `network`, if it joins a network; else None.
+
     Raises:
         UserError: A board could not run the app. The message names the file and line.
     """
@@ -72,7 +78,15 @@ class Footprint:
         if self._files.missed:
             text = "%s is not sent with a single file: make the app a folder, and name that"
             self._suspicions.append(text % ", ".join(self._files.missed))
-        self._tls_import = modules.first_import(found, _TLS)
+        if where := modules.first_call(found, r"(.*\.)?WDT"):
+            text = "%s, line %d: the chip has one watchdog, which the node feeds too. It does not"
+            text += " guard this app, and a short timeout can restart the node: remove the WDT"
+            self._suspicions.append(text % where)
+        self._tls_use = modules.first_import(found, _TLS) or _first_https(found)
+        connects = modules.first_call(found, r".*\.connect")
+        self.wifi_import = connects and modules.first_import(found, ["network"])
+        if self.wifi_import and (where := modules.first_call(found, _WLAN_SCAN)):
+            self._suspicions.append("%s, line %d: %s" % (*where, NO_SCAN))
 
     @property
     def flashed_bytes(self) -> int:
@@ -111,11 +125,14 @@ class Footprint:
 
     def forecast(self, may_be_gateway: bool = False) -> Iterator[str]:
         """Yield what the code would take on a plain ESP32, and warnings if flashing cannot help."""
-        target = Target(may_be_gateway=may_be_gateway, frozen=self._digests.values())
+        app_wifi = bool(self.wifi_import)
+        target = Target(chips.ESP32, may_be_gateway, self._digests.values(), app_wifi)
         text = "the code of %s takes about %s of heap if it is flashed, and up to %s if it is"
         text += " pushed; an app may hold %s on %s"
         sizes = _kb(self.flashed_bytes), _kb(self.pushed_bytes), target.app_kb
         yield text % (self._name, *sizes, target)
+        if app_wifi and not may_be_gateway:
+            yield "on boards, " + NEEDS_APP_WIFI
         if self.flashed_bytes <= 1024 * target.app_kb.worst < self.pushed_bytes:
             yield "so use 'raftnow flash --app' once: a push then loads only the changed modules"
         yield from self._warnings(target, self.module_bytes(target.frozen))
@@ -137,10 +154,20 @@ class Footprint:
             text = "that exceeds the %d KB of the worst case, but not the %d KB of an ordinary"
             text += " cluster: watch the free memory in 'raftnow status'"
             yield text % (worst_kb, ordinary_kb)
-        if self._tls_import and not chips.model(target.model).has_tls:
+        if self.wifi_import and not (target.app_wifi or target.may_be_gateway):
+            yield WARNING + "%s, line %d: %s" % (*self.wifi_import, NEEDS_APP_WIFI)
+        if self._tls_use and not chips.model(target.model).has_tls:
             able = " or ".join(name for name, model in chips.MODELS.items() if model.has_tls)
             text = "%s, line %d: an %s has too little memory for TLS: use an %s"
-            yield WARNING + text % (*self._tls_import, target.model, able)
+            yield WARNING + text % (*self._tls_use, target.model, able)
+
+
+def _first_https(found: list[modules.AppModule]) -> tuple[Path, int] | None:
+    """Return (file, line) of a URL that needs TLS, if the app sends requests."""
+    for module, line, text in modules.strings(found) if modules.first_import(found, _HTTP) else ():
+        if text.startswith("https://") and not module.is_library:
+            return module.file, line
+    return None
 
 
 def _frozen_bytes(module: mpy.Module) -> int:

@@ -125,6 +125,14 @@ def nodes_of(found: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]]:
             yield module, node
 
 
+def first_call(found: list[AppModule], pattern: str) -> tuple[Path, int] | None:
+    """Return (file, line) of a call of something whose dotted name matches `pattern`."""
+    for module, node in nodes_of(found):
+        if isinstance(node, ast.Call) and re.fullmatch(pattern, ast.unparse(node.func)):
+            return module.file, node.lineno
+    return None
+
+
 def strings(found: list[AppModule]) -> Iterator[tuple[AppModule, int, str]]:
     """Yield (module, line, text) of each literal string, and of each fixed part of an f-string."""
     for module, node in nodes_of(found):

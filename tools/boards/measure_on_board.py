@@ -158,9 +158,6 @@ class _Hardware:
         self.random_bytes = os.urandom
         self.random_below = random_below
 
-    def new_router(self) -> None:
-        return None
-
     def free_heap(self) -> None:
         return None
 

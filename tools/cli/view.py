@@ -130,7 +130,8 @@ def demo(
     viewer = None if plain else import_viewer()
     gateway = gateway_settings_at(broker) if broker else {}
     # Before the nodes' thread starts: Python 3.11 cannot parse source code in two threads at once.
-    forecast = list(Footprint(app).forecast(bool(gateway))) if app else []
+    footprint = Footprint(app) if app else None
+    forecast = list(footprint.forecast(bool(gateway))) if footprint else []
     voters, sleepers = _parse_nodes(nodes, learners)
     count, names = len(voters + sleepers), voters + sleepers
     links = [_parse_link(text, count, names) for text in cut or ()]
@@ -143,6 +144,7 @@ def demo(
         seed=seed or None,
         file=CLUSTER_FILE,
         gateway=gateway,
+        settings={"app_wifi": True} if footprint and footprint.wifi_import else {},
     )
     if hardware:
         try:

@@ -85,9 +85,9 @@ class Demo:
             board = BoardEntry(mac_of(node_id).hex(), "node", node_id, is_ready=True, name=name)
             board.vote = node_id <= nodes
             self.cluster.boards.append(board)
-        self._network = HostNetwork()
-        self.live = LiveCluster(self.cluster, seed, special, [self._network])
+        self.live = LiveCluster(self.cluster, seed, special)
         self.world = self.live.world
+        self._network = self.world.network = HostNetwork(self.world)
         self.world.own_app = app or {}
         file.parent.mkdir(parents=True, exist_ok=True)
         self.cluster.save(file)

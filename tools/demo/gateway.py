@@ -1,4 +1,4 @@
-"""MQTT gateway support for simulated nodes: infallible Wi-Fi, and a real broker."""
+"""MQTT gateway support for simulated nodes: a real broker behind their router."""
 
 import contextlib
 import select
@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 
 from raftnow.raft.interfaces import Buffer
 from raftnow.tools.demo.running_demo import DemoError
-from raftnow.tools.sim.node import SimulatedNode
-from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.memory_router import MemoryNetwork, MemoryRouter
 
 _PORT = 1883
 _READ = 512  # bytes at a time, as on a board
@@ -69,52 +69,20 @@ class HostStream:
         self._socket.close()
 
 
-class HostNetwork(Observer[SimulatedNode]):
-    """Gives each node that may be the gateway a router to the host's network."""
+class HostNetwork(MemoryNetwork):
+    """A router to the host's network, without the Internet."""
 
-    def __init__(self) -> None:
-        self._streams: dict[int, HostStream] = {}  # the latest of each node
+    def __init__(self, world: Environment) -> None:
+        super().__init__(world.network.clock, world.network.channel)
+        self._streams: dict[MemoryRouter, HostStream] = {}  # the latest of each boot of a node
 
-    def added(self, node: SimulatedNode) -> None:
-        node.new_router = lambda: node.config.gateway and SimulatedRouter(node, self._streams)
+    def connect(self, router: MemoryRouter, host: str, port: int, is_udp: bool) -> HostStream:
+        if is_udp:
+            raise OSError("simulated nodes have no Internet")
+        # A power cut leaves a stream open, as on a board.
+        self._streams[router] = HostStream(host, port)
+        return self._streams[router]
 
     def close(self) -> None:
         for stream in self._streams.values():
             stream.close()
-
-
-class SimulatedRouter:
-    """A stand-in for firmware.board.wifi.Router on a simulated `node`."""
-
-    def __init__(self, node: SimulatedNode, streams: dict[int, HostStream]) -> None:
-        self._node, self._streams = node, streams
-        self._is_connected = False
-
-    def join(self) -> None:
-        self._is_connected = True
-
-    def is_connected(self) -> bool:
-        return self._is_connected
-
-    def failure_reason(self) -> int:
-        return 0
-
-    def settle(self) -> int:
-        return self._node.radio.channel
-
-    def leave(self, channel: int) -> None:
-        self._is_connected = False
-
-    def make_room(self) -> None:
-        pass
-
-    def dns_server(self) -> str:
-        raise OSError("simulated nodes have no Internet")
-
-    def connect(self, host: str, port: int, is_udp: bool = False) -> HostStream:
-        if is_udp:
-            raise OSError("simulated nodes have no Internet")
-        if self._node.id in self._streams:  # a power cut has left it open, as on a board
-            self._streams[self._node.id].close()
-        self._streams[self._node.id] = stream = HostStream(host, port)
-        return stream

@@ -21,6 +21,7 @@ from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import original_of
 from raftnow.raft.message import Message
 from raftnow.tools.sim.air import Air
+from raftnow.tools.sim.memory_router import MemoryNetwork
 from raftnow.tools.sim.observer import Observer
 
 OUTSIDER = b"\x02client"[:6]
@@ -82,6 +83,7 @@ class Environment:
         skipped_us: The total time by which all clocks were advanced without any events.
         unix_offset_us: The time of an NTP server, minus `now_us`.
         events: The number of events so far.
+        network: The Wi-Fi router, and the servers behind it.
         message_of: Decodes a frame of this cluster.
         sent: The frames of all stations, the newest last.
         receivers: {MAC of a running node: its function `hear(frame, rssi)`}.
@@ -96,6 +98,7 @@ class Environment:
         self.unix_offset_us = 1_000_000 * _NEW_YEAR_S
         self.events = 0
         self.air = Air(Random("%d/air" % seed))
+        self.network = MemoryNetwork(lambda: self.now_ms, config.channel)
         self.message_of = reader_of(codec_of(config, 0, 0))
         self.sent: deque[bytes] = deque(maxlen=_REMEMBERED)
         self.receivers: dict[bytes, Callable[[bytes, int], None]] = {}
@@ -161,6 +164,11 @@ class Environment:
     def links(self, text: str) -> None:
         """Add `text`, which describes a link change, to the hash."""
         self.add_to_hash(b"links", 0, text.encode())
+
+    def set_router(self, channel: int) -> None:
+        """Switch the router on, on `channel`, or off if that is 0."""
+        self.links("the router is on channel %d" % channel if channel else "the router is off")
+        self.network.set_router(channel)
 
     def violation(self, name: str, facts: str) -> Violation:
         """Return the exception for a violated property, with the command that reproduces it."""

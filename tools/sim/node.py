@@ -18,7 +18,7 @@ from raftnow.firmware.board.console import Console
 from raftnow.firmware.board.housekeeping import RadioCheck, Watchdog
 from raftnow.firmware.config import Config, has_pushed_settings
 from raftnow.firmware.frame_types import Codec
-from raftnow.firmware.interfaces import JournalStorage, Router
+from raftnow.firmware.interfaces import JournalStorage
 from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.services.apps import AppManager
@@ -46,6 +46,7 @@ from raftnow.tools.sim.journal import (
     WatchedJournal,
 )
 from raftnow.tools.sim.memory_flash import MemoryFlash
+from raftnow.tools.sim.memory_router import MemoryRouter
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from raftnow.tools.sim.radio import SimulatedRadio
 from raftnow.tools.sim.timed_files import TimedFiles
@@ -83,7 +84,6 @@ class SimulatedNode:
 
     Attributes:
         is_reconfigured: `config` is made from other settings than `first_settings`.
-        new_router: Returns the router for the MQTT gateway, or None. It is called at each boot.
         busy_until_us: The end of the last step, or of a stall.
         calls: The calls of an app that are waiting for the processor.
         call_began_us: When the last of them got the processor.
@@ -104,7 +104,6 @@ class SimulatedNode:
         self.mac = mac_of(self.id)
         self.radio = SimulatedRadio(world, self.clock, self.mac, self._on_send)
         self.radio.channel, self.radio.rate = self.config.channel, self.config.rate
-        self.new_router: Callable[[], Router | None] = lambda: None
         self.identity = MemoryIdentity(chip_of(self.mac))
         self.crashes = crashes.Crashes(self.identity.numbers)
         self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs
@@ -263,7 +262,7 @@ class SimulatedNode:
         if self.config.pushed or has_pushed_settings(numbers):
             self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
         radio.restart_espnow()
-        radio.is_silent = False
+        radio.is_silent, radio.router = False, None
         radio.channel, radio.rate = self.identity.channel() or self.config.channel, self.config.rate
         epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
         clock.shift(epoch_age_ms)
@@ -434,6 +433,10 @@ class SimulatedNode:
             self._partition = erased_partition()
             self._partition.log = FlashTime(self.clock)
         return RingStorage(self._partition)
+
+    def new_router(self) -> MemoryRouter:
+        self.radio.router = MemoryRouter(self.world.network, self.radio.channel)
+        return self.radio.router
 
     def random_below(self, n: int) -> int:
         return self.random.randrange(n)

@@ -9,6 +9,7 @@ from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.rates import MBITS
 from raftnow.tools.sim.clock import NodeClock
 from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.memory_router import MemoryRouter
 
 RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
 RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
@@ -23,7 +24,7 @@ class SimulatedRadio:
         is_silent: As in EspNowRadio. Only tests set it.
         is_mute: A fault: while this returns True, nobody receives the node.
         misses: A fault: the node does not receive a frame for which this returns True.
-        can_tune: Returns False if a router holds the radio on another channel than this.
+        router: The node's Wi-Fi, which shares the radio, or None.
     """
 
     def __init__(
@@ -41,7 +42,7 @@ class SimulatedRadio:
         self.is_silent = False
         self.is_mute: Callable[[], bool] = lambda: False
         self.misses: Callable[[bytes], bool] = lambda frame: False
-        self.can_tune: Callable[[int], bool] = lambda channel: True
+        self.router: MemoryRouter | None = None
         self._world, self._clock, self._mac, self._on_send = world, clock, mac, on_send
         self._rxbuf: deque[tuple[bytes, int]] = deque()
         self._rxbuf_bytes = 0
@@ -58,7 +59,7 @@ class SimulatedRadio:
 
     def enqueue_frame(self, frame: bytes, rssi: int) -> None:
         """Add a frame to the receive buffer, or drop it if the buffer is full."""
-        if self.misses(frame):
+        if self.misses(frame) or self.is_away():
             return
         size = len(frame) + RXBUF_OVERHEAD
         if self._rxbuf_bytes + size > self.rxbuf_limit:
@@ -66,6 +67,10 @@ class SimulatedRadio:
             return
         self._rxbuf_bytes += size
         self._rxbuf.append((frame, rssi))
+
+    def is_away(self) -> bool:
+        """Return True while Wi-Fi scans, or holds the radio on another channel."""
+        return self.router is not None and self.router.listens() != self.channel
 
     def has_frames(self) -> bool:
         return bool(self._rxbuf)
@@ -87,7 +92,7 @@ class SimulatedRadio:
 
     def send(self, view: Buffer) -> bool:
         """Transmit a frame once the work so far is done, unless the power is cut first."""
-        if not self.is_mute():
+        if not (self.is_mute() or self.is_away()):
             frame = bytes(view)
             self._on_send(frame)
             if self._clock.elapsed_us:
@@ -104,7 +109,7 @@ class SimulatedRadio:
         self._clock.elapsed_us += us
 
     def tune(self, channel: int) -> bool:
-        if not self.can_tune(channel):
+        if self.router and not self.router.tune(channel):
             return False
         self.channel = channel
         self.switch_on()

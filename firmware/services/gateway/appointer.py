@@ -4,14 +4,11 @@ The leader appoints the active gateway in the cluster metadata (raft.sessions). 
 node if that one is silent or reports a failure:
 
     leader                                 node 3
-    log entry: "3 is the gateway"      -->
-                                       <-- ADMIN_GATEWAY_REPORT with SCAN_REQUEST
-    log entry: "TTLs are extended"     --> joins the router's network, connects to the broker
+    log entry: "3 is the gateway"      --> joins the router's network, connects to the broker
                                        <-- ADMIN_GATEWAY_REPORT with its state, every second
 
 While a node joins a Wi-Fi network, it receives no frames for a few seconds. So the leader appoints
-itself only if it is alone. If no other node may be the gateway, it transfers its leadership. And it
-first extends all key leases (firmware.services.leases), so that the scan costs no node its lock.
+itself only if it is alone. If no other node may be the gateway, it transfers its leadership.
 A gateway that wins an election tries once to transfer the leadership.
 
 Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
@@ -21,7 +18,8 @@ effect only while that appointment is the latest one in the log.
 from struct import pack, unpack
 
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import EXTENSION, GATEWAY
+from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.services.wifi_turns import backoff_ms
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
@@ -47,7 +45,6 @@ FAILED = const(5)  # an unexpected error
 CONNECTING = const(6)  # no gateway is active yet
 SCAN_ABORTED = const(7)  # the scan for the router was aborted, because the quorum needs this node
 NO_NODE = const(8)  # no node that may be the gateway is reachable
-SCAN_REQUEST = const(9)  # not a state: the appointee waits for the leader to extend the TTLs
 
 _STATUS = "<BBI"
 # A report is its kind + number * NUMBER, and an appointment is a node id + number * NUMBER.
@@ -58,9 +55,7 @@ _REVIEW_MS = const(100)
 SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
 _MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
 _JOIN_MS = const(10_000)  # time allowed for a new gateway's first report
-_SCAN_MS = const(6500)  # from a SCAN_REQUEST until its sender is back, at the latest
 _BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
-_PAUSES = const(5)  # the backoff between failed appointments grows 5 times: 0, 1, 3, 7, 15, 31 s
 
 
 class Appointer:
@@ -122,8 +117,7 @@ class Appointer:
             self.last_contact_ms = now_ms
         if appointee and self.is_appointee_healthy(now_ms):
             return
-        pause_ms = ((1 << min(self._tries, _PAUSES)) - 1) * 1000
-        if now_ms - self._appointed_ms < pause_ms:
+        if now_ms - self._appointed_ms < backoff_ms(self._tries):
             return
         eligible = [peer for peer in reachable if self._is_eligible(peer)]
         if eligible:
@@ -169,24 +163,10 @@ class Appointer:
         """As leader, record a `report` from the node with the identity `sender`."""
         if codes.id_of(sender) != self.appointee:
             return
-        if report == SCAN_REQUEST:
-            self._extend_ttls()
-            return
         self.last_report = self._last = report
         self.reported_ms = self.replica.now_ms()
         if kind_of(report) == ACTIVE:
             self._tries = 0
-
-    def _extend_ttls(self) -> None:
-        """As leader, begin an extension, unless a lock must fail over first. May raise Busy."""
-        replica = self.replica
-        if replica.state_machine.has_leases():
-            from raftnow.firmware.services.leases import Leases  # only such clusters load it
-
-            if replica.find_or_add(Leases).is_failover_due():
-                return
-        replica.set_metadata({EXTENSION: (replica.metadata()[EXTENSION] + 1) | 1})
-        replica.postpone_step_down(replica.now_ms() + _SCAN_MS)  # the quorum may need that node
 
     def status(self) -> bytes:
         """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""

@@ -1,27 +1,20 @@
-"""The MQTT gateway on a node that may be appointed (firmware.services.gateway.appointer).
-
-While a node joins a Wi-Fi network, it receives no frames for a few seconds. So a voter that is
-needed for the quorum aborts its scan before the other nodes give up on their quorum. If the router
-is on another channel, the cluster moves to that channel.
-"""
+"""The MQTT gateway on a node that may be appointed (firmware.services.gateway.appointer)."""
 
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import EXTENSION, GATEWAY
+from raftnow.firmware.node.metadata import GATEWAY
 from raftnow.firmware.node.replica import APPLIED
 from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
-    CONNECTING,
     FAILED,
-    FAR_CHANNEL,
     NO_BROKER,
     NO_MQTT_5,
     NO_ROUTER,
     NUMBER,
     REJECTED,
-    SCAN_ABORTED,
-    SCAN_REQUEST,
     Appointer,
 )
+from raftnow.firmware.services.station import JoinError
+from raftnow.firmware.services.wifi_turns import URGENT
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
@@ -31,18 +24,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
 
     from raftnow.firmware.config.gateway import GatewaySettings
-    from raftnow.firmware.interfaces import Router
-    from raftnow.firmware.node.neighbours import Neighbours
     from raftnow.firmware.node.replica import Replica
-    from raftnow.firmware.services.channels import Channels
+    from raftnow.firmware.services.station import Station
 
 _SOCKET_MS = const(10)  # nothing wakes the node when the broker has sent data
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
 _CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
-_REQUEST_MS = const(200)  # between two SCAN_REQUESTs
-_ROUTER_MS = const(5000)  # firmware.services.leases extends the TTLs for longer than this
-_MOVE_MS = const(10_000)
 _CONNECT_MS = const(3000)
 _RETRY_MS = const(60_000)  # delay before a failed node retries, so that the others can try first
 # For the console, by the kind of report. A user without a collector sees nothing else.
@@ -56,10 +44,6 @@ _STATES = (
     "is not connected yet",
     "did not find the Wi-Fi, and the quorum needs it: switch on the missing nodes",
 )
-
-
-class GatewayError(Exception):
-    """This node cannot be the gateway. The arguments are the kind of report and its number."""
 
 
 class GatewayWriter:
@@ -92,10 +76,8 @@ class Gateway(Appointer):
 
     Args:
         replica: The node's replica.
-        channels: The service that moves the cluster to another channel.
-        neighbours: The counts of frames received from each peer.
+        station: The node's Wi-Fi.
         settings: The settings of the gateway.
-        router: The network that the broker is in.
         random_bytes: `random_bytes(n)` returns n random bytes.
         nodes: As for Appointer.
     """
@@ -103,17 +85,15 @@ class Gateway(Appointer):
     def __init__(
         self,
         replica: "Replica",
-        channels: "Channels",
-        neighbours: "Neighbours",
+        station: "Station",
         settings: "GatewaySettings",
-        router: "Router",
         random_bytes: "Callable[[int], bytes]",
         nodes: "Sequence[int]" = (),
     ) -> None:
-        super().__init__(replica, channels, nodes)
-        self._neighbours = neighbours
+        super().__init__(replica, station.channels, nodes)
+        self._station = station
         self._settings = settings
-        self._router = router
+        self._router = station.router
         self._random_bytes = random_bytes
         self.writer = GatewayWriter(replica)
         self._review_ms = 0
@@ -181,14 +161,14 @@ class Gateway(Appointer):
     def _advance(self, task: "Generator", now_ms: int) -> None:
         """Run the gateway task until it next yields, and report any failure."""
         try:
-            # Wi-Fi now scans for the router on its own, so leave it whatever the task waits for.
+            # Leave a lost router at once, whatever the task waits for.
             if self._is_joined and not self._router.is_connected():
-                task.throw(GatewayError(NO_ROUTER, self._router.failure_reason()))
+                task.throw(JoinError(NO_ROUTER, self._router.failure_reason()))
             next(task)
             return
         except StopIteration:
             self.own_report = None
-        except GatewayError as failure:
+        except JoinError as failure:
             self.set_report(*failure.args)
             self.retry_at_ms = now_ms + _RETRY_MS
         except Exception as error:  # the broker may send anything, and must not stop the node
@@ -202,24 +182,28 @@ class Gateway(Appointer):
 
         This and the methods below are generators that yield while they wait.
         """
+        station, settings = self._station, self._settings
         # A node that was offline may wrongly believe that it is still appointed.
-        yield from self._catch_up()
+        yield from station.catch_up(self.is_appointed)
         if not self.is_appointed():
             return
+        station.lend(True)
         try:
-            yield from self._join()
+            yield from station.join(
+                (settings.wifi, settings.wifi_password), URGENT, self.is_appointed
+            )
             self._is_joined = True
-            yield from self._wait(self.is_appointed, _CONNECT_MS)  # the scan has left us behind
+            yield from station.wait(self.is_appointed, _CONNECT_MS)  # the scan has left us behind
             self._start_sntp()
             while self.is_appointed():
-                yield from self._catch_up()
+                yield from station.catch_up(self.is_appointed)
                 yield from self.run_connection()
         finally:
             self._is_joined = False
             if self._sntp is not None:
                 self._sntp.close()
                 self._sntp = None
-            self._router.leave(self._channels.home)
+            station.lend(False)
 
     def _start_sntp(self) -> None:
         server = self._settings.ntp_server
@@ -228,90 +212,6 @@ class Gateway(Appointer):
             from raftnow.firmware.services.gateway.sntp import synchronise
 
             self._sntp = synchronise(self.replica, self._router, server, self._random_bytes)
-
-    def _catch_up(self) -> "Iterator[None]":
-        """Wait until everything that was committed before this call is applied."""
-        answers = []
-        while answers != [codes.COMMITTED] and self.is_appointed():
-            answers.clear()
-            self.replica.read(answers.append)
-            yield  # yield even if the answer came at once, as it may be BUSY
-            while not answers:
-                yield
-
-    def _wait(self, is_done: "Callable[[], object]", ms: int) -> "Generator[None, None, bool]":
-        """Wait up to `ms` for `is_done()`. Return False on timeout."""
-        end_ms = self.replica.now_ms() + ms
-        while not is_done():
-            if self.replica.now_ms() >= end_ms:
-                return False
-            yield
-        return True
-
-    def _join(self) -> "Iterator[None]":
-        """Join the router's network, and move the cluster to its channel if necessary."""
-        router, channels = self._router, self._channels
-        for _ in range(2):
-            yield from self._search()
-            channel = router.settle()
-            if channel == channels.home:
-                return
-            router.leave(channels.home)
-            channels.request_move(channel, self.replica.now_ms())
-            yield from self._wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
-        raise GatewayError(FAR_CHANNEL, channel)
-
-    def _search(self) -> "Iterator[None]":
-        """Scan for the router and join its network. No frames are received during the scan."""
-        replica, router = self.replica, self._router
-        raft = replica.raft
-        yield from self._extend_leases()
-        is_needed = yield from self._majority_needs_us()
-        # If the quorum needs us, this read needs our ack, which resets the leader's quorum timer.
-        yield from self._catch_up()
-        is_leading = raft.role == codes.LEADER and raft.configuration.majority > 1
-        if is_leading or not self.is_appointed() or not replica.metadata()[EXTENSION] % 2:
-            raise GatewayError(CONNECTING)
-        began_ms = replica.now_ms()
-        # Leave time for one heartbeat to reach us, and for our ack to reach the leader.
-        deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
-        router.join()
-        while not router.is_connected():
-            now_ms = replica.now_ms()
-            if is_needed and now_ms - max(began_ms, raft.leader_contact_ms) >= deaf_max_ms:
-                raise GatewayError(SCAN_ABORTED)
-            if now_ms - began_ms >= _ROUTER_MS:
-                raise GatewayError(NO_ROUTER, router.failure_reason())
-            yield
-
-    def _extend_leases(self) -> "Iterator[None]":
-        """Ask the leader to extend all TTLs, and give all holders time to renew."""
-        replica = self.replica
-        before = replica.metadata()[EXTENSION]
-
-        def is_extended() -> bool:
-            return replica.metadata()[EXTENSION] >= (before + 1) | 1
-
-        while self.is_appointed() and not is_extended():
-            replica.send_admin(replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, SCAN_REQUEST)
-            yield from self._wait(is_extended, _REQUEST_MS)
-        if replica.state_machine.has_leases():
-            yield from self._wait(lambda: False, replica.raft.settings.election_max_ms)
-
-    def _majority_needs_us(self) -> "Generator[None, None, bool]":
-        """Return True unless we overhear a quorum of other voters within an election timeout."""
-        raft = self.replica.raft
-        configuration = raft.configuration
-        if raft.identity not in configuration.voters or configuration.majority == 1:
-            return False
-        self._neighbours.listen()
-        count = self._neighbours.count
-        before = {codes.id_of(peer): count(codes.id_of(peer)) for peer in configuration.voters}
-
-        def others_suffice() -> bool:
-            return sum([count(node) != before[node] for node in before]) >= configuration.majority
-
-        return not (yield from self._wait(others_suffice, raft.settings.election_max_ms))
 
     def run_connection(self) -> "Iterator[None]":
         """Connect to the broker, and serve the connection until it ends."""
@@ -324,7 +224,7 @@ class Gateway(Appointer):
         appointment = self.writer.appointment = self._appointment()
         try:
             stream = self._router.connect(self._settings.broker, self._settings.port)
-            if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
+            if not (yield from self._station.wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
             # Checking the appointment first ensures that `connection` never sees the result FENCED,
@@ -346,4 +246,4 @@ class Gateway(Appointer):
                 stream.close()
         if self.is_appointed():
             # Another node may have taken over the session: wait for news of its appointment.
-            yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)
+            yield from self._station.wait(lambda: not self.is_appointed(), _REPORT_MS)

@@ -21,7 +21,8 @@ from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.text import parse_text
 from raftnow.raft.message import BUSY, COMMITTED
-from rigs.memory_broker import MemoryBroker, MemoryRouter
+from raftnow.tools.sim.memory_router import MemoryRouter
+from rigs.memory_broker import MemoryBroker
 from tests.portable.network import holding, raises
 from tests.portable.testbed import Testbed
 
@@ -37,7 +38,7 @@ class GatewayTestbed(Testbed):
         self.turn_ms = turn_ms
         self.broker = MemoryBroker(lambda: self.now_ms)
         for number in self.nodes:
-            self.routers[number] = MemoryRouter(self.broker, lambda: self.now_ms)
+            self.routers[number] = MemoryRouter(self.broker)
         for number in self.nodes:
             self.start(number)
         self.until(lambda: self.is_online())

@@ -20,8 +20,9 @@ from raftnow.raft.core import Raft
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.raft.settings import Settings
+from raftnow.tools.sim.memory_router import MemoryRouter
 from raftnow.tools.sim.memory_storage import MemorySpool
-from rigs.memory_broker import MemoryBroker, MemoryRouter
+from rigs.memory_broker import MemoryBroker
 from rigs.rng import Rng
 
 BASE = "raftnow/demo/"
@@ -60,7 +61,7 @@ class Home:
     def connect(self, entities: dict, **others) -> None:
         """Replace the gateway with one that has these settings."""
         settings = {"wifi": "Home", "broker": "10.0.0.5", "entities": entities} | others
-        stream = MemoryRouter(self.broker, self.broker.clock).connect("", 0)
+        stream = MemoryRouter(self.broker).connect("", 0)
         in_flight = self._in_flight = []
         self._arrive = stream.send_raw
         stream.send_raw = lambda data: in_flight.append((self.now_ms, data))

@@ -28,8 +28,14 @@ def shown(world, kind="lamp", what="level"):
     [
         ("async def main(c):\n  nix", "line 2: NameError: name 'nix' is not defined"),
         ("x = (", "line 1: SyntaxError: '(' was never closed"),
-        ("from machine import I2S", "line 1: ImportError: boards have `machine.I2S`, but it"),
-        ("import network", "line 1: ImportError: boards have `network`, but it is not simulated"),
+        (
+            "from machine import I2S\nI2S()",
+            "line 2: NotImplementedError: boards have `machine.I2S`",
+        ),
+        (
+            "import network\nnetwork.WLAN().connect('a')",
+            "line 2: OSError: Wi-Fi needs memory: write",
+        ),
         ("raise IOError", "line 1: NameError: MicroPython has no `IOError`: use `OSError`"),
         ("import requets", "line 1: ImportError: no module named 'requets'"),
         ("from machine import Pin\nPin(34, Pin.OUT)", "line 2: ValueError: pin can only be input"),

@@ -8,6 +8,7 @@ An app sees only what MicroPython has, and no clock but the simulated one.
     circuit.py     the pins, wiring and sleep state of a board, which outlast its app
     filesystem.py  `open` and `os`
     hardware.py    `attach(board)`, with which users add their own hardware
+    networking.py  `network`, sockets, and the libraries that need them
     part_names.py  the label of a part, from the app's name for it
     stdlib.py      MicroPython's standard library, made from CPython's
     framebuf.py    MicroPython's module of that name; font.txt is its font

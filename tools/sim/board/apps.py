@@ -25,6 +25,7 @@ from raftnow.tools.sim.board import stdlib
 from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset
+from raftnow.tools.sim.board.networking import Networking
 from raftnow.tools.sim.histories import recorded
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
@@ -34,7 +35,7 @@ _ROUNDS = 8  # maximum number of asyncio loop iterations per step
 _CALLS_MAX = 8  # below `main`: in a deeper sleep, a board may lack the stack to step its node
 _Coroutine = Coroutine | Generator[Any, None, Any]
 _OUTPUT_KINDS = ("lamp", "lights", "display")
-_NAMES_TIME = re.compile(rb"\bu?time\b")  # no other app can sleep
+_MAY_SLEEP = re.compile(rb"\b(u?time|network)\b")  # no other app can
 
 
 class Loop(asyncio.BaseEventLoop):
@@ -362,10 +363,14 @@ class SimulatedPlatform:
 
         loop.set_task_factory(task_factory)
         loop.set_exception_handler(on_error)
-        self._can_pause = HAS_THREADS and any(map(_NAMES_TIME.search, self._sources.values()))
+        self._can_pause = HAS_THREADS and any(map(_MAY_SLEEP.search, self._sources.values()))
         self._handlers = {}
         self.chip = FakeChip(node.mac, circuit, lambda: node.clock.began_us, self._later)
         self.chip.sleep_ms, self.chip.files = self._sleep_ms, node.files
+        radio = node.radio
+        self.chip.networking = Networking(
+            node.mac, lambda: radio.channel, radio.router, self.chip.sleep_us
+        )
         self.chip.runner, self.chip.run_handlers = self._runner, lambda: self._run_handlers(run)
         self.chip.unix_offset_us = lambda: node.world.unix_offset_us
         self.chip.settings["uptime_us"] = node.clock.began_us - circuit.woke_us

@@ -12,7 +12,7 @@ import importlib.util
 import sys
 import time
 from collections.abc import Callable, Sequence
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from random import Random
 from traceback import walk_stack
@@ -27,6 +27,7 @@ from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board import framebuf, stdlib
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.filesystem import FileSystem
+from raftnow.tools.sim.board.networking import WLAN, Networking
 from raftnow.tools.sim.board.part_names import name_in_caller
 from raftnow.tools.sim.memory_storage import MemoryFiles
 
@@ -60,6 +61,7 @@ class FakeChip:
     Attributes:
         random: The source of the app's `random` module.
         files: The node's files.
+        networking: The node's network.
         on_output: Called with the message of `tell` after an output has changed.
         sources: The app, in which parts get their names.
         run_handlers: Runs the pin and timer handlers that are due, unless one is running.
@@ -79,6 +81,7 @@ class FakeChip:
         self.rtc, self.rtc_time = circuit.rtc, circuit.rtc_time
         self.random = Random()
         self.files = MemoryFiles()
+        self.networking = Networking(mac, lambda: 1, None, self.sleep_us)
         self.on_output: Callable[[dict], object] = lambda message: None
         self.sources: dict[str, bytes] = {}
         self.circuit, self.i2c, self.wake_sources = circuit, circuit.i2c, circuit.wake_sources
@@ -315,15 +318,22 @@ class Modules:
             return importlib.import_module(name)
         if (full_name := subset.module_named(name)) not in (None, name):
             return self.load(full_name)  # without the legacy prefix "u"
-        names = self._library(name) | self._supplied_in(name)
-        if not names:
+        names = self._library(name) | self._chip.networking.contents(name) | self._supplied_in(name)
+        if not (names or full_name):
             raise ImportError(stdlib.why_no_module(name))
-        return self._loaded.setdefault(name, _module(name, **names))
+        module = self._loaded[name] = _module(name, **names)
+        if "." in name:
+            package, _, child = name.rpartition(".")
+            setattr(self.load(package), child, module)
+        return module
 
     def _library(self, name: str) -> dict[str, Any]:
         """Return the contents of a module that needs no hardware, or {} if there is none."""
         if name == "framebuf":
             return stdlib.offered(name, vars(framebuf))
+        if name == "network" and (runner := self._chip.runner):
+            new_wlan = partial(WLAN, self._chip.networking)
+            return {"WLAN": runner.guard_wlan(new_wlan, self._chip.sleep_ms)}
         if name == "os":
             names = {each: getattr(self._files, each) for each in dir(self._files)}
             names |= {"urandom": self._chip.random.randbytes, "uname": lambda: stdlib.UNAME}
@@ -384,10 +394,10 @@ class Modules:
         for child in () if fromlist is True else fromlist or ():
             if hasattr(module, child):
                 continue
-            if self._is_own(name + "." + child):
+            if self._is_own(name + "." + child) or subset.module_named(name + "." + child):
                 setattr(module, child, self.load(name + "." + child))
-            else:
-                stdlib.check_import(name, child)
+            elif stand_in := stdlib.stand_in(name, child):
+                setattr(module, child, stand_in)
         return module if fromlist else self.load(name.split(".")[0])  # `import a.b` binds `a`
 
     def _print(

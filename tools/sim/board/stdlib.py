@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable, Generator, Mapping
 from random import Random
 from types import AsyncGeneratorType, ModuleType, SimpleNamespace
-from typing import Any
+from typing import Any, NoReturn
 
 from raftnow.tools.app import subset
 
@@ -35,6 +35,7 @@ _WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)  # in a
 _32_BITS = str.maketrans("lLP", "iII")  # formats of `struct` that have 64 bits on a host
 # The names of the tests in an app.
 _ATTRIBUTE, _SLICE, _ASYNC_FOR = "__attribute__", "__slice__", "__async_for__"
+_BUFFER = "__as_buffer__"
 
 
 def not_simulated(path: str, supplied: str = "") -> str:
@@ -52,17 +53,33 @@ def why_absent(owner: str, name: str) -> str | None:
     return not_simulated("%s.%s" % (owner, name), "" if subset.module_named(owner) else owner)
 
 
-def check_import(module: str, name: str) -> None:
-    """Raise an error that says why `from module import name` fails, if the table can tell."""
+class _NotSimulated(type):
+    """The type of a stand-in, each use of which raises. An app may derive a class from it."""
+
+    _why: str
+
+    def __call__(cls, *arguments: object, **options: object) -> NoReturn:
+        raise NotImplementedError(cls._why)
+
+    def __getattr__(cls, name: str) -> NoReturn:
+        raise AttributeError(name if name.startswith("__") else cls._why)
+
+
+def stand_in(module: str, name: str) -> type | None:
+    """Return what `from module import name` gets if only boards have that name.
+
+    Raises:
+        ImportError, AttributeError: The table says that boards lack it too.
+    """
     module = subset.module_named(module) or module
-    if why := name != "*" and why_absent(module, name):
+    why = name not in ("*", "__getattr__") and why_absent(module, name)
+    if why and subset.lacks(module, name):
         raise (AttributeError if subset.raises_attribute_error(module, name) else ImportError)(why)
+    return _NotSimulated(name, (), {"_why": why}) if why else None
 
 
 def why_no_module(name: str) -> str:
-    """Return the error for a module that a simulated node does not have."""
-    if subset.module_named(name):
-        return not_simulated(name)
+    """Return the error for a module that boards do not have."""
     return ": ".join(filter(None, ["no module named '%s'" % name, subset.replacement(name)]))
 
 
@@ -86,6 +103,8 @@ def _classes(value: object) -> tuple[type, ...]:
 def _owner(kind: type) -> str:
     """Return the name under which the table may have the class `kind`."""
     module = "machine" if kind.__module__ in ("_buses", "_pin") else kind.__module__
+    if module.endswith(".networking"):
+        module = "network" if kind.__name__ == "WLAN" else "socket"
     return subset.HOST_TYPES.get(kind, "%s.%s" % (module, kind.__name__))
 
 
@@ -101,6 +120,7 @@ def builtins_of_app() -> dict[str, Any]:
         _ATTRIBUTE: _check_attribute,
         _SLICE: _check_slice,
         _ASYNC_FOR: _check_async_for,
+        _BUFFER: as_buffer,
     }
 
 
@@ -123,6 +143,8 @@ def contents(
             names = dict(built_in)
         case "collections":
             names = vars(collections) | {"deque": deque}
+        case "esp":
+            names = {"osdebug": _nothing}
         case "gc":
             names = dict.fromkeys(("collect", "disable", "enable", "threshold"), _nothing)
             names |= dict.fromkeys(("mem_alloc", "mem_free"), lambda: _FREE_HEAP)
@@ -162,6 +184,11 @@ def _unchanged(value: object) -> object:
     return value
 
 
+def as_buffer(value: object) -> object:
+    """Encode a string, which MicroPython accepts wherever it reads bytes."""
+    return value.encode() if isinstance(value, str) else value
+
+
 def _nothing(*arguments: object) -> None:
     pass
 
@@ -173,7 +200,7 @@ def _like_boards(function: Callable) -> Callable:
         layout = layout if isinstance(layout, str) else layout.decode()
         if why := subset.why_bad_struct_format(layout):
             raise ValueError(why)
-        values = [each.encode() if isinstance(each, str) else each for each in arguments]
+        values = map(as_buffer, arguments)
         try:
             return function(layout.translate(_32_BITS), *values)
         except struct.error as error:
@@ -297,6 +324,8 @@ class Checks(ast.NodeTransformer):
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         if keywords and isinstance(node.func, ast.Attribute):
             node.func.value = _tested(_ATTRIBUTE, node.func.value, node.func.attr, *keywords)
+        if isinstance(node.func, ast.Name) and node.func.id == "memoryview":
+            node.args = [_tested(_BUFFER, value) for value in node.args]
         return node
 
     def visit_AsyncFor(self, node: ast.AsyncFor) -> ast.AST:

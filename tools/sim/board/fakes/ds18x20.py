@@ -14,6 +14,7 @@ class DS18X20:
         self.ow = onewire
         self._celsius = self._next = _AT_POWER_ON
         self._begun_ms = None
+        self._settings = b"\x4b\x46\x7f"  # two alarm limits, and the resolution: 12 bits
         self._feel()
 
     def _feel(self) -> float:
@@ -22,14 +23,28 @@ class DS18X20:
     def scan(self) -> list[bytearray]:
         return self.ow.scan()
 
+    def _dropped_bits(self) -> int:
+        return 3 - (self._settings[2] >> 5 & 3)
+
+    def write_scratch(self, rom: bytes, settings: bytes) -> None:
+        self._settings = bytes(settings)
+
+    def read_scratch(self, rom: bytes) -> bytearray:
+        sixteenths = round(16 * self.read_temp(rom)) & 0xFFFF
+        return bytearray(sixteenths.to_bytes(2, "little") + self._settings + bytes(4))
+
     def convert_temp(self) -> None:
-        """Start a conversion, which takes 750 ms."""
-        self._next = round(self._feel() * 16) / 16
+        """Start a conversion, which takes 750 ms at the full resolution."""
+        steps = 16 >> self._dropped_bits()
+        self._next = round(self._feel() * steps) / steps
         self._begun_ms = time.ticks_ms()
 
     def read_temp(self, rom: bytes) -> float:
         """Return the last converted temperature, in degrees Celsius."""
         if self._begun_ms is not None:
-            if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= _CONVERSION_MS:
+            if (
+                time.ticks_diff(time.ticks_ms(), self._begun_ms)
+                >= _CONVERSION_MS >> self._dropped_bits()
+            ):
                 self._celsius = self._next
         return self._celsius

@@ -1,0 +1,231 @@
+"""The network as an app on a simulated node sees it: a router, behind which no server answers.
+
+Connecting raises OSError, and a server gets no client. Waiting for one blocks, as on a board.
+"""
+
+import asyncio
+import errno
+import ipaddress
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NoReturn, Self
+
+from raftnow.tools.sim.board.filesystem import os_error
+from raftnow.tools.sim.memory_router import MemoryRouter
+
+_FOREVER_US = 1 << 40  # until the node stops its app
+_NO_SUCH_HOST = -202
+_NOWHERE = ("0.0.0.0",) * 4
+_NETWORK = {"STA_IF": 0, "AP_IF": 1, "AUTH_OPEN": 0, "AUTH_WEP": 1, "AUTH_WPA_PSK": 2}
+_NETWORK |= {"AUTH_WPA2_PSK": 3, "AUTH_WPA_WPA2_PSK": 4, "STAT_IDLE": 1000, "STAT_CONNECTING": 1001}
+_NETWORK |= {"STAT_GOT_IP": 1010, "STAT_BEACON_TIMEOUT": 200, "STAT_NO_AP_FOUND": 201}
+_NETWORK |= {"STAT_WRONG_PASSWORD": 202, "STAT_ASSOC_FAIL": 203, "STAT_CONNECT_FAIL": 203}
+_NETWORK |= {"STAT_HANDSHAKE_TIMEOUT": 204}
+_SOCKET = {"AF_INET": 2, "AF_INET6": 10, "SOCK_STREAM": 1, "SOCK_DGRAM": 2, "SOCK_RAW": 3}
+_SOCKET |= {"IPPROTO_IP": 0, "IPPROTO_TCP": 6, "IPPROTO_UDP": 17, "IP_ADD_MEMBERSHIP": 0x400}
+_SOCKET |= {"SOL_SOCKET": 0xFFF, "SO_REUSEADDR": 4, "SO_BROADCAST": 0x20, "TCP_NODELAY": 1}
+_SELECT = {"POLLIN": 1, "POLLOUT": 4, "POLLERR": 8, "POLLHUP": 16}
+
+
+def _nothing(*arguments: object, **options: object) -> None:
+    pass
+
+
+class Networking:
+    """The networking modules in one run of an app.
+
+    Args:
+        mac: The node's MAC address.
+        channel: Returns the channel of its radio.
+        router: Its connection to the router, or None if it may not have one.
+        block: `block(us)` blocks the node.
+    """
+
+    def __init__(
+        self,
+        mac: bytes,
+        channel: Callable[[], int],
+        router: MemoryRouter | None,
+        block: Callable[[int], object],
+    ) -> None:
+        self.mac, self.channel, self.router, self.block = mac, channel, router, block
+
+    def is_connected(self) -> bool:
+        return self.router is not None and self.router.is_connected()
+
+    def contents(self, module: str) -> dict[str, Any]:
+        """Return {name: value} of what `module` has for networks, except for `network.WLAN`."""
+        match module:
+            case "network":
+                settings = {"hostname": "mpy-esp32", "country": "XX"}
+                return _NETWORK | {name: partial(_setting, settings, name) for name in settings}
+            case "socket":
+                return _SOCKET | {"socket": self._bound(socket), "getaddrinfo": _getaddrinfo}
+            case "select":
+                return _SELECT | {"poll": self._bound(poll), "select": self._select}
+            case "asyncio":
+                return {"open_connection": self._open_connection, "start_server": _start_server}
+            case "requests":
+                return dict.fromkeys("request get head post put patch delete".split(), self.refuse)
+            case "umqtt.simple" | "umqtt.robust":
+                exception = type("MQTTException", (Exception,), {})
+                return {"MQTTClient": self._bound(MQTTClient), "MQTTException": exception}
+        return {}
+
+    def _bound(self, kind: type) -> type:
+        """Return a subclass of `kind` for this node, from which an app may derive its own."""
+        return type(kind.__name__, (kind,), {"_network": self, "__module__": kind.__module__})
+
+    def refuse(self, *arguments: object, **options: object) -> NoReturn:
+        raise os_error(errno.ECONNRESET if self.is_connected() else errno.EHOSTUNREACH)
+
+    def wait(self, seconds: float | None) -> None:
+        """Block for `seconds`. None, or a negative number, means for ever."""
+        self.block(_FOREVER_US if seconds is None or seconds < 0 else int(seconds * 1_000_000))
+
+    async def _open_connection(self, *arguments: object, **options: object) -> NoReturn:
+        self.refuse()
+
+    def _select(self, read: list, write: list, errors: list, seconds: float | None = None) -> tuple:
+        self.wait(seconds)
+        return [], [], []
+
+
+def _setting(settings: dict[str, Any], name: str, *value: object) -> Any:
+    """Get a setting, or set it to `value`."""
+    return settings.update({name: value[0]}) if value else settings[name]
+
+
+class WLAN:
+    """What firmware.api.wlan leaves to the chip's class of that name."""
+
+    IF_STA, IF_AP = 0, 1
+    PM_NONE, PM_PERFORMANCE, PM_POWERSAVE = 0, 1, 2
+    SEC_OPEN, SEC_WPA2, SEC_WPA_WPA2 = 0, 3, 4
+    active = _nothing
+
+    def __init__(self, network: Networking, interface: int) -> None:
+        self._network, self._is_ap = network, interface == self.IF_AP
+        mac = network.mac[:5] + bytes([network.mac[5] + interface])
+        self._values = {"mac": mac, "hostname": "mpy-esp32", "dhcp_hostname": "mpy-esp32"}
+        self._values |= {"pm": 0, "reconnects": 0, "txpower": 19.5}
+        self._addresses: tuple[str, ...] = ()  # those that the app has set
+
+    def config(self, *names: str, **values: Any) -> Any:
+        if not names:
+            return self._values.update(values)
+        ssid = self._network.router.ssid if self._network.router else ""
+        values = {"ssid": ssid, "essid": ssid, **self._values, "channel": self._network.channel()}
+        if names[0] not in values:
+            raise ValueError("unknown config param")
+        return values[names[0]]
+
+    def ifconfig(self, *addresses: Any) -> tuple[str, ...] | None:
+        if addresses:
+            self._addresses = () if addresses[0] == "dhcp" else tuple(addresses[0])
+            return None
+        own = "192.168.4.1" if self._is_ap else "10.0.0.%d" % (1 + self._network.mac[5])
+        usual = own, "255.255.255.0", "10.0.0.1", "10.0.0.1"
+        return self._addresses or (
+            usual if self._is_ap or self._network.is_connected() else _NOWHERE
+        )
+
+    def ipconfig(self, *names: str, **values: object) -> Any:
+        own, mask, gateway, _ = self.ifconfig() or _NOWHERE
+        known = {"addr4": (own, mask), "gw4": gateway, "has_dhcp4": own != _NOWHERE[0]}
+        return known[names[0]] if names else None
+
+    def isconnected(self) -> bool:
+        return False  # only the access point is asked, which gets no client
+
+    def status(self, name: str = "") -> Any:
+        if name == "rssi" and not self._network.is_connected():
+            raise OSError("Wifi Not Connected")
+        return {"rssi": -60, "stations": []}.get(name)
+
+
+def _getaddrinfo(host: str, port: int, *others: object) -> list[tuple]:
+    try:
+        address = str(ipaddress.ip_address(host or "0.0.0.0"))
+    except ValueError:
+        raise os_error(_NO_SUCH_HOST) from None
+    return [(_SOCKET["AF_INET"], _SOCKET["SOCK_STREAM"], 0, address, (address, port))]
+
+
+class socket:
+    """A socket that never has a peer."""
+
+    _network: Networking
+    bind = listen = setsockopt = close = _nothing
+
+    def __init__(self, family: int = 2, kind: int = 1, protocol: int = 0) -> None:
+        self._is_udp = kind == _SOCKET["SOCK_DGRAM"]
+        self._timeout_s: float | None = None
+
+    def settimeout(self, seconds: float | None) -> None:
+        self._timeout_s = seconds
+
+    def setblocking(self, blocks: bool) -> None:
+        self._timeout_s = None if blocks else 0
+
+    def connect(self, address: tuple) -> None:
+        if not (self._is_udp and self._network.is_connected()):
+            self._network.refuse()
+
+    def sendto(self, data: Any, address: tuple = ()) -> int:
+        self.connect(address)
+        return len(data)
+
+    def accept(self, *arguments: object) -> NoReturn:
+        self._network.wait(self._timeout_s)
+        raise os_error(errno.ETIMEDOUT if self._timeout_s else errno.EAGAIN)
+
+    def recv(self, *arguments: object) -> NoReturn:
+        if self._is_udp:
+            self.accept()
+        raise os_error(errno.ENOTCONN)
+
+    send = sendall = write = sendto
+    read = readinto = readline = recvfrom = recv
+
+
+class poll:
+    """A poller for which nothing is ever ready."""
+
+    _network: Networking
+    register = unregister = modify = _nothing
+
+    def poll(self, ms: int = -1, flags: int = 0) -> list:
+        self._network.wait(ms / 1000)
+        return []
+
+    ipoll = poll
+
+
+class MQTTClient:
+    """The client of `umqtt`, which finds no broker."""
+
+    _network: Networking
+    sock = None
+    __init__ = set_callback = set_last_will = _nothing
+
+    def connect(self, *arguments: object, **options: object) -> NoReturn:
+        self._network.refuse()
+
+    disconnect = reconnect = ping = publish = subscribe = wait_msg = check_msg = connect
+
+
+class _Server:
+    def __init__(self) -> None:
+        self._closed = asyncio.Event()
+        self.close, self.wait_closed = self._closed.set, self._closed.wait
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        self.close()
+
+
+async def _start_server(*arguments: object, **options: object) -> _Server:
+    return _Server()
