@@ -198,7 +198,7 @@ class Testbed:
         self.nodes = {
             node_id: DriverNode(self, node_id, node_id, self.voters) for node_id in range(1, n + 1)
         }
-        self.routers = {}  # {number: memory_broker.Router} of nodes that may be gateways
+        self.routers = {}  # {number: MemoryRouter} of nodes that may be gateways
         self.cut = set()
         self.drop = None
         self.frames = []

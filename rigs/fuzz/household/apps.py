@@ -6,6 +6,7 @@ from textwrap import indent
 LOCKS = {"pump": 5, "heater": 18}  # name -> the output that its holder switches on
 ON_BATTERY, IS_LOGGING, IS_BROKEN = 25, 26, 27  # inputs
 CRASH = "crashes its node"  # the node does that when an app prints it
+WRONG_FILES = "has the files of another app"
 
 # {name: the statements with which `main` begins}. Add further apps here.
 GOOD = {"plain": "pass"}
@@ -18,12 +19,16 @@ BAD = {
 
 _APP = """\
 # version %(version)d
-import asyncio, machine, raftnow
+import asyncio, machine, raftnow%(network)s
 from machine import Pin
 FEATURES = %(features)r
 
 async def main(cluster):
 %(statements)s
+    if "files" in FEATURES:
+        save()
+    if "wifi" in FEATURES and not Pin(%(ON_BATTERY)d, Pin.IN).value():
+        asyncio.create_task(repeat(4, connect))
     while Pin(%(ON_BATTERY)d, Pin.IN).value():
         await attempt(report, cluster)
         if not cluster.node.voter:
@@ -57,6 +62,19 @@ async def report(cluster):
     if "expiring" in FEATURES:
         await cluster.set("seen/%%d" %% cluster.node.id, True, ttl=3)
 
+def save():
+    if {open(name).read().split()[0] for name in ("version", "data/starts")} != {"%(version)d"}:
+        print(%(WRONG_FILES)r)
+    with open("data/starts", "a") as file:
+        file.write(" again")
+
+async def connect():
+    wlan = network.WLAN(network.STA_IF)
+    if not wlan.isconnected():
+        wlan.active(False)
+        wlan.active(True)
+        wlan.connect("home", "at the door")
+
 async def announce(cluster):
     await cluster.set("here/%%d" %% cluster.node.id, True, ephemeral=True)
 
@@ -76,7 +94,9 @@ async def log(cluster):
 
 
 def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes]:
-    """Return {module name: source} of the app `name`. Each `version` is another app to a node."""
+    """Return the module and files of the app `name`. Each `version` is another app to a node."""
     statements = indent((GOOD | BAD)[name], 4 * " ")
     values = {"version": version, "features": features, "statements": statements}
-    return {"app": (_APP % (globals() | values)).encode()}
+    values["network"] = ", network" * ("wifi" in features)  # it makes steps slower
+    files = dict.fromkeys(("/version", "/data/starts"), b"%d" % version)
+    return {"app": (_APP % (globals() | values)).encode()} | (files if "files" in features else {})

@@ -60,6 +60,7 @@ class Ending:
         self._demand_holders()
         self._demand_keys()
         self._demand_gateway()
+        self._demand_wifi()
         self._check_status()
         self._invariants.check_history()
 
@@ -200,6 +201,20 @@ class Ending:
                 is_aborted = node.service(Gateway).own_report == SCAN_ABORTED
                 if is_aborted and house.wifi.broker.channel != node.channels.home:
                     house.wifi.set_router(node.channels.home)
+
+    def _demand_wifi(self) -> None:
+        """Demand that the apps join. A leader may lack a successor, and a voter time to scan."""
+        house, world = self._house, self._world
+
+        def have_joined() -> bool:
+            leader = world.leader()
+            if leader and (len(world.checks.configuration.voters) == 2 or "row" in house.features):
+                house.wifi.broker.channel = world.nodes[leader].channels.home
+            stations = [node.apps.station for node in house.nodes() if node.id != leader]
+            return all(station and station.is_connected() for station in stations)
+
+        if "wifi" in house.features:
+            self._demand("Wi-Fi for the apps", have_joined, _PATIENT_MS)
 
     def _check_status(self) -> None:
         problems: list[dict] = []

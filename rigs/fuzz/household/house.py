@@ -32,6 +32,8 @@ FEATURES = {
     "expiring": 0.4,
     "full": 0.3,  # the apps fill the store
     "time": 0.5,  # the cluster knows the time of day
+    "files": 0.4,  # the apps have files, and write to them
+    "wifi": 0.3,  # the apps join the router's network
     "real_timers": 0.03,  # see run.SHORT_TIMERS
 }
 ROOMS = 3
@@ -174,6 +176,7 @@ class House(Observer[HouseNode]):
         file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")
         file.settings = {"planned_voters": voters | 1, "ephemeral_s": 3}
         file.settings |= {"bytes_max": _SMALL_STORE} if "full" in self.features else {}
+        file.settings |= {"app_wifi": True} if "wifi" in self.features else {}
         file.gateway = GATEWAY_SETTINGS["gateway"] if "gateway" in self.features else {}
         file.boards = [BoardEntry(self.collector.mac, "collector", 0, is_ready=True)]
         for node_id, board in enumerate(self.boards, 1):
@@ -245,6 +248,8 @@ class House(Observer[HouseNode]):
     def printed(self, node: HouseNode, text: str) -> None:
         if text == apps.CRASH:
             node.crash_soon()
+        elif text == apps.WRONG_FILES:  # raise it outside the app, which could catch it
+            self.world.after(0, self.world.checks.broken, "own files", "node %d " % node.id + text)
 
     def repaired(self) -> None:
         self._length_max, broker = FRAME_MAX, self.wifi.broker
@@ -298,7 +303,7 @@ class House(Observer[HouseNode]):
         return "all sensors fail, so the apps raise"
 
     def fault_router(self, random: Random, seconds: float) -> str:
-        if "gateway" not in self.features:
+        if not {"gateway", "wifi"} & {*self.features}:
             return ""
         broker, channel = self.wifi.broker, random.choice((0, 0, 1, 6, 11))
         self.wifi.set_router(channel)

@@ -5,6 +5,7 @@
     needless restart   The firmware restarts a node only for its app, its settings, a repair or a
                        recovery. So a node that is merely alone keeps its app and the time of day.
     one output         No two nodes have the output of one lock on at the same time.
+    own files          An app starts with the files of its own version.
 
 A recovery may lose committed entries, so the usual invariants then begin anew from the log of the
 chosen node. They leave out the nodes that have yet to learn of the recovery.
