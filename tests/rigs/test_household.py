@@ -56,8 +56,8 @@ def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
     result |= dict.fromkeys(campaign._SUMS, 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
-    report = campaign.fuzz(100, profile="household")
-    assert not report["ok"] and report["rare"] == ["recover"] and report["actions"]["add"] == 100
+    report = campaign.fuzz(200, profile="household")
+    assert not report["ok"] and report["rare"] == ["recover"] and report["actions"]["add"] == 200
 
 
 def test_final_write_is_repeated_if_its_node_restarts():

@@ -57,18 +57,19 @@ class Owner:
         self.file = str(folder / "cluster.toml")
         self._house, self._world, self._invariants = house, house.world, invariants
         self._old_file, self._note = folder / "old.toml", note
-        self._copies: list[bytes] = []  # each content that the cluster file has had
+        house.first_file.save(self.file)
+        self._copies = [Path(self.file).read_bytes()]  # each content that the file has had
         self._backup = folder / "backup.json"
         self._versions = 0
         self._bad_apps: set[int] = set()
         self._settings: int | None = 0  # the number of the file's settings; None: not pushed yet
-        house.first_file.save(self.file)
 
     def command(self, text: str, function: Callable[[], object]) -> bool:
         """Run the command `text`, and return whether it succeeds. A rejected one has no effect."""
         invariants, content = self._invariants, Path(self.file).read_bytes()
         self._copies += [content] * (content not in self._copies)
-        configs, requests, changes = self._configs(), *map(len, self._changes())
+        configs = self._configs()
+        requests, changes = len(invariants.requests), len(invariants.changes)
         self._note("raftnow " + text)
         error = self.host.run(function)
         if error:
@@ -79,9 +80,6 @@ class Owner:
             if self._configs() != configs or asked.intersection(invariants.changes[changes:]):
                 raise self._world.violation("rejected command", "it has an effect: " + error)
         return not error
-
-    def _changes(self) -> tuple[list, list]:
-        return self._invariants.requests, self._invariants.changes
 
     def _configs(self) -> list[dict]:
         return [provision.config_of(self.host.usb(board.mac)) for board in self._house.boards]
@@ -118,6 +116,8 @@ class Owner:
         return [field for field, _ in self._invariants.changes[changes:]].count(APP) == 2
 
     def do_go_back(self) -> bool:
+        if not self._versions and self.random.random() < 0.7:
+            self.do_push_app()
         return self.command("app back", partial(app_commands.back, self.file))
 
     def _push_settings(self, what: str = "") -> bool:
@@ -245,8 +245,8 @@ class Owner:
 
     def do_use_old_file(self) -> bool:
         """It succeeds if the command notices."""
-        if not self._copies:
-            return False
+        if len(self._copies) < 2:
+            self.random.choice((self.do_add, self.do_push_settings, self.do_rotate))()
         old = self._old_file
         old.write_bytes(self.random.choice(self._copies))
         if self.random.random() < 0.7:
@@ -338,25 +338,19 @@ class Owner:
         """Damage a store, if most voters can tell. Repair it now, or leave that for later."""
         self._house.await_calm()
         world, damaged = self._world, self._invariants.damaged
+        voters = world.checks.configuration.voters
         nodes = [node for node in self._house.nodes() if node.alive and node.raft.is_current()]
-        voters = [node for node in nodes if node.raft.identity in world.checks.configuration.voters]
-        if damaged or not 3 <= len(voters) == len(world.checks.configuration.voters):
+        nodes = [node for node in nodes if node.raft.identity in voters]
+        if damaged or not 3 <= len(nodes) == len(voters) or not world.checks.store.get(SERIAL):
             return False
-        # A damaged leader could send its snapshot to a node that wakes up.
-        for node in self._spare(voters=True):
-            if node.id == world.leader() or not node.running.state_machine.get(SERIAL):
-                return False
-            self._note("the store of node %d is damaged" % node.id)
-            damaged.add(node.id)
-            KeyValueStore.apply(node.running.state_machine, set_command(SERIAL, DAMAGED))
-            boots, numbers = node.boots, node.identity.numbers
-            demand(
-                world,
-                lambda n=node, b=boots, nv=numbers: nv.get(nvs.DIVERGED) > 0 or n.boots != b,
-                "the detection of the damage",
-            )
-            return self.random.random() < 0.5 and self._repair(node.id)
-        return False
+        # A damaged leader could send its snapshot to another node before the damage is found.
+        node = self.random.choice([node for node in nodes if node.id != world.leader()])
+        self._note("the store of node %d is damaged" % node.id)
+        damaged.add(node.id)
+        KeyValueStore.apply(node.running.state_machine, set_command(SERIAL, DAMAGED))
+        boots, numbers = node.boots, node.identity.numbers
+        demand(world, lambda: numbers.get(nvs.DIVERGED) > 0 or node.boots > boots, "its detection")
+        return self.random.random() < 0.6 and self._repair(node.id)
 
     # The store
 
