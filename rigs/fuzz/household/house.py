@@ -98,8 +98,7 @@ class HouseNode(AppNode):
 
     def boot(self) -> None:
         super().boot()
-        if getattr(self.config, UNHEARD[0]) == UNHEARD[1]:
-            self.radio.is_mute = lambda: True
+        self.radio.is_mute = lambda: getattr(self.config, UNHEARD[0]) == UNHEARD[1]
         if getattr(self.config, CRASHING[0]) == CRASHING[1]:
             self.crash_soon()
 
