@@ -235,12 +235,14 @@ class Ending:
 
     def _is_excused(self, problem: dict, found: dict) -> bool:
         what, house = problem["what"], self._house
-        sleepers = [node for node in house.nodes(with_battery=True) if node.board.is_on_battery]
+        excused = [node for node in house.nodes(with_battery=True) if node.board.is_on_battery]
         if "everything depends on it" in what:  # it is true, unless two more could vote
             leader = self._world.nodes[found["leader"]]
             near = [node for node in house.nodes() if house.are_in_range(node, leader)]
             able = [node for node in near if node is not leader and node.config.settings.vote]
             is_planned = leader.config.settings.planned_voters > 1
             return not (is_planned and len(able) > 1) or "real_timers" in house.features
-        names = tuple(node_label(node.id, node.config.name) + " " for node in sleepers)
+        if "restarts often" in what:  # it says so for minutes after a bad push has crashed a node
+            excused = [node for node in house.nodes(with_battery=True) if node.has_crashed]
+        names = tuple(node_label(node.id, node.config.name) + " " for node in excused)
         return what.startswith(names) or any(text in what for text in _WEAK_LINK)

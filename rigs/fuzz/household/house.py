@@ -75,7 +75,7 @@ class HouseNode(AppNode):
 
     house: "House"
     board: Board
-    is_halted = False
+    is_halted = has_crashed = False
 
     def install(self, board: Board, settings: dict) -> None:
         """Run on `board` from the next boot on, with the `settings` of its config file."""
@@ -104,6 +104,7 @@ class HouseNode(AppNode):
 
     def crash_soon(self) -> None:
         """Let the firmware crash after the present step."""
+        self.has_crashed = True
         self.world.after(0, lambda: self.alive and self.reset("by a crash", is_crash=True))
 
     def restart(self, reason: str) -> None:

@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import math
 import tempfile
 from collections import Counter
 from pathlib import Path
@@ -30,7 +31,7 @@ SHORT_TIMERS: dict[object, dict] = {
     gateway: {"_RETRY_MS": 15_000},
     appointer: {"_BROKER_MS": 15_000},
 }
-_STEP_S = 5  # a run has one step for so many of its `seconds`
+_STEP_S = 6  # a run has one step for so many of its `seconds`
 _FAULT_SHARE = 0.4  # of the steps
 
 
@@ -61,7 +62,7 @@ class HouseholdRun:
         named = [word for word in words if word in FAULTS + ACTIONS]
         self.steps = {
             number: random.choice(named or (FAULTS if random.random() < _FAULT_SHARE else ACTIONS))
-            for number in range(1, 1 + int(seconds / _STEP_S))
+            for number in range(1, 1 + math.ceil(seconds / _STEP_S))
         }
         if words and not named:
             self.steps = {
