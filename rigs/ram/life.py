@@ -44,6 +44,7 @@ TASKS = 8  # that write, on each node
 
 _GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
 _VOTERS = 5
+_WLAN_BYTES = 1024  # `network.WLAN` counts as the app's, like a library
 _PEER_PAUSE_MS = 1000  # between the writes of a peer's task
 # While the board leads. If its heap is crowded, more would overload it until it is replaced.
 _LED_PEER_PAUSE_MS = 4000
@@ -192,7 +193,7 @@ class _Life(Workload):
             self._open_sessions()
             self._fill_store()
         bundle, self._frozen = _build(case)
-        self._held_bytes = max(0, case.app_bytes - len(bundle))
+        self._held_bytes = max(0, case.app_bytes - len(bundle) - _WLAN_BYTES * case.app_wifi)
         world.push(bundle)
         self._prepare(lambda: self._peer().apps.running_app)
         self._boot_us = world.now_us

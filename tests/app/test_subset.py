@@ -208,6 +208,7 @@ def test_suspected_method_is_a_warning_until_it_fails(tmp_path):
             "b.py": "import asyncio\nasyncio.Queue = 1",
         },
         {"a.py": "import b\nb.Text().title()\n", "b.py": "class Text:\n    def title(s): pass"},
+        {"a.py": "import esp, sys\nESP8266 = sys.platform == 'x'\nif ESP8266: esp.sleep_type(0)\n"},
         {"a.py": "import time\ndef f(time):\n    time.hour\n"},
         {"a.py": "from b import *\nTimeoutError\n", "b.py": "TimeoutError = OSError"},
         {"a.py": "try:\n    import orjson as json\nexcept ImportError:\n    import json\njson.X\n"},
@@ -240,6 +241,7 @@ def test_every_module_of_a_board_can_be_imported(tmp_path):
     lines += [
         "from %s import %s\n" % (m, n) for m in names for n in subset.names_in(m) if n[0] != "_"
     ]
+    lines.append("from flashbdev import bdev\n")  # the table does not know its names
     with warnings.catch_warnings(action="ignore"):  # of TLS
         with Simulation(write(tmp_path, {"a.py": "".join(lines) + MAIN}), nodes=1) as sim:
             sim.run(seconds=0.5)

@@ -21,7 +21,7 @@ _TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import 
 _POOL_BYTES = 100  # a module that is not frozen also makes the pool of interned strings grow
 _TLS = ("ssl", "ussl", "tls")
 _HTTP = ("requests", "urequests", "aiohttp")
-_WLAN_SCAN = r"(?i).*(wlan|wifi|sta|net|nic).*\.scan"  # unlike that of an I2C or 1-Wire bus
+_WLAN_SCAN = r"(?i)[\w.()]*(wlan|wifi|sta|net|nic)[\w.()]*\.scan\(\)"  # not that of a bus
 _LARGEST = 3  # modules that a warning names
 
 
@@ -63,7 +63,7 @@ class Footprint:
     """The heap that the code of the app in the file or folder `path` takes.
 
     Attributes:
-        wifi_import: (file, line) where it imports `network`, if it joins a network; else None.
+        wifi_import: (file, line) where it imports `network`, if it may use Wi-Fi; else None.
 
     Raises:
         UserError: A board could not run the app. The message names the file and line.
@@ -78,12 +78,12 @@ class Footprint:
         if self._files.missed:
             text = "%s is not sent with a single file: make the app a folder, and name that"
             self._suspicions.append(text % ", ".join(self._files.missed))
-        if where := modules.first_call(found, r"(.*\.)?WDT"):
+        if where := modules.first_call(found, r"([\w.]*\.)?WDT\(.*"):
             text = "%s, line %d: the chip has one watchdog, which the node feeds too. It does not"
             text += " guard this app, and a short timeout can restart the node: remove the WDT"
             self._suspicions.append(text % where)
         self._tls_use = modules.first_import(found, _TLS) or _first_https(found)
-        connects = modules.first_call(found, r".*\.connect")
+        connects = modules.first_call(found, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")
         self.wifi_import = connects and modules.first_import(found, ["network"])
         if self.wifi_import and (where := modules.first_call(found, _WLAN_SCAN)):
             self._suspicions.append("%s, line %d: %s" % (*where, NO_SCAN))

@@ -126,9 +126,9 @@ def nodes_of(found: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]]:
 
 
 def first_call(found: list[AppModule], pattern: str) -> tuple[Path, int] | None:
-    """Return (file, line) of a call of something whose dotted name matches `pattern`."""
+    """Return (file, line) of a call whose source code matches `pattern`."""
     for module, node in nodes_of(found):
-        if isinstance(node, ast.Call) and re.fullmatch(pattern, ast.unparse(node.func)):
+        if isinstance(node, ast.Call) and re.fullmatch(pattern, ast.unparse(node)):
             return module.file, node.lineno
     return None
 

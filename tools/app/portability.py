@@ -17,6 +17,7 @@ from raftnow.tools.app import source, subset
 
 _TESTS_PLATFORM = re.compile(
     r"(?i)TYPE_CHECKING|__name__|(has|get)attr|platform|implementation|version|uname|python"
+    r"|esp8266|esp32\b(?!\.)|pyboard|rp2"  # flags that were set from `sys.platform`, as in mqtt_as
 )
 _PROBES = {"AttributeError", "ImportError", "NameError", "TypeError"}  # caught to try a feature
 _CATCH_ALL = {"BaseException", "Exception"}

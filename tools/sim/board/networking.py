@@ -67,6 +67,8 @@ class Networking:
                 return {"open_connection": self._open_connection, "start_server": _start_server}
             case "requests":
                 return dict.fromkeys("request get head post put patch delete".split(), self.refuse)
+            case "webrepl":
+                return {"start": _nothing, "stop": _nothing}
             case "umqtt.simple" | "umqtt.robust":
                 exception = type("MQTTException", (Exception,), {})
                 return {"MQTTClient": self._bound(MQTTClient), "MQTTException": exception}

@@ -48,7 +48,8 @@ def why_absent(owner: str, name: str) -> str | None:
     """Return why a simulated module or class lacks `name`, or None if the table cannot tell."""
     if subset.lacks(owner, name):
         return subset.why_missing(owner, name)
-    if name not in subset.names_in(owner):
+    is_opaque = subset.module_named(owner) and not subset.names_in(owner)  # such as `flashbdev`
+    if name not in subset.names_in(owner) and not is_opaque:
         return None
     return not_simulated("%s.%s" % (owner, name), "" if subset.module_named(owner) else owner)
 
