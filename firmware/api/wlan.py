@@ -48,7 +48,7 @@ class GuardedWlan:
         self._wlan = new_wlan(_AP_IF if is_ap else _STA_IF)
         self._station, self._sleep_ms = station, sleep_ms
         self._ap = self if is_ap else GuardedWlan(new_wlan, station, sleep_ms, True)
-        self._is_active = not is_ap
+        self._is_active = False  # as on a board that has just started: some apps connect only then
         self._network: Network | None = None  # the arguments of the last `connect`
         self._polled_ms = -_BUSY_LOOP_MS
 
@@ -87,7 +87,8 @@ class GuardedWlan:
             self._network = ssid, key
         if self._network is None:
             raise OSError("an ESP32 remembers no network: pass its name and password")
-        self._is_active |= self is not self._ap
+        if self is not self._ap:
+            self._is_active = True
         station.want(self._network)
 
     def disconnect(self) -> None:

@@ -226,13 +226,16 @@ class Station(Turns):
             yield
         turn = self._own_turn()
         late_ms = replica.now_ms() + max(TURN_MS - _ROUTER_MS, 3 * raft.settings.election_max_ms)
+
+        def may_scan() -> bool:
+            return replica.now_ms() <= late_ms and self._own_turn() == turn and is_wanted()
+
         if replica.state_machine.has_leases():  # their holders need time to renew
             yield from self.wait(lambda: False, raft.settings.election_max_ms)
         is_needed = yield from self._majority_needs_us()
         # If the quorum needs us, this read needs our ack, which resets the leader's quorum timer.
-        yield from self.catch_up(is_wanted)
-        is_leading = raft.role == codes.LEADER and raft.configuration.majority > 1
-        if is_leading or replica.now_ms() > late_ms or not is_wanted() or self._own_turn() != turn:
+        yield from self.catch_up(may_scan)
+        if not may_scan() or raft.role == codes.LEADER and raft.configuration.majority > 1:
             raise JoinError(CONNECTING)
         return turn, is_needed
 

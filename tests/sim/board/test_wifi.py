@@ -137,13 +137,26 @@ def test_node_without_a_quorum_joins_and_still_finds_its_cluster_on_another_chan
     world.close()
 
 
+def test_node_that_loses_its_cluster_as_its_turn_begins_still_joins():
+    world, _, _ = running("waits", 3, 1)
+    assert world.run_until_true(world.leader, 5000)
+    node = next(node for node in world.alive() if node.id != world.leader())
+    assert world.run_until_true(node.apps.station._has_turn, 20_000)
+    for other in {*world.nodes} - {node.id}:
+        world.crash(other)
+    assert world.run_until_true(lambda: connected(world), 30_000)
+    world.close()
+
+
 USES = """
 import asyncio, network, requests, select, socket
 from umqtt.simple import MQTTClient
 wlan, ap = network.WLAN(network.WLAN.IF_STA), network.WLAN(network.AP_IF)
 
 async def main(cluster):
-    wlan.connect("home", "password")
+    if not wlan.active():  # as on a board that has just started
+        wlan.active(True)
+        wlan.connect("home", "password")
     while wlan.status() == network.STAT_CONNECTING:
         pass
     print(wlan.status(), wlan.ifconfig()[0], wlan.config("ssid"))
