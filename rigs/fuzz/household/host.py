@@ -9,6 +9,7 @@ import contextlib
 import hashlib
 import io
 import json
+import re
 import socket
 import sys
 from collections.abc import Callable
@@ -113,7 +114,13 @@ class Usb:
 
 
 class Host:
-    """The host of `house`. It is also the Reporter of its USB commands, and declines questions."""
+    """The host of `house`. It is also the Reporter of its USB commands, and declines questions.
+
+    Attributes:
+        agreed: A pattern for the questions that it accepts instead.
+    """
+
+    agreed = ""
 
     def __init__(self, house: House) -> None:
         self._house, self._world = house, house.world
@@ -200,4 +207,5 @@ class Host:
         pass
 
     def confirm(self, question: str) -> None:
-        raise BoardError(question + " No, so nothing was changed")
+        if not (self.agreed and re.search(self.agreed, question)):
+            raise BoardError(question + " No, so nothing was changed")

@@ -252,6 +252,7 @@ class Owner:
         if self.random.random() < 0.7:
             is_accepted = self._flash(self.random.choice(self._house.boards), str(old))
         else:
+            self.host.agreed = r"cluster\.toml .* has newer settings"  # which are those of `old`
             push = partial(config_commands.push, True, str(old))
             is_accepted = self.command("config push --cluster old.toml", push)
         if is_accepted:
