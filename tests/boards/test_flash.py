@@ -236,6 +236,16 @@ def test_image_is_remembered_for_its_board(boards, tmp_path, small):
     assert gone.returncode == 1 and "small.bin, which is gone: pass one with" in gone.stderr
 
 
+def test_image_that_is_not_remembered_is_replaced_only_after_a_question(monkeypatch, small):
+    kind = images.KINDS["ESP32"]
+    monkeypatch.setattr(ImageWriter, "image", lambda *_: images.get(kind, small))
+    monkeypatch.setattr(provision, "runs", lambda *_: False)
+    identity = provision.BoardIdentity("0123456789ab", "module with SPIRAM", number=kind.number)
+    board, reporter = SimpleNamespace(port="/dev/ttyX"), FakeReporter()
+    assert not ImageWriter(NO_FILE, reporter).is_current(board, identity, {})
+    assert re.search("with SPIRAM.*--image.*Replace", reporter.lines[0])
+
+
 # --- each failure is reported in one line that says what to do ---
 
 
@@ -359,7 +369,12 @@ def test_board_with_two_ports_on_a_mac_is_found_once(monkeypatch):
 @pytest.mark.parametrize(
     "name, efuse, is_used, told",
     [
-        ("esp32s3", ("get_psram_cap", 1), False, "8MB .* --image ESP32_GENERIC_S3-SPIRAM_OCT-2"),
+        (
+            "esp32s3",
+            ("get_psram_cap", 1),
+            False,
+            "8MB .*flash --image ESP32_GENERIC_S3-SPIRAM_OCT-2",
+        ),
         ("esp32s3", ("get_psram_cap", 1), True, None),
         ("esp32s2", ("get_psram_cap", 0), False, None),  # "No Embedded PSRAM"
         ("esp32", ("get_pkg_version", 6), False, "--image ESP32_GENERIC-SPIRAM-2"),

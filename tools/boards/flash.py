@@ -182,7 +182,7 @@ class Flasher:
         with self._writer.restore_official_on_failure(port), connect(port) as board:
             identity = provision.identify(board)
             if psram and not identity.has_psram:
-                self._reporter.info(port.name, WARNING + _unused_psram(port, kind, psram))
+                self._reporter.info(port.name, WARNING + _unused_psram(kind, psram))
             return identity, self._prepare(board, identity)
 
     def _prepare(self, board: SerialBoard, identity: BoardIdentity) -> Files:
@@ -416,13 +416,13 @@ def _parallel_map(do: Callable[[_Item], _Result], items: Collection[_Item]) -> l
         return job.get()
 
 
-def _unused_psram(port: Port, kind: images.Kind, psram: str) -> str:
+def _unused_psram(kind: images.Kind, psram: str) -> str:
     """Describe the PSRAM of `Chip.psram` that an image does not use, and name one that does."""
     text = "this %s has %s, which its image does not use" % (kind.name, psram)
     if variant := images.psram_variant(kind, psram):
         file = "%s-%s-%s.bin" % (kind.release, variant, images.RELEASE)
-        advice = ". For more heap, download %s%s and run 'raftnow flash --port %s --image %s'"
-        text += advice % (images.URL, file, port.name, file)
+        advice = ". For more heap, download %s%s and run 'raftnow flash --image %s' for it"
+        text += advice % (images.URL, file, file)
     return text
 
 

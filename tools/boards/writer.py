@@ -50,11 +50,12 @@ class ImageWriter:
         image = self.image(identity.kind, app, file)
         if provision.runs(board, image.application[1]):
             return True
-        if file or identity.machine.encode() in image.data:
-            return False
-        text = "keeps its own MicroPython, %s: use --image to update its firmware"
-        self._reporter.info(board.port, text % identity.machine)
-        return True
+        if not file and identity.machine.encode() not in image.data:
+            self._reporter.confirm(
+                "The board at %s has another MicroPython (%s), which only --image can keep."
+                " Replace it with the usual one?" % (board.port, identity.machine)
+            )
+        return False
 
     def chosen_file(self) -> str:
         """Return the image file of this run as the cluster file stores it, or "" if it has none."""
