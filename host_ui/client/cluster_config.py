@@ -331,6 +331,11 @@ class ClusterConfig:
         """Return True if `node` may be the MQTT gateway, and so has less memory for its app."""
         return bool(self.gateway) and node in self.gateway.get("nodes", [node])
 
+    def needs_string(self, key: str) -> bool:
+        """Return True if an entity needs a string in `key`, even for a text like "off"."""
+        entries = entities.expand(self.gateway.get("entities", {}))
+        return entities.entry_of(key, entries).get("like") == ""
+
     def _gateway_config(self, node: int) -> dict:
         """Return the gateway's part of a config. Only a possible gateway needs the passwords."""
         settings = dict(self.gateway)

@@ -117,7 +117,7 @@ COMPONENTS = {
         Role(None, commands=()),
     ),
     "switch": Component(
-        "device_class payload_on payload_off state_on state_off" + _TEMPLATES,
+        "device_class payload_on payload_off" + _TEMPLATES,
         Role(False, options=_SWITCH),
     ),
     "text": Component("min max mode pattern" + _TEMPLATES, Role("")),
@@ -166,7 +166,7 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
     for name, given in entities.items():
         for option, role in _roles(given).items():
             key = given[option]
-            if key not in entities and key not in entries:
+            if key not in entries:
                 entries[key] = _inherited(key, entries)
             if entries[key].get("exclude"):
                 raise EntityError("names a key that is excluded", name, option)
@@ -182,6 +182,12 @@ def readable(entry: dict) -> dict:
     options = json.loads("{" + entry.get("options", "}").removeprefix(","))
     named = {names.get(name, name): value for name, value in options.items()}
     return _pick(entry, "component", "exclude", "ttl") | named
+
+
+def entry_of(key: str, entries: dict[str, dict]) -> dict:
+    """Return the entry of `expand` that applies to `key`: its own, or its longest prefix's."""
+    prefixes = [name for name in entries if name.endswith("*") and key.startswith(name[:-1])]
+    return entries.get(key, entries.get(max(prefixes, key=len, default=""), {}))
 
 
 def state_class(given: dict[str, Any]) -> str | None:
@@ -260,8 +266,7 @@ def _like(words: list) -> bool | int | str:
 
 def _inherited(key: str, entries: dict[str, dict]) -> dict:
     """Return the entry of a key that only an entity names. A prefix may give it an entity too."""
-    prefixes = [name for name in entries if name.endswith("*") and key.startswith(name[:-1])]
-    entry = entries[max(prefixes, key=len)] if prefixes else {}
+    entry = entry_of(key, entries)
     return dict(entry) if "component" in entry else _pick(entry, "ttl")
 
 

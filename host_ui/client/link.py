@@ -120,6 +120,7 @@ class Link:
         self.port = port
         self.client = Client(cluster, secret, os.urandom)
         self.rejected = False  # True if nothing listens on the port (ICMP port unreachable)
+        self.needs_string: Callable[[Key], bool] = lambda key: False  # see ClusterConfig
         self._on_frame = on_frame
         self._file = file
         self._file_read_ms = 0
@@ -160,6 +161,7 @@ class Link:
         link = cls(*at, cluster.network_name, cluster.secret, on_frame, cluster.path)
         link.client.names.update(cluster.names)  # until the nodes have told their own
         link.client.codec.secrets.secret_number = cluster.secret_number  # likewise
+        link.needs_string = cluster.needs_string
         link._uncalled = sorted(cluster.node_ids)
         return link
 

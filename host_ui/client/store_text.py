@@ -200,7 +200,7 @@ def read_key(text: str) -> Key:
     return text
 
 
-def read_values(what: str, present: Value, *texts: str) -> list[Value]:
+def read_values(what: str, present: Value, *texts: str, needs_string: bool = False) -> list[Value]:
     """Parse the operands of a write from text, by the rule of firmware.store.text.
 
     Text in double quotes is a string, with the escapes of JSON, whatever it looks like otherwise.
@@ -210,15 +210,16 @@ def read_values(what: str, present: Value, *texts: str) -> list[Value]:
         what: The operation, one of CHANGES.
         present: The key's current value.
         texts: The value, preceded by the expected value for a cas.
+        needs_string: Whether a new key must become a string.
 
     Raises:
         ValueError: An operand is ambiguous, or cannot be converted to the required type.
     """
     names = ("expected value", "value")[-len(texts) :]
-    return [_read(what, present, *one) for one in zip(names, texts, strict=False)]
+    return [_read(what, present, *one, needs_string) for one in zip(names, texts, strict=False)]
 
 
-def _read(what: str, present: Value, name: str, text: str) -> Value:
+def _read(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
     if what == "add":
         with contextlib.suppress(ValueError):
             if type(parse_text(text)) is not bool and type(delta := parse_text(text, 0)) is int:
@@ -226,6 +227,8 @@ def _read(what: str, present: Value, name: str, text: str) -> Value:
         raise ValueError("%s must be an integer, not “%s”" % (name, text))
     if what == "cas" and text == _NOTHING and not isinstance(present, str):
         return None
+    if present is None and needs_string:
+        present = ""
     if present is None and re.fullmatch(r"0[0-9]+", text):
         advice = 'write %d for an integer, or "%s" with the quotes for a string' % (int(text), text)
         raise ValueError("%s “%s” is ambiguous: %s" % (name, text, advice))

@@ -142,7 +142,7 @@ class Form(QWidget):
         texts = [_given(self.expected, "expected value")] if what == CAS else []
         texts += [_given(self.value, "value")] if what != DELETE else []
         what = "cas" if what == CAS else what
-        values = read_values(what, present, *texts)
+        values = read_values(what, present, *texts, needs_string=self._link.needs_string(key))
         self.command = self._link.client.ask(what, node, key, values, self._link.now_ms())
         self._link.flush()
 

@@ -232,7 +232,8 @@ class Presenter:
     def do_set(self, typed_key: str, value: str) -> None:
         """Set a key. Both arguments are parsed as user input."""
         key, newest = read_key(typed_key), self._live.model.newest_store()
-        values = read_values("set", newest and newest.values.get(key), value)
+        present = newest and newest.values.get(key)
+        values = read_values("set", present, value, needs_string=self._link.needs_string(key))
         command = self._link.client.ask("set", None, key, values, self._link.now_ms())
         self._commands.append(command)
 

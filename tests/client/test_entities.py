@@ -158,6 +158,7 @@ def test_key_that_names_a_node_belongs_to_its_device():
         ('t = { component = "sensor", ttl = 5 }', "set it in the app"),
         ('"bell/*".component = "event"', "needs the full name"),
         ('"l/*" = { component = "light", brightness = "b" }', "needs the full name"),
+        ('a = { component = "switch", state_on = "1" }', "is not an option"),
         ("lamp.qos = 0", "is set by the gateway"),
         ('lamp.brightness_state_topic = "a/b"', "is set by the gateway"),
         ('lamp.brightnes = [\n"b",\n]', "did you mean 'brightness'?"),

@@ -1,5 +1,7 @@
 """Each view shows who holds a lock, and whose an ephemeral key is."""
 
+from dataclasses import replace
+
 import pytest
 
 from raftnow.host_ui import terminal
@@ -76,3 +78,17 @@ def test_views_show_the_ttl_of_a_key(demo):
         assert link.run(lambda: "guest" in live.model.keys(), 5)
         assert Presenter(link, live).view_state()["ttls"] == {"guest": "60 s"}
     assert "guest (ttl: 60 s)" in [row.head for row in tables.of_stores(live.model, 0)]
+
+
+def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
+    entities = {"mode/*": {"component": "select", "options": ["off", "heat"]}}
+    gateway = {"wifi": "a", "broker": "10.0.0.1", "entities": entities}
+    cluster, live = replace(demo.cluster, gateway=gateway), Live(demo.cluster.name, 0)
+    cluster.save(tmp_path / "cluster.toml")
+    with Link.to(cluster, lambda received: live.take((received,))) as link:
+        for words in ["mode/a"], ["mode/b", "--if", "nothing"], ["plain"]:
+            assert run_cli("set", *words, "off", "--cluster", cluster.path).exit_code == 0
+        Presenter(link, live).do_set("mode/c", "off")
+        assert link.run(lambda: "mode/c" in live.model.keys(), 5)
+    values = live.model.newest_store().values
+    assert [values[key] for key in ("mode/a", "mode/b", "mode/c", "plain")] == ["off"] * 3 + [False]

@@ -136,15 +136,16 @@ def set_value(
 
     async def write(store: Connection) -> None:
         present = await store.get(key)  # its type decides how the text is parsed
+        needs_string = ClusterConfig.load(cluster).needs_string(key)
         if only_if is None:
-            (new,) = read_values("set", present, value)
+            (new,) = read_values("set", present, value, needs_string=needs_string)
             assert new is not None
             await store.set(key, new, ttl=ttl)
         else:
-            expected, new = read_values("cas", present, only_if, value)
+            expected, new = read_values("cas", present, only_if, value, needs_string=needs_string)
             if not await store.cas(key, expected, new, ttl=ttl):
                 raise raftnow.Rejected("compare-and-set failed: the current value is different")
-        if isinstance(new, str) and value.lstrip("+-").isdigit():
+        if isinstance(new, str) and not needs_string and value.lstrip("+-").isdigit():
             text = "%s holds a string, so the new value is a string, too"
             progress(text % key_text(key) + ": for an integer, delete it first")
 
