@@ -35,8 +35,21 @@ def test_file_is_sent_if_it_is_named_or_in_data(tmp_path, code, files):
     assert sent(tmp_path) == {"data/c.bin", *files.split()}
 
 
+def test_linked_folder_is_sent_once_even_if_it_links_back(tmp_path):
+    write(tmp_path, {"app/main.py": "PAGES = 'www'\n" + MAIN, "pages/a.html": "x"})
+    (tmp_path / "app/www").symlink_to(tmp_path / "pages")
+    (tmp_path / "pages/again").symlink_to(tmp_path / "pages")
+    assert sent(tmp_path / "app") == {"www/a.html"}
+
+
+def test_copy_of_a_board_is_never_sent_whatever_the_name_of_the_cluster_file(tmp_path):
+    names = "garden.toml", "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat", "saved/goal"
+    write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
+    assert sent(tmp_path) == {"saved/goal"}
+
+
 def test_secret_and_the_files_of_the_firmware_are_never_sent(tmp_path):
-    names = "boot.py app.py raftnow-config.json raftnow-pushed/1 saved/1/wifi.dat".split()
+    names = "boot.py app.py raftnow-config.json raftnow-pushed/1".split()
     clusters = ["cluster.toml", "data/garden.toml"]
     write(tmp_path, dict.fromkeys([*names, "data/a"], "x"))
     write(tmp_path, {"main.py": "NAMES = %r\n" % [*names, *clusters, "main.py"] + MAIN})
@@ -50,10 +63,11 @@ def test_secret_and_the_files_of_the_firmware_are_never_sent(tmp_path):
 
 
 def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):
-    write(tmp_path, {"main.py": "PAGE = 'a.html'\n" + MAIN, "a.html": "x" * 60_000})
+    write(tmp_path, {"main.py": "PAGES = 'a.html', '/www/b.html'\n" + MAIN, "www/b.html": "x"})
+    write(tmp_path, {"a.html": "x" * 60_000})
     with pytest.raises(UserError, match=r"accept 52 KB.* the largest are a.html \(58.6 KB\)"):
         packing.load(tmp_path)
-    with pytest.warns(UserWarning, match="a.html is not sent with a single file"):
+    with pytest.warns(UserWarning, match="a single file is sent without a.html, www/b.html:"):
         Simulation(tmp_path / "main.py")
 
 

@@ -76,7 +76,7 @@ class Footprint:
         self._digests = packing.freezable(self._compiled)
         self._files = files.find(path, found)
         if self._files.missed:
-            text = "%s is not sent with a single file: make the app a folder, and name that"
+            text = "a single file is sent without %s: make the app a folder, and name that"
             self._suspicions.append(text % ", ".join(self._files.missed))
         if where := modules.first_call(found, r"([\w.]*\.)?WDT\(.*"):
             text = "%s, line %d: the chip has one watchdog, which the node feeds too. It does not"

@@ -11,6 +11,7 @@ from raftnow.tools.app import modules, source
 _DATA, _LIB = "data/", "lib/"
 _CODE = (".py", ".mpy", ".pyc")  # also keeps an app from replacing boot.py, main.py or app.py
 _SECRET = re.compile(rb"""(?m)^secret *= *["'][0-9a-fA-F]{32}""")  # in a copy of a cluster file
+_BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")  # where `raftnow flash` saves a board's files
 _LISTED = 8
 
 
@@ -42,8 +43,8 @@ def find(path: Path, found: list[modules.AppModule]) -> AppFiles:
     """Return the files of the app in the file or folder `path`, whose modules are `found`."""
     named = {_path_in(text) for _, _, text in modules.strings(found)} - {"", _LIB}
     if not path.is_dir():
-        beside = [name for name in os.listdir(path.parent) if name + "/" in named]
-        missed = [name for name in beside if (path.parent / name).is_file() and _may_send(name)]
+        names = [name[:-1] for name in named if _may_send(name[:-1])]
+        missed = [name for name in names if os.path.isfile(path.parent / name)]
         return AppFiles({}, [], sorted(missed))
     files = AppFiles({}, [], [])
     for name in sorted(_walk(path, named)):
@@ -67,15 +68,20 @@ def _may_send(name: str) -> bool:
     return not (is_reserved or name.endswith(_CODE))
 
 
+def _may_enter(folder: Path) -> bool:
+    """Return False for a hidden folder, the copy of a board, and a link that leads back up."""
+    if folder.name.startswith(".") or _BOARD_COPY.search(folder.absolute().as_posix()):
+        return False
+    return not folder.parent.resolve().is_relative_to(folder.resolve())
+
+
 def _walk(folder: Path, named: Collection[str]) -> Iterator[str]:
     """Yield the paths of the files in `folder`, except for code, and hidden ones without a name."""
-    for root, folders, names in os.walk(folder):
+    for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
         if "pyvenv.cfg" in names:
             folders[:] = names[:] = []
-        if "cluster.toml" in names and "saved" in folders:
-            folders.remove("saved")  # the copies of whole boards that `raftnow flash` makes
-        folders[:] = [name for name in folders if not name.startswith(".")]
+        folders[:] = [name for name in folders if _may_enter(Path(root, name))]
         for name in names:
             if not (name.endswith(_CODE) or name[0] == "." and prefix + name + "/" not in named):
                 yield prefix + name
