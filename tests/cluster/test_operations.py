@@ -2,6 +2,8 @@
 
 import json
 import time
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -26,7 +28,7 @@ from raftnow.raft.message import (
     REMOVED,
     VOTER,
 )
-from raftnow.tools.boards import BoardError, recovery
+from raftnow.tools.boards import BoardError, recovery, update
 from raftnow.tools.cluster import backup, radio, status
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
@@ -569,3 +571,20 @@ def test_learners_are_found_after_the_loss_of_all_voters():
         demo.kill(1)
         time.sleep(5)
         assert recovery.examine(demo.cluster).logs.keys() == {2, 3}
+
+
+def test_rolling_update_goes_on_if_no_other_node_can_lead():
+    """So it is in a row, where only the middle node has all others in range."""
+
+    def reject(target):
+        raise ValueError("it has too few voters in range")
+
+    def install(node):
+        demo.world.reset(node)
+        return node
+
+    with DemoCluster(3) as demo, demo.link() as link:
+        demo.nodes[1].raft.transfer = reject
+        boards = [SimpleNamespace(node=n, install=partial(install, n)) for n in demo.nodes]
+        update.rolling(link, boards, lambda text: None)
+        assert [node.boots for node in demo.nodes.values()] == [2, 2, 2]

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.ports import Port
@@ -66,8 +66,7 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
         if board.node == leader:
             able += [node for node in voters if node != leader]
         if board.node in (leader, None) and leader not in done and able:
-            on_progress("transferring leadership to node %d from node %d" % (able[0], leader))
-            admin.transfer(link, able[0], LEADER_S)
+            _relieve(link, leader, able, on_progress)
         boots = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()
@@ -80,6 +79,19 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
         _wait_for(link, node, boots.get(node), committed)
         on_progress("%s is back, and has caught up" % link.client.label(node))
         done.append(node)
+
+
+def _relieve(
+    link: Link, leader: int, successors: list[int], on_progress: Callable[[str], object]
+) -> None:
+    """Transfer leadership to the first of `successors` that can lead. In a row, none may."""
+    for node in dict.fromkeys(successors):
+        on_progress("transferring leadership to node %d from node %d" % (node, leader))
+        try:
+            return admin.transfer(link, node, LEADER_S)
+        except LinkError as error:
+            on_progress(str(error))
+    on_progress("no other node takes over, so writes pause while the leader restarts")
 
 
 def _check(link: Link, voters: list[int]) -> None:
