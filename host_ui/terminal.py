@@ -1,4 +1,4 @@
-"""The terminal UI: the leader, one row per node, and an event log, in at least 80x24 characters.
+"""The terminal UI: the leader, one row per node, and the events, in at least 80x24 characters.
 
 It uses the same model as the viewer, without Qt. Colour only repeats what text and symbols show.
 """
@@ -20,7 +20,7 @@ from raftnow.host_ui.client.store_text import Key, Value, shortened
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, NodeState, counted
+from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, NodeState, following
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.watch import POLL_S, Watch
 from raftnow.raft.message import NOBODY
@@ -184,11 +184,15 @@ def _state(live: Live, link: Link) -> str:
     if leader is not None:
         state = "♛ %s leads term %d" % (model.label(leader), model.term)
     online = sum(not node.silent or node.is_distant for node in model.nodes.values())
-    state += "  ·  %s online" % counted(online, len(model.nodes))
+    state += "  ·  %s" % (
+        following(len(model.followers()), len(model.nodes))
+        if leader is not None
+        else "%d of %d nodes online" % (online, len(model.nodes))
+    )
     if failed := [node_id for node_id, node in model.nodes.items() if _has_app_error(node)]:
         state += "  ·  %s on %s" % (APP_ERROR, node_names(failed, online, link.client.names))
     if model.commit_index is not None:
-        state += "  ·  committed to %d" % model.commit_index
+        state += "  ·  commit %d" % model.commit_index
     for lock, holder in model.lock_holders().items():
         state += "  ·  %s holds %s" % (model.label(holder), lock)
     return state + ("  ·  ⚠ %d alarms" % model.alarms if model.alarms else "")
@@ -203,7 +207,7 @@ def _shown(value: Value) -> str:
 
 
 def _heading(sign: str, node: NodeState) -> str:
-    return f"{sign} {node.node_id} {node.name and node.label}".rstrip()
+    return f"{sign} {node.label} ({node.node_id})" if node.name else f"{sign} {node.node_id}"
 
 
 def _memory(node: NodeState) -> str | None:

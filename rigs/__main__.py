@@ -241,14 +241,17 @@ def home_assistant(
 
 @group.command()
 def regen():
-    """Update the generated parts of docs/, the output in the scenario files, and subset.txt."""
+    """Update the generated parts of docs/, the scenarios' output, subset.txt and palette.css."""
+    from raftnow.host_ui.model import style
     from raftnow.tools.app import subset
+    from raftnow.tools.build import ROOT
     from raftnow.tools.sim.scenario import scenario
     from rigs import scenarios, subset_table
     from rigs.bench import report
     from rigs.docs import tables
 
     subset.TABLE.write_text(subset_table.text())
+    (ROOT / "host_ui" / "web_ui" / "palette.css").write_text(style.css())
     for path in tables.DOCUMENTS:
         path.write_text(tables.rewritten(path, path.read_text()))
     report.write_documents()

@@ -33,8 +33,8 @@ class BME280:
 
 
 def attach(board) -> None:
-    """Give the first three nodes a sensor. All simulated nodes have a display."""
-    if board.id <= 3:
+    """Give the first three nodes a sensor, but not the tutorial's fan. All nodes have a display."""
+    if board.id <= 3 and board.name != "fan":
         celsius = board.slider("celsius", 16 + 2.5 * board.id, -10, 50)
         percent = board.slider("humidity", 70 - 8 * board.id, 0, 100)
         board.i2c[ADDRESS] = BME280(celsius, percent, hpa=lambda: 1013)

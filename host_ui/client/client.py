@@ -291,9 +291,10 @@ class Client:
         Raises:
             ValueError: If a number is out of range.
         """
+        words = ADMIN_TEXTS[operation]
         if operation not in (ADMIN_RUN, ADMIN_CONFIGURE, ADMIN_RESTART, ADMIN_RESTART_APP):
             check_node(target)
-        words = "%s: %d" % (ADMIN_TEXTS[operation], target)
+            words += " (%d)" % target
         return self._start(node, now_ms, words, target=target, operation=operation)
 
     def set_time(self, unix_s: float, now_ms: int) -> Command:

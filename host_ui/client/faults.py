@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_TRANSFER
 from raftnow.firmware.services.faults import (
@@ -220,6 +220,14 @@ class PowerSwitch(Protocol):
         """Power `node` on."""
 
 
+@runtime_checkable
+class SimulatedRadio(Protocol):
+    """A PowerSwitch of nodes whose links can also be cut without their knowledge."""
+
+    def heal(self) -> None:
+        """Restore all those links."""
+
+
 class FaultInjector:
     """Fault injection into the cluster of `client`. Real boards have no `power` switch."""
 
@@ -251,6 +259,8 @@ class FaultInjector:
                 self.client.admin_request(leader, ADMIN_OPERATIONS[kind], b, now_ms)
                 for b in fault.nodes
             ]
+        if fault == Fault("heal") and self._power and isinstance(self._power, SimulatedRadio):
+            self._power.heal()
         lasts_s = fault.lasts_s or LASTS_S  # the frame has this field for every fault
         _, code = KINDS[kind]
         assert code is not None

@@ -156,7 +156,8 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
             continue
         key, value = key_text(encoded_key.decode()), decode_value(encoded_value)
         if op == EXPECT:
-            conditions.append("%s is %s" % ("it" if is_one_key else key, value_text(value)))
+            state = "missing" if value is None else value_text(value)
+            conditions.append("%s is %s" % ("it" if is_one_key else key, state))
         elif op == ADD:
             changes.append("add %s to %s" % (value, key))
         elif value is None:

@@ -1,21 +1,36 @@
 """The injected faults that are active at a given time, derived from the history's notes."""
 
-from raftnow.host_ui.client.faults import LASTING, Fault, FaultError, parse
-from raftnow.host_ui.model.events import NOTE
+from contextlib import suppress
+
+from raftnow.host_ui.client.faults import LASTING, POWER, Fault, FaultError, parse
+from raftnow.host_ui.model.events import NOTE, Event
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import FAULT
+
+
+def _fault_of(event: Event) -> Fault | None:
+    with suppress(FaultError):  # the recording has been edited
+        if event.kind == NOTE and event.text.startswith(FAULT):
+            return parse(event.text.removeprefix(FAULT))
+    return None
+
+
+def event_text(model: Model, event: Event) -> str:
+    """Return the text of `event` for a user who has clicked, and has not typed, its fault."""
+    fault = _fault_of(event)
+    if fault and fault.kind in POWER and len(fault.nodes) == 1:
+        return (
+            f"{model.label(fault.nodes[0])} is switched {'off' if fault.kind == 'kill' else 'on'}"
+        )
+    return "all faults have ended" if fault == Fault("heal") else event.text
 
 
 def active_faults(model: Model, now_ms: float) -> dict[Fault, int]:
     """Return {fault: start time in ms} of the faults that are active at `now_ms`."""
     found = {}
     for event in model.events:
-        if event.kind != NOTE or not event.text.startswith(FAULT):
+        if (fault := _fault_of(event)) is None:
             continue
-        try:
-            fault = parse(event.text.removeprefix(FAULT))
-        except FaultError:
-            continue  # the recording has been edited
         found = {other: at_ms for other, at_ms in found.items() if not fault.ends(other)}
         if fault.kind == "kill" or fault.kind in LASTING:
             found[fault] = event.at_ms

@@ -1,4 +1,4 @@
-"""Cluster events for the event log, and frame marks for the topology view."""
+"""Cluster events, and frame marks for the topology view."""
 
 from dataclasses import dataclass
 
@@ -16,12 +16,16 @@ NOTE = "note"  # added by this host: a command's result, or an injected fault
 
 @dataclass(slots=True, frozen=True)
 class Event:
-    """One entry of the event log. `node` is None if it concerns no particular node."""
+    """Something that has happened. `node` is None if it concerns no particular node.
+
+    The viewer and the web UI show an event that `is_detail` only to a user who asks for details.
+    """
 
     at_ms: int
     kind: str
     node: int | None
     text: str
+    is_detail: bool = False
 
 
 @dataclass(slots=True, frozen=True)
@@ -34,6 +38,6 @@ class Mark:
     dst: int | None
     seq: int
     term: int
-    loaded: bool  # AppendEntries: has entries; Ack: reports progress; Vote: granted
+    loaded: bool  # False for a heartbeat, an ack without news, and the frames of a pre-vote
     ours: bool
     author: int | None = None  # for one hop of a relayed frame: the node that created the frame

@@ -5,6 +5,10 @@ from typing import NamedTuple
 
 FIRST = "lamp"  # the demo starts with this one
 NO_APP = "integers"
+ABOUT = (
+    "raftnow lets ESP32 boards, like these simulated ones, share data by radio and carry on when"
+    " one of them fails."
+)
 
 
 class Example(NamedTuple):
@@ -22,15 +26,19 @@ class Example(NamedTuple):
 
 
 EXAMPLES = {
-    "lamp": Example("Lamps", "Press any node's button: it switches all lamps.", {"lamp": True}),
-    "pump": Example("Pump", "The holder of a lock runs the pump. Kill it, and another takes over."),
-    "standby": Example("Standby", "One node measures for all. Kill it, and another takes over."),
+    "lamp": Example("Lamps", "Press any node's button, then switch a node off.", {"lamp": True}),
+    "pump": Example(
+        "Pump", "The holder of a lock runs the pump. Switch it off: another takes over."
+    ),
+    "standby": Example("Standby", "One node measures for all. Switch it off: another takes over."),
     "thermostat": Example(
         "Thermostat",
         "Turn any knob: all nodes heat to the same temperature.",
         {"goal": 22, "mode": "heat"},
     ),
-    "buzzer": Example("Quiz", "Press any buttons: only one wins. Choose Quiz to play again."),
+    "buzzer": Example(
+        "Quiz", "Press any buttons: only one wins. Choose the example again for a new round."
+    ),
     "counter": Example("Display", "Press any button: all displays count up."),
     "rainbow": Example("Rainbow", "A light runs across all nodes, timed by the cluster clock."),
     "blink": Example("Blink", "All nodes blink in step, even when the leader changes."),

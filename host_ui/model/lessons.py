@@ -1,18 +1,30 @@
 """Lessons: recorded simulator scenarios that pause at each step (docs/how-to/teaching.md)."""
 
+from itertools import pairwise
 from typing import NamedTuple
 
 from raftnow.host_ui.model.player import Player
-from raftnow.host_ui.model.recording import ANSWER, QUESTION, STEP, Note
+from raftnow.host_ui.model.recording import ANSWER, QUESTION, SHOWS, STEP, Note
 
 # {scenario name: title}, in order of difficulty.
 LESSONS = {
+    "one_write": "One write: set 1 to 34",
     "split_vote": "Two nodes ask for votes at once",
     "minority_heals": "The leader is in the minority partition",
     "all_lose_power": "All nodes lose power",
+    "replace_node": "A dead node is replaced",
     "missed_change": "A node that missed a write campaigns",
     "stale_tail": "A follower has a longer log than its leader",
     "figure_8": "Figure 8: an old entry on three of five nodes",
+}
+# What a lesson may show beside the nodes' roles and terms: {word in its header: meaning}.
+TOPICS = {
+    "store": "each node's store",
+    "log": "each node's log",
+    "terms": "each entry's term instead of what it writes",
+    "members": "the members that the entries list",
+    "votes": "each node's vote",
+    "timers": "each node's election timer",
 }
 
 FLIGHT_MS = 20  # how long a frame is shown in flight: the `latency` of the lessons' scenarios
@@ -33,22 +45,21 @@ class Lesson:
     Playback does not pass the question until the user has answered Yes or No.
 
     Attributes:
-        number: The position in LESSONS, from 1; 0 for any other scenario.
+        shows: Those of TOPICS that it is about.
         following: The name of the next lesson, or None.
         steps: {number of its item in the history: step}, in ascending order.
         guessed: The user's answer, or None.
     """
 
     def __init__(self, name: str, player: Player) -> None:
-        names = list(LESSONS)
-        self.number = names.index(name) + 1 if name in names else 0
-        self.following = names[self.number] if 0 < self.number < len(names) else None
+        self.following = dict(pairwise(LESSONS)).get(name)
         self.guessed: str | None = None
         self._player = player
         player.history.read()
         items = enumerate(player.history.items(), 1)
         notes = {number: item for number, item in items if isinstance(item, Note)}
-        self.title = next(iter(notes.values())).text
+        self.title, shows, *_ = (note.text for note in notes.values())
+        self.shows = frozenset(shows.removeprefix(SHOWS).split())
         self.steps = {
             number: Step(kind, note.text.removeprefix(kind))
             for number, note in notes.items()
@@ -66,6 +77,12 @@ class Lesson:
         number = self._player.number
         is_there = number in self.steps and self._player.at_ms == self._player.stops[number]
         return self.steps[number] if is_there else None
+
+    @property
+    def position(self) -> str:
+        """The last step that playback has reached, like `step 2 of 5`; "" if there is none."""
+        reached = sum(number <= self._player.number for number in self.steps)
+        return f"step {reached} of {len(self.steps)}" if reached else ""
 
     @property
     def asks(self) -> bool:

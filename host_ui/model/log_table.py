@@ -1,45 +1,73 @@
 """The nodes' logs side by side, as in Figure 6 of the Raft paper, as plain data."""
 
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from raftnow.host_ui.client.store_text import entry_text
+from raftnow.firmware.store.encoding import LOCK, RESERVED, decode_value
+from raftnow.firmware.store.kvstore import ADD, EXPECT, parse
+from raftnow.firmware.store.text import format_text
+from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.client.store_text import commands_of, entry_text, shortened
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.style import term_colour
+from raftnow.raft.membership import decode
+from raftnow.raft.message import CONFIGURATION, LEARNER, VOTER
 
-COMMITTED, UNCOMMITTED, SUPERSEDED = "committed", "uncommitted", "superseded"
-_STATE_TEXTS = {
-    COMMITTED: "committed",
-    UNCOMMITTED: "not committed yet",
-    SUPERSEDED: "another entry is committed here",
+LETTERS_MAX = 24  # in a cell; its tooltip has the whole entry
+APPENDED, COMMITTED, APPLIED, SUPERSEDED = "appended", "committed", "applied", "conflicts"
+_SIGNS = {APPLIED: "✓", SUPERSEDED: "✕"}
+_MEANINGS = {
+    APPENDED: "appended, but not committed yet",
+    COMMITTED: "committed, but not applied on this node yet",
+    APPLIED: "committed, and applied to the store of this node",
+    SUPERSEDED: "another entry is committed here, and will replace it",
 }
 
 
 class LogCell(NamedTuple):
-    """One entry in one node's log.
+    """One entry in one node's log. It is drawn filled if it is committed, and otherwise dashed.
 
     Attributes:
-        state: COMMITTED, UNCOMMITTED or SUPERSEDED.
-        is_durable: True if the node has written it to flash.
+        colour: The name of its term's colour.
+        state: APPENDED, COMMITTED, APPLIED or SUPERSEDED.
+        text: What was written, like `lamp = true`. If it is empty, the entry is a small mark: no
+            user has written it, or this host has not seen it.
+        sign: A symbol to follow `text`, or "".
+        note: A second line in small letters, or "".
         tip: A description of the entry and its state.
     """
 
     term: int
+    colour: str
     state: str
-    is_durable: bool
+    is_committed: bool
+    text: str
+    sign: str
+    note: str
     tip: str
 
 
-def log_table(model: Model, entries_max: int) -> tuple[range, dict[int, list[LogCell | None]]]:
-    """Return the newest `entries_max` log indexes, and {node id: its entry at each, or None}."""
+def log_table(
+    model: Model, entries_max: int, shows: Collection[str] = ()
+) -> tuple[range, dict[int, list[LogCell | None]]]:
+    """Return the newest `entries_max` log indexes, and {node id: its entry at each, or None}.
+
+    `shows` is that of a Lesson, in which each cell also names its term.
+    """
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
     first = max(1, min((_first(model, log) for log in logs), default=1), last - entries_max + 1)
-    indexes = range(first, last + 1)
-    return indexes, {
-        node_id: [_cell(model, model.nodes[node_id], index) for index in indexes]
-        for node_id in model.node_ids()
-    }
+    indexes, made = range(first, last + 1), {}
+
+    def cell(node: NodeState, index: int) -> LogCell | None:
+        entry = _observed(model, node, index)
+        if entry and entry not in made:  # most nodes have the same entries
+            made[entry] = _cell(model, *entry, shows)
+        return made.get(entry)
+
+    return indexes, {n: [cell(model.nodes[n], at) for at in indexes] for n in model.node_ids()}
 
 
 def _first(model: Model, log: ObservedLog) -> int:
@@ -50,19 +78,55 @@ def _first(model: Model, log: ObservedLog) -> int:
     return 1 if log.term_at(log.first) == 1 and model.is_committed(log.first, 1) else log.first
 
 
-def _cell(model: Model, node: NodeState, index: int) -> LogCell | None:
+def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str] | None:
+    """Return (index, term, state) of the node's entry at `index`, or None if none is known."""
     if node.log is None or index < _first(model, node.log):
         return None
     observed = max(index, node.log.first)
     term = node.log.term_at(observed)
     if term is None:
         return None
-    state = UNCOMMITTED
     if model.is_committed(observed, term):
-        state = COMMITTED
-    elif model.is_overruled(observed, term):
-        state = SUPERSEDED
-    entry = model.entry(index, term)
-    what = f"entry {index} of term {term}" + (f": {entry_text(*entry)}" if entry else "")
-    is_durable = node.durable_index is not None and index <= node.durable_index
-    return LogCell(term, state, is_durable, f"{what}\n{_STATE_TEXTS[state]}")
+        return index, term, APPLIED if index <= (node.last_applied or 0) else COMMITTED
+    return index, term, SUPERSEDED if model.is_overruled(observed, term) else APPENDED
+
+
+def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
+    entry, text, what = model.entry(index, term), "", "written before this host was listening"
+    if entry:
+        changes, what = list(_changes(*entry)), entry_text(*entry, model.names())
+        text = changes[0] + ", …" if changes[1:] else "".join(changes)
+        if "members" in shows and entry[0] == CONFIGURATION:
+            text = _members(entry[1])
+    if "terms" in shows:
+        text, note = f"term {term}", state
+    elif shows:
+        note = f"term {term}, " * ("members" not in shows) + state if text else str(term)
+    else:
+        note = state if text and state != APPLIED else ""
+    texts = shortened(printable(text), LETTERS_MAX), _SIGNS.get(state, "") if text else "", note
+    tip = f"entry {index} of term {term}: {what}\n{_MEANINGS[state]}"
+    return LogCell(term, term_colour(term), state, state in (COMMITTED, APPLIED), *texts, tip)
+
+
+def _changes(kind: int, data: bytes) -> Iterator[str]:
+    """Yield a few words for each change that a user has asked for in a log entry."""
+    for command in commands_of(kind, data):
+        for op, key, encoded in parse(command) or ():
+            if op == EXPECT or key >= RESERVED and key[:1] != LOCK:
+                continue
+            value = decode_value(encoded)
+            if key[:1] == LOCK:
+                yield f"{'lock' if value else 'unlock'} {key[1:].decode()}"
+            elif value is None:
+                yield f"delete {key.decode()}"
+            else:
+                yield f"{key.decode()} {'+=' if op == ADD else '='} {format_text(value)}"
+
+
+def _members(data: bytes) -> str:
+    members, words = decode(data).members, []
+    for word, wanted in (("voters", VOTER), ("learner", LEARNER)):
+        if ids := [str(member) for member, _, role, _ in members if role == wanted]:
+            words.append(" ".join([word, *ids]))
+    return ", ".join(words)

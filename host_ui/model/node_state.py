@@ -11,9 +11,8 @@ from raftnow.raft.message import FOLLOWER, LEADER
 
 # {NodeState.role_name: its symbol in tables}
 ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "follower": "●"}
-ROLE_SIGNS |= {"learner": "○", None: "·"}
+ROLE_SIGNS |= {"learner": "○", "joining": "○", None: "·"}
 DISTANT = "far from collector"  # shown instead of the role of a node that `is_distant`
-CRASHED = "crashed"  # shown instead of the role of a node that `is_off`
 
 # A burst of writes can take this much more than a quiet cluster needs, and the app is then stopped.
 LOW_MEMORY_KB = 3
@@ -53,6 +52,8 @@ class NodeState:
     is_off: bool | None = None  # it has no power; known only from a simulator's reports
     role: int | None = None
     votes: bool = True  # False for a learner
+    is_member: bool = True  # known only from a simulator's reports
+    election_at_ms: int | None = None  # when its election timer expires; likewise
     term: int | None = None
     vote: int | None = None  # in `term`; NOBODY if it has not voted
     leader: int | None = None
@@ -90,6 +91,10 @@ class NodeState:
 
     @property
     def role_name(self) -> str | None:
+        if self.is_off:
+            return "crashed" if self.is_member else "removed"
+        if not self.is_member:
+            return "joining"
         if self.role == FOLLOWER and not self.votes:
             return "learner"
         return None if self.role is None else ROLE_NAMES[self.role]
@@ -99,22 +104,19 @@ class NodeState:
         return self.lowest_free_kb is not None and self.lowest_free_kb < LOW_MEMORY_KB
 
     @property
+    def last_applied(self) -> int | None:
+        """The applied index. A leader applies on commit, and reports only its commit index."""
+        return self.commit_index if self.role == LEADER else self.applied_index
+
+    @property
     def outdated(self) -> bool:
         """True if the node has applied more entries than `store` reflects."""
-        if self.store is None:
-            return False
-        reported = self.applied_index
-        if self.role == LEADER:
-            # A leader applies entries as soon as it commits them, and reports only its commit
-            # index.
-            reported = self.commit_index
-        return reported is not None and reported > self.store.index
+        return self.store is not None and (self.last_applied or 0) > self.store.index
 
 
-def counted(received: int, known: int) -> str:
-    """Format a node count: `4 of 5 nodes` if one is silent, otherwise `5 nodes`.
+def following(count: int, known: int) -> str:
+    """Say that `count` of the `known` nodes, the leader included, follow the leader.
 
-    Nodes that have been down since this host started listening are not counted.
+    Nodes that have been down since this host started listening are not known.
     """
-    number = str(known) if received == known else "%d of %d" % (received, known)
-    return number + (" node" if known == 1 else " nodes")
+    return "%d of %d nodes follow the leader" % (count, known) if known > 1 else "the only node"

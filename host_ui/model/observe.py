@@ -30,7 +30,7 @@ from raftnow.host_ui.model.events import (
     Mark,
 )
 from raftnow.host_ui.model.logs import ObservedLog
-from raftnow.host_ui.model.model import COMMITS_MAX, PUSH_MS, SILENT_MS, Model
+from raftnow.host_ui.model.model import PUSH_MS, SILENT_MS, Model
 from raftnow.host_ui.model.node_state import LOW_MEMORY, NodeState, Store
 from raftnow.host_ui.model.report import Report
 from raftnow.raft.membership import decode
@@ -38,15 +38,18 @@ from raftnow.raft.message import (
     ACK,
     APPEND,
     CANDIDATE,
+    COMMAND,
     EVERYONE,
     FIRST_CLIENT_ID,
     FOLLOWER,
+    FORWARD,
     GRANTED,
     LEADER,
     NOBODY,
     PRE_CANDIDATE,
     PRE_VOTE,
     RESULT,
+    SESSION_COMMAND,
     SUCCESS,
     VOTE,
     VOTE_REQUEST,
@@ -57,6 +60,7 @@ from raftnow.raft.wire import SRC_AT
 
 VIA_MS = 3000  # a relay request holds this long (firmware.node.relay)
 MARK_MS = 1000  # longer than the topology view shows a mark
+COMMITS_MAX = 512  # commit events for one frame
 TERMS_MAX = 256
 STORES_MAX = 64
 AGREED_SETTINGS = ("bytes_max", "election_min_ms", "drift_percent")  # fields of a HELLO
@@ -78,6 +82,7 @@ def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
     if message.type == APP_CHUNK:
         model.app_size, model.app_ms = message.total, received.at_ms
     if received.ours or message.src >= FIRST_CLIENT_ID:
+        model.has_client |= message.type == FORWARD
         _mark(model, received, message)
         return
     if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
@@ -90,7 +95,7 @@ def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
         if message.bytes_max:
             node.settings = {name: getattr(message, name) for name in AGREED_SETTINGS}
     if node.epoch is None:
-        model.add_event(received.at_ms, BACK, node.node_id, "%s is online" % node.label)
+        model.add_event(received.at_ms, BACK, node.node_id, "%s is online" % node.label, True)
     if not _in_order(model, node, message, received.at_ms):
         return
     _present(model, node, received)
@@ -126,6 +131,8 @@ def report(model: Model, report: Report) -> None:
     else:
         node.last_seen_ms = report.at_ms
         _role(model, node, report.role, report.at_ms)
+    if store := report.facts["store"]:
+        _has_store(node, store, report.at_ms)
     for name, value in report.facts.items():
         setattr(node, name, value)
     if report.role == LEADER:
@@ -134,9 +141,9 @@ def report(model: Model, report: Report) -> None:
 
 
 def _mark(model: Model, received: ReceivedFrame, message: Message, is_news: bool = False) -> None:
-    loaded = bool(message.entries)
-    if message.type in (VOTE, ACK):
-        loaded = is_news if message.type == ACK else bool(message.flags & GRANTED)
+    loaded = {APPEND: bool(message.entries), ACK: is_news}.get(message.type, True)
+    if message.type in (VOTE_REQUEST, VOTE):
+        loaded = not message.flags & PRE_VOTE
     who = message.src, _addressee(model, message), message.seq, message.term
     model.marks.append(Mark(received.at_ms, message.type, *who, loaded, received.ours))
     model.mark_count += 1
@@ -293,10 +300,10 @@ def _committed(model: Model, index: int, now_ms: int) -> None:
     for at in range(max(before, index - COMMITS_MAX) + 1, index + 1):
         entry, text = model.committed_entry(at), "entry %d is committed" % at
         if entry is not None:
-            names = {node_id: node.name for node_id, node in model.nodes.items()}
-            what = entry_text(entry[1], entry[2], names)
+            what = entry_text(entry[1], entry[2], model.names())
             text = "%s (entry %d of term %d is committed)" % (what, at, entry[0])
-        model.add_event(now_ms, COMMIT, None, text)
+        is_write = entry is not None and entry[1] in (COMMAND, SESSION_COMMAND)
+        model.add_event(now_ms, COMMIT, None, text, not is_write)
 
 
 def _ack(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
@@ -338,9 +345,11 @@ def _applied(
             model.stores[index, digest] = Store.read(index, snapshot)
         if len(model.stores) > STORES_MAX:
             del model.stores[next(iter(model.stores))]
-    store = model.stores.get((index, digest))
-    if store is None:
-        return
+    if store := model.stores.get((index, digest)):
+        _has_store(node, store, now_ms)
+
+
+def _has_store(node: NodeState, store: Store, now_ms: int) -> None:
     if node.store is not None:
         old, new = node.store.values, store.values
         for key in node.changed_ms.keys() - old.keys():  # these were deleted earlier
@@ -356,7 +365,7 @@ def _vote_request(model: Model, node: NodeState, message: Message, now_ms: int) 
         # PreVote (thesis 9.6): the node has neither incremented its term nor voted yet.
         if node.role not in (PRE_CANDIDATE, CANDIDATE):
             text = "%s has no leader, and asks for pre-votes" % node.label
-            model.add_event(now_ms, ELECTION, node.node_id, text)
+            model.add_event(now_ms, ELECTION, node.node_id, text, True)
         _role(model, node, PRE_CANDIDATE, now_ms)
         node.leader = NOBODY
         return
@@ -380,7 +389,7 @@ def _vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
                 model.label(message.dst),
                 message.term,
             )
-            model.add_event(now_ms, ELECTION, node.node_id, text)
+            model.add_event(now_ms, ELECTION, node.node_id, text, True)
         node.vote = message.dst
         _role(model, node, FOLLOWER, now_ms)
 

@@ -4,7 +4,7 @@ import time
 from collections import deque
 
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.client.logs import ROUND_MS, Line, LogFollower
+from raftnow.host_ui.client.logs import RESTARTED, ROUND_MS, Line, LogFollower
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
 
@@ -25,10 +25,14 @@ class NodeOutput:
 
     Attributes:
         count: The number of lines so far, including evicted ones.
+        has_printed: Whether an app has printed one of them. The mark of a restart does not count.
+        clears: How often all lines were forgotten, because the demo's app was replaced.
     """
 
     def __init__(self) -> None:
-        self.count = 0
+        self.count = self.clears = 0
+        self.has_printed = False
+        self._app_start: dict[int, int] | None = None  # that of the last SimulationState
         self._lines: deque[str] = deque(maxlen=LINES_MAX)
         self._follower: LogFollower | None = None
         self._waiting: dict[int, deque[tuple[int, Line]]] = {}  # by node: (when it is due, line)
@@ -36,7 +40,11 @@ class NodeOutput:
     def follow(self, link: Link) -> None:
         """Ask the nodes for their new lines. Call this as often as `link` is polled."""
         self._follower = self._follower or LogFollower(link.client)
-        now_ms = link.now_ms()
+        now_ms, state = link.now_ms(), link.client.subscription.state
+        if state is not None:
+            if self._app_start not in (None, state.app_start):
+                self.clear(state.app_start)
+            self._app_start = state.app_start
         for line in self._follower.tick(now_ms):
             self._waiting.setdefault(line.node, deque()).append((now_ms + MERGE_MS, line))
         while self._waiting:
@@ -52,6 +60,7 @@ class NodeOutput:
             whose = node_names(nodes, len(link.client.nodes), link.client.names)
             self._lines.append(with_time(whose + ": " + printable(first.text), first.at_ms, now_ms))
             self.count += 1
+            self.has_printed |= first.text != RESTARTED
 
     def after(self, count: int) -> list[str]:
         """Return the lines after the first `count`, except those already evicted."""
@@ -60,6 +69,8 @@ class NodeOutput:
 
     def clear(self, positions: dict[int, int]) -> None:
         """Forget all lines, and never show a node's output before {node id: position}."""
+        self.clears += 1
+        self.has_printed = False
         self._lines.clear()
         self._waiting.clear()
         for node, position in positions.items():

@@ -6,6 +6,7 @@ from raftnow.host_ui.model.timeline import Cursor, History
 
 SPEEDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50)
 REAL_TIME = SPEEDS.index(1)
+FAR_MS = 200  # playback hurries while the next stop is further away
 
 
 class Player:
@@ -66,7 +67,8 @@ class Player:
         self._clock_ms = clock_ms
         if self.live or not self.playing:
             return
-        to_ms = self._at_ms + passed_ms * self.speed
+        stop_ms = next((at_ms for number, at_ms in self.stops.items() if number > self.number), 0)
+        to_ms = self._at_ms + passed_ms * self.speed * (5 if stop_ms - self._at_ms > FAR_MS else 1)
         for number, at_ms in self.stops.items():
             if number > self.number and at_ms <= to_ms:
                 self.step(number - self.number)

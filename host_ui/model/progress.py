@@ -2,13 +2,6 @@
 
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import NodeState
-from raftnow.raft.message import LEADER
-
-
-def _applied(node: NodeState) -> int:
-    """Return the applied index. A leader applies on commit, and reports only its commit index."""
-    return (node.commit_index if node.role == LEADER else node.applied_index) or 0
 
 
 def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:
@@ -18,7 +11,7 @@ def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:
     voters = sum(node.votes for node in nodes)
     holders = model.holders(index, term) if index else ()
     on_flash = sum(node.votes for node in nodes if node.node_id in holders)
-    applied = sum(1 for node in nodes if index and _applied(node) >= index)
+    applied = sum(1 for node in nodes if index and (node.last_applied or 0) >= index)
     committed = command.state == requests.DONE or model.is_committed(index, term)
     return [
         ("in the leader's log", bool(index)),

@@ -37,8 +37,8 @@ VERSION = "recording 3"
 HEADER_MAX = 1000  # bytes
 MS_MAX = 1 << 46  # 2,000 years: datetime cannot show much later times
 
-# Prefixes of special notes: an injected fault, and the three kinds of step in a lesson.
-FAULT, STEP, QUESTION, ANSWER = "fault: ", "Step: ", "Question: ", "Answer: "
+# Prefixes of special notes: an injected fault, what a lesson shows, and its three kinds of step.
+FAULT, SHOWS, STEP, QUESTION, ANSWER = "fault: ", "Shows: ", "Step: ", "Question: ", "Answer: "
 
 
 class RecordingError(UserError):
@@ -67,7 +67,7 @@ _FRAME_FIELDS = {
 }
 _FRAME_FIELDS["store"] = bytes
 _NOTE = {"at_ms": int, "node": int, "text": str}
-_REPORT = {one.name: int for one in fields(Report)} | {"terms": list}
+_REPORT = {one.name: int for one in fields(Report)} | {"terms": list, "store": bytes}
 
 
 def header(cluster: int, wall_ms: int) -> bytes:

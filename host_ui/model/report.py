@@ -5,11 +5,15 @@ show what is so, and its recording therefore has a report wherever the frames fa
 """
 
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 from raftnow.host_ui.client.names import ROLE_NAMES
 from raftnow.host_ui.model.logs import ObservedLog
-from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.node_state import NodeState, Store
+from raftnow.raft.message import REMOVED, VOTER
+
+_read_store = lru_cache(maxsize=16)(Store.read)
 
 
 @dataclass(slots=True, frozen=True)
@@ -20,7 +24,10 @@ class Report:
         vote: The id of the node for which it has voted in `term`, or NOBODY.
         first: The index of the first entry in `terms`.
         terms: The term of each entry. Entry 0, of term 0, precedes the first real entry.
-        role: None if the node has no power.
+        member: VOTER, LEARNER or REMOVED, in the newest configuration that any node has.
+        role: None if the node has no power, as are the fields after `applied_index`.
+        store: A snapshot of its store after entry `applied_index`.
+        election_at_ms: When its election timer expires.
 
     Raises:
         ValueError: A field is out of range.
@@ -33,14 +40,20 @@ class Report:
     first: int
     terms: list[int]
     durable_index: int
-    commit_index: int = 0
+    member: int = VOTER
     role: int | None = None
+    commit_index: int = 0
+    applied_index: int = 0
+    store: bytes | None = None
+    leader: int | None = None
+    election_at_ms: int | None = None
 
     def __post_init__(self) -> None:
         numbers = self.node, self.term, self.vote, self.first, self.durable_index, self.commit_index
         is_natural = all(type(one) is int and 0 <= one < 1 << 32 for one in (*numbers, *self.terms))
         if not (is_natural and self.terms and self.role in (None, *range(len(ROLE_NAMES)))):
             raise ValueError("not the state of a node")
+        _read_store(self.applied_index, self.store or b"")
 
     @property
     def log(self) -> ObservedLog:
@@ -52,6 +65,10 @@ class Report:
         log, is_off = self.log, self.role is None
         facts = {"is_off": is_off, "silent": is_off, "role": self.role, "vote": self.vote}
         facts |= {"term": self.term, "log": log, "last_index": log.last}
+        facts |= {"votes": self.member == VOTER, "is_member": self.member != REMOVED}
+        facts |= {"leader": self.leader, "election_at_ms": self.election_at_ms}
+        facts["applied_index"] = self.applied_index
+        facts["store"] = None if is_off else _read_store(self.applied_index, self.store or b"")
         return facts | {"durable_index": self.durable_index, "commit_index": self.commit_index}
 
     def is_news(self, known: NodeState | None) -> bool:

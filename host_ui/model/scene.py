@@ -1,6 +1,7 @@
 """The topology view as plain data, which both the viewer and the web UI draw."""
 
-from collections.abc import Iterable, Iterator
+import math
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from itertools import pairwise
 from typing import Any, NamedTuple
@@ -9,12 +10,11 @@ from raftnow.host_ui.client.simulated import ASLEEP, is_asleep
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import APP_ERROR, CRASHED, DISTANT, NodeState
+from raftnow.host_ui.model.node_state import APP_ERROR, DISTANT, ROLE_SIGNS, NodeState, following
 from raftnow.raft.message import (
     ACK,
     APPEND,
     CANDIDATE,
-    FOLLOWER,
     FORWARD,
     LEADER,
     PRE_CANDIDATE,
@@ -28,16 +28,18 @@ APART_MS = 1000  # two leaders for a shorter time are normal after an election
 REPLACED_MS = 300  # a replaced leader counts as silent after this long without a frame
 ELECTION = Settings()  # the nodes' default timeouts
 
-# A node's shape shows its role, independently of colour and text.
-LEADS, FOLLOWS, CAMPAIGNS, GONE, UNKNOWN = "square", "circle", "triangle", "cross", "plain"
-_SHAPES = {LEADER: LEADS, FOLLOWER: FOLLOWS, CANDIDATE: CAMPAIGNS, PRE_CANDIDATE: CAMPAIGNS}
+# How a node is drawn. Its sign and its word show the same without colour.
+LEADS, FOLLOWS, CAMPAIGNS, GONE = "leads", "follows", "campaigns", "gone"
+_STYLES = {LEADER: LEADS, CANDIDATE: CAMPAIGNS, PRE_CANDIDATE: CAMPAIGNS}
+_COLOURS = {LEADS: "accent", FOLLOWS: "dim", CAMPAIGNS: "warn", GONE: "bad"}
+CROWD = 9  # with more nodes, each has only its sign and its name
 
 _SIGNS = {APPEND: "heartbeat", ACK: "ack", VOTE_REQUEST: "vote request", VOTE: "vote"}
 _SIGNS |= {FORWARD: "write or its result", RESULT: "write or its result"}
 
 
 def sign_of(mark: Mark) -> str:
-    """Return the frame's symbol in the topology view, one of host_ui.viewer.moving_marks.SIGNS."""
+    """Return the frame's symbol in the topology view, one of style.FRAME_SIGNS."""
     return "entry" if mark.type == APPEND and mark.loaded else _SIGNS[mark.type]
 
 
@@ -95,8 +97,8 @@ def label_of(part: dict[str, Any]) -> str:
 class SceneNode(NamedTuple):
     """One node in the topology view.
 
-    `crowned` is True for the leader of the highest term, and `word` names the role. `parts` lists
-    what is attached to the pins of a simulated node. Each part also has a "name", which may be "":
+    It is a card with `sign` and `title`, then `lines` of text, then its `parts`: what is attached
+    to the pins of a simulated node. Each part also has a "name", which may be "":
 
         {"kind": "lamp", "pin": 2, "level": 0.5, "hz": 440}     0 to 1; hz only with PWM
         {"kind": "lights", "pin": 5, "colours": [[255, 0, 0]]}  RGB or RGBW
@@ -109,13 +111,17 @@ class SceneNode(NamedTuple):
     """
 
     node_id: int
-    shape: str
-    crowned: bool
-    word: str
-    term: int | None
+    style: str  # LEADS, FOLLOWS, CAMPAIGNS or GONE
+    colour: str  # the name of the colour of its sign, its first line and its outline
+    sign: str
+    title: str
+    word: str  # its role, or why that is not known
+    lines: list[str]
     parts: list[dict[str, Any]]
-    name: str = ""  # empty if it has none
-    warning: str = ""  # empty unless it is reachable, and its app has an error
+    warning: str  # empty unless it is reachable, and its app has an error
+    is_on: bool | None  # the position of its power switch; None if it has none
+    timer: float | None  # what is left of the longest election timeout, 0 to 1, if that is shown
+    place: tuple[int, float, float]  # the number of its group, and x and y in that, 0 to 1
 
 
 class Scene(NamedTuple):
@@ -123,23 +129,48 @@ class Scene(NamedTuple):
 
     Attributes:
         groups: The sides of a partition; empty if there is none.
-        waits: The time since the last heartbeat, as a fraction (0 to 1) of the longest election
-            timeout; None if it is unknown.
-        may_campaign: The value of `waits` from which a node may campaign.
+        titles: A text for each of `groups`.
+        links: (a node, the leader that it follows or the relay node in between).
+        has_client: Whether to draw a client in the middle.
+        headline: Who leads.
+        summary: Who follows, or why nobody can.
     """
 
     nodes: dict[int, SceneNode]
     groups: list[list[int]]
-    leader: int | None
-    waits: float | None
-    may_campaign: float = ELECTION.election_min_ms / ELECTION.election_max_ms
+    titles: list[str]
+    links: list[tuple[int, int]]
+    has_client: bool
+    headline: str
+    summary: str
+
+
+def _ring(count: int) -> list[tuple[float, float]]:
+    """Return `count` points on a ring, clockwise from its top, stretched to the unit square."""
+    turns = [2 * math.pi * at / count for at in range(count)]
+
+    def stretched(values: list[float]) -> list[float]:
+        low, span = min(values), max(values) - min(values)
+        return [round((value - low) / span, 3) if span > 0.01 else 0.5 for value in values]
+
+    across, down = [math.sin(turn) for turn in turns], [-math.cos(turn) for turn in turns]
+    return list(zip(stretched(across), stretched(down), strict=True)) if count else []
+
+
+def _leads(model: Model, leader: int) -> str:
+    return f"{model.label(leader)} leads".replace(f"node {leader} ", f"Node {leader} ")
 
 
 class SceneBuilder:
-    """A builder of Scenes that keeps track of faults from one Scene to the next."""
+    """A builder of Scenes that keeps track of faults from one Scene to the next.
 
-    def __init__(self) -> None:
+    Args:
+        shows: That of a Lesson; empty for anything else.
+    """
+
+    def __init__(self, shows: Collection[str] = ()) -> None:
         self.groups: list[list[int]] = []
+        self._shows = shows
         self._now_ms = 0.0
         self._off: dict[int, float] = {}  # {node: when it lost power, in ms}
         self._whole_ms = 0.0  # when all nodes last followed one leader
@@ -149,13 +180,56 @@ class SceneBuilder:
 
         For simulated nodes, `parts` is {node: its parts, or None if it is powered off}.
         """
-        self._now_ms = now_ms
-        self._detect_faults(model, parts or {})
-        nodes = {node: self._seen(model, node, (parts or {}).get(node)) for node in model.nodes}
-        waits = None
-        if model.beat_ms is not None:
-            waits = min(max(0.0, (now_ms - model.beat_ms) / ELECTION.election_max_ms), 1.0)
-        return Scene(nodes, self.groups, model.leader(), waits)
+        self._now_ms, parts = now_ms, parts or {}
+        self._detect_faults(model, parts)
+        nodes = {
+            node_id: self._seen(model, model.nodes[node_id], parts, (number, *point))
+            for number, group in enumerate(self.groups or [model.node_ids()])
+            for node_id, point in zip(group, _ring(len(group)), strict=True)
+            if node_id in model.nodes
+        }
+        nodes = dict(sorted(nodes.items()))
+        links = [
+            (node_id, [*model.route(node_id), leader][1])
+            for leader, group in model.groups().items()
+            for node_id in group
+            if node_id != leader and self._can_follow(nodes, node_id, leader)
+        ]
+        titles = [self._title(model, group) for group in self.groups]
+        texts = self._headline(model, nodes)
+        return Scene(nodes, self.groups, titles, links, model.has_client, *texts)
+
+    def _can_follow(self, nodes: dict[int, SceneNode], node_id: int, leader: int) -> bool:
+        """Return False if a fault is known that the node's last frame could not report."""
+        is_apart = any((node_id in group) != (leader in group) for group in self.groups)
+        has_leader = leader in nodes and nodes[leader].style == LEADS
+        return has_leader and nodes[node_id].style != GONE and not is_apart
+
+    def _headline(self, model: Model, nodes: dict[int, SceneNode]) -> tuple[str, str]:
+        if all(seen.style == GONE for seen in nodes.values()):
+            return "No node is reachable" if nodes else "Looking for the nodes…", ""
+        leader = model.leader()
+        if leader is not None and nodes[leader].style != GONE:
+            count = sum(self._can_follow(nodes, node, leader) for node in model.followers())
+            known = sum(node.is_member for node in model.nodes.values())
+            return _leads(model, leader), following(count, known)
+        for leader, group in model.groups().items():
+            votes, voters = self._votes(model, group)
+            if 2 * votes > voters and (leader not in nodes or model.nodes[leader].silent):
+                return _leads(model, leader), "say the others: this host does not receive it"
+        votes, voters = self._votes(model, nodes)
+        if 2 * votes <= voters:
+            return "No leader", f"only {votes} of {voters} voters are reachable: no majority"
+        return "No leader", "nothing can be committed until one is elected"
+
+    def _votes(self, model: Model, group: Collection[int]) -> tuple[int, int]:
+        """Return the number of live voters in `group`, and the number of all voters."""
+        voters = [node for node in model.nodes.values() if node.votes]
+        return sum(n.node_id in group and not self.is_gone(n) for n in voters), len(voters)
+
+    def _title(self, model: Model, group: list[int]) -> str:
+        votes, voters = self._votes(model, group)
+        return f"{votes} of {voters} votes: {'a' if 2 * votes > voters else 'no'} majority"
 
     def _detect_faults(self, model: Model, parts: dict) -> None:
         """Find the nodes that are partitioned or powered off.
@@ -190,20 +264,43 @@ class SceneBuilder:
             return not node.is_distant
         return node.role is None and self._now_ms - node.last_seen_ms > REPLACED_MS
 
-    def _seen(self, model: Model, node_id: int, parts: list[dict[str, Any]] | None) -> SceneNode:
-        node = model.nodes[node_id]
-        crowned = False
-        if parts and is_asleep(parts):
-            shape, word, parts = UNKNOWN, ASLEEP, parts[:-1]
+    def _seen(
+        self, model: Model, node: NodeState, simulated: dict, place: tuple[int, float, float]
+    ) -> SceneNode:
+        node_id, parts = node.node_id, simulated.get(node.node_id) or []
+        style, sign = FOLLOWS, ROLE_SIGNS[None]
+        if is_asleep(parts):
+            word, parts = ASLEEP, parts[:-1]
         elif self.is_gone(node):
-            shape, word = GONE, CRASHED if node.is_off else "silent"
+            style, sign = GONE, "✕"
+            word = "switched off" if node_id in self._off else "silent"
+            word = node.is_off and node.role_name or word
         elif node.is_distant:
-            shape, word = UNKNOWN, DISTANT
+            word = DISTANT
         else:
-            shape, word = _SHAPES.get(node.role, UNKNOWN), node.role_name or ""
-            crowned = node_id == model.leader()
+            style, sign = _STYLES.get(node.role, FOLLOWS), ROLE_SIGNS[node.role_name]
+            word = node.role_name or ""
             if len(route := model.route(node_id)) > 1:
                 word = "%s via %s" % (word, model.label(route[1]))
-        name = node.name and node.label
-        warning = APP_ERROR if node.app_error and shape != GONE else ""
-        return SceneNode(node_id, shape, crowned, word, node.term, parts or [], name, warning)
+        title = f"{node.label} ({node_id})" if node.name else node.label
+        lines, timer = self._lesson_lines(model, node, word) if self._shows else ([word], None)
+        is_on = simulated[node_id] is not None if node_id in simulated else None
+        if len(model.nodes) > CROWD:
+            title, lines = node.label.removeprefix("node "), []
+        warning = APP_ERROR if node.app_error and style != GONE else ""
+        texts = "bad" if warning else _COLOURS[style], sign, title, word, lines
+        return SceneNode(node_id, style, *texts, parts, warning, is_on, timer, place)
+
+    def _lesson_lines(
+        self, model: Model, node: NodeState, word: str
+    ) -> tuple[list[str], float | None]:
+        """Return the `lines` and the `timer` of a node in a lesson."""
+        lines, timer = [f"{word}, term {node.term}"], None
+        if "votes" in self._shows:
+            lines.append(f"voted for {model.label(node.vote)}" if node.vote else "has not voted")
+        if "timers" in self._shows:
+            is_running = node.election_at_ms is not None and node.role != LEADER
+            left_ms = max(0, (node.election_at_ms or 0) - self._now_ms) * is_running
+            lines.append(f"times out in {left_ms:.0f} ms" if is_running else "no election timer")
+            timer = min(left_ms / ELECTION.election_max_ms, 1.0)
+        return lines, timer

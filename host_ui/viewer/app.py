@@ -17,22 +17,14 @@ from raftnow.host_ui.viewer.qt import application, not_null
 from raftnow.host_ui.viewer.window import Window
 
 TIMER_MAX_MS = 2**31 - 1  # Qt's limit
-STATE_S = 5  # ample time for simulated nodes to report their state, even on a busy host
 
 
-def run(
-    cluster: ClusterConfig,
-    title: str = "raftnow",
-    offers_tour: bool = False,
-    seconds: float = 0,
-    **options: Any,
-) -> int:
+def run(cluster: ClusterConfig, title: str = "raftnow", seconds: float = 0, **options: Any) -> int:
     """Show the live `cluster` until the user or a signal closes the viewer.
 
     Args:
         cluster: The cluster's configuration.
         title: The window title.
-        offers_tour: Whether a first-time user gets the tour.
         seconds: Close the viewer after this time; 0 means never.
         **options: Passed to `Window`.
 
@@ -43,9 +35,7 @@ def run(
         LinkError: The collector has no address.
     """
     with Link.to(cluster) as link:
-        if offers_tour:  # the tour must know whether the nodes are simulated
-            link.run(lambda: link.client.subscription.state, STATE_S)
-        return _show(link, title, seconds, offers_tour=offers_tour, **options)
+        return _show(link, title, seconds, **options)
 
 
 def replay(path: str, **options: Any) -> int:

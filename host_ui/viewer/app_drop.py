@@ -67,4 +67,5 @@ class AppDrop:
             self._show_text(f"the app was not deployed: {push.problem}")
         else:
             self._link.client.admin_request(leader, ADMIN_RUN, self._number, now_ms)
+            self._show_text(f"starting {self._name} on all nodes")
             self._poll_ms = now_ms + RUNS_MS

@@ -26,7 +26,7 @@ class Banner(QFrame):
         self.label.setTextFormat(Qt.TextFormat.RichText)
         self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
         layout = QHBoxLayout(self)
-        layout.setContentsMargins(theme.MARGIN, 4, theme.GAP, 4)
+        layout.setContentsMargins(*[theme.MARGIN, theme.MARGIN if name == "guide" else 4] * 2)
         layout.addWidget(self.label, 1)
         self.buttons: dict[str, QPushButton] = {}
         for text, do in (buttons or {}).items():

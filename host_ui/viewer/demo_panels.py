@@ -1,39 +1,40 @@
-"""What the viewer shows only for the demo: the choice of examples."""
+"""What the viewer shows only for the demo: what this is, what to try, and the examples."""
 
-from PyQt6.QtWidgets import QLabel, QToolBar, QVBoxLayout, QWidget
+from html import escape
+
+from PyQt6.QtWidgets import QMenu
 
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.model.examples import EXAMPLES
-from raftnow.host_ui.viewer import theme
+from raftnow.host_ui.model.examples import ABOUT, EXAMPLES
+from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.theme import look
 
 OWN_APP = "The nodes run your app. To replace it, drop its file on this window."
 
 
-class ExampleBar(QWidget):
-    """A button for each example, and a line that says what to try with the running one."""
+class DemoBanner(Banner):
+    """Says what raftnow is, and what to try with the running example. `menu` starts another."""
 
     def __init__(self, simulated: SimulationControl) -> None:
-        super().__init__()
+        super().__init__("guide")
         self._simulated = simulated
-        self.bar = QToolBar("Examples")
+        self.menu = QMenu("Examples", self)
         self.choices = {}
         for name, example in EXAMPLES.items():
-            action = self.choices[name] = not_null(self.bar.addAction(example.title))
+            action = self.choices[name] = not_null(self.menu.addAction(example.title))
             action.setCheckable(True)
-            action.setToolTip(example.hint)
             action.triggered.connect(lambda _, name=name: simulated.run_example(name))
-        self.hint = QLabel()
-        self.hint.setWordWrap(True)
-        layout = QVBoxLayout(self)
-        layout.setContentsMargins(theme.GAP, 4, 0, 0)
-        layout.setSpacing(4)
-        layout.addWidget(self.bar)
-        layout.addWidget(self.hint)
+
+    @property
+    def example(self) -> str | None:
+        """The running example: a key of EXAMPLES, "" for another app, or None if it is unknown."""
+        return self._simulated.state and self._simulated.state.example
 
     def refresh(self) -> None:
-        """Mark the example that the nodes report."""
-        running = self._simulated.state.example if self._simulated.state else ""
+        """Mark the example that the nodes report, and show its hint."""
         for name, action in self.choices.items():
-            action.setChecked(name == running)
-        self.hint.setText(EXAMPLES[running].hint if running in EXAMPLES else OWN_APP)
+            action.setChecked(name == self.example)
+        hint = EXAMPLES[self.example].hint if self.example in EXAMPLES else OWN_APP
+        hint = "" if self.example is None else escape(hint, quote=False)
+        self.show_text(f"{ABOUT}<br><b style='color: {look.accent}'>{hint}</b>", 2)

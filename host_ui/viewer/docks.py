@@ -1,24 +1,32 @@
 """Dockable panels, whose layout persists between sessions."""
 
+from collections.abc import Collection
+
 from PyQt6.QtCore import QByteArray, Qt
 from PyQt6.QtGui import QAction
-from PyQt6.QtWidgets import QDockWidget, QMainWindow, QTabWidget, QToolButton, QVBoxLayout, QWidget
+from PyQt6.QtWidgets import (
+    QDockWidget,
+    QLabel,
+    QMainWindow,
+    QTabWidget,
+    QToolButton,
+    QVBoxLayout,
+    QWidget,
+)
 
+from raftnow.host_ui.model.style import SUBTITLES
+from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import not_null
 
-LAYOUT = 5  # version of the default layout: increment it when you change the layout
+LAYOUT = 6  # version of the default layout: increment it when you change the layout
 BOTTOM, RIGHT = Qt.DockWidgetArea.BottomDockWidgetArea, Qt.DockWidgetArea.RightDockWidgetArea
-# The groups on the right, from the top. One panel of each is open at a time, at first the first.
-GROUPS = (("store",), ("logs", "nodes", "frames"), ("events", "plot", "output"))
-LESSON_GROUPS = (("nodes", "store", "frames", "events", "plot"), ("logs",))
-SUBTITLES = {
-    "logs": ": the term of each entry, (in brackets) until committed",
-    "output": " of the apps",
-}
-WIDTH = 620  # px: width of the panels on the right
-TIMELINE = 200  # px: height of the timeline
+# The groups on the right, from the top. One panel of each is open at a time.
+GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
+AT_FIRST = ("store", "logs", "events")
+WIDTH, LESSON_WIDTH = 620, 740  # px: width of the panels on the right
+BELOW = {"timeline": 200, "output": 130}  # the panels below the nodes, and their heights in px
 MOST = 0.55  # of the height on the right, for a panel that has others below it
 
 
@@ -48,7 +56,7 @@ class Docks:
         window: The main window.
         panels: Maps each name in PANELS to its widget, or to None if the window lacks it.
         preferences: Where the layout is saved.
-        is_lesson: A lesson has its own layout, which is not saved.
+        shows: That of a Lesson, which opens only the panels that it is about and saves nothing.
     """
 
     def __init__(
@@ -56,22 +64,29 @@ class Docks:
         window: QMainWindow,
         panels: dict[str, QWidget | None],
         preferences: Preferences,
-        is_lesson: bool,
+        shows: Collection[str],
     ) -> None:
         self._window = window
-        self._preferences = Preferences() if is_lesson else preferences
-        self._groups = LESSON_GROUPS if is_lesson else GROUPS
+        self._preferences = Preferences() if shows else preferences
+        topics = {"store": "store", "log": "logs"}
+        self._at_first = [topics[one] for one in shows if one in topics] if shows else AT_FIRST
+        self._width = LESSON_WIDTH if shows else WIDTH
+        self._titles: dict[str, QLabel] = {}
         self.docks = {}
         self.actions = {}  # panel name -> the action that toggles it
         self.buttons = []  # the same actions as buttons
         self._fitted = set()  # panels that have already been given their preferred width
+        self._offered: dict[str, bool] = {}  # panel that is needed now -> whether it was closed
         self._heights = {}  # dock -> the height that it was last given
         window.setCorner(Qt.Corner.BottomRightCorner, RIGHT)
         window.setTabPosition(RIGHT, QTabWidget.TabPosition.North)
         for name, title, key in PANELS:
             if panels[name] is None:
                 continue
-            dock = self.docks[name] = QDockWidget(title + SUBTITLES.get(name, ""), window)
+            dock = self.docks[name] = QDockWidget(title, window)
+            self._titles[name] = QLabel()
+            self._titles[name].setObjectName("title")
+            dock.setTitleBarWidget(self._titles[name])
             dock.setObjectName(name)  # Qt needs it to restore the layout
             dock.setWidget(panels[name])
             action = self.actions[name] = QAction(title, window)
@@ -90,15 +105,16 @@ class Docks:
         for dock in self.docks.values():
             dock.setFloating(False)
             dock.hide()
-        self._window.addDockWidget(BOTTOM, self.docks["timeline"])
-        for group in self._groups:
-            first, *others = (self.docks[name] for name in group if name in self.docks)
+        for name in (name for name in BELOW if name in self.docks):
+            self._window.addDockWidget(BOTTOM, self.docks[name], Qt.Orientation.Vertical)
+        for group in GROUPS:
+            first, *others = (self.docks[name] for name in group)
             self._window.addDockWidget(RIGHT, first)
             for other in others:
                 self._window.addDockWidget(RIGHT, other)
                 self._window.tabifyDockWidget(first, other)
-            first.show()
-        self._fitted, self._heights = set(), {}
+            first.setVisible(group[0] in self._at_first)
+        self._fitted, self._heights, self._offered = set(), {}, {}
 
     def restore(self) -> None:
         """Restore the saved layout, or the default one if none is usable."""
@@ -112,21 +128,25 @@ class Docks:
             self.reset()
 
     def save(self) -> None:
-        """Save the layout."""
+        """Save the layout, without the panels that have opened by themselves."""
+        for name in list(self._offered):
+            self.offer(name, False)
         self._preferences.put("layout", self._window.saveState(LAYOUT).data().hex())
         self._preferences.put("geometry", self._window.saveGeometry().data().hex())
 
     def fit(self) -> None:
-        """Resize the panels if they or their numbers of rows have changed. Update the buttons."""
+        """Resize the panels if they or their numbers of rows have changed. Update the titles."""
         seen = [name for name, dock in self.docks.items() if is_seen(dock.widget())]
         for name, action in self.actions.items():
             action.setChecked(name in seen)
+            subtitle = theme.dimmed(SUBTITLES.get(name, ""))
+            self._titles[name].setText(f"<big><b>{action.text()}</b></big> &nbsp;{subtitle}")
         resize = self._window.resizeDocks
         for name in set(seen) - self._fitted:
-            if name == "timeline":
-                resize([self.docks[name]], [TIMELINE], Qt.Orientation.Vertical)
+            if name in BELOW:
+                resize([self.docks[name]], [BELOW[name]], Qt.Orientation.Vertical)
             elif not self._fitted:
-                resize([self.docks[name]], [WIDTH], Qt.Orientation.Horizontal)
+                resize([self.docks[name]], [self._width], Qt.Orientation.Horizontal)
         self._fitted.update(seen)
         docked = [self.docks[name] for name in seen if not self.docks[name].isFloating()]
         right = [dock for dock in docked if self._window.dockWidgetArea(dock) == RIGHT]
@@ -142,6 +162,15 @@ class Docks:
         for other in self._window.tabifiedDockWidgets(self.docks[name]):
             other.hide()
         self.docks[name].raise_()
+
+    def offer(self, name: str, is_needed: bool) -> None:
+        """Open a panel of BELOW when it becomes needed. Close it afterwards, unless it was open."""
+        dock = self.docks[name]
+        if is_needed and name not in self._offered:
+            self._offered[name] = dock.isHidden()
+            dock.show()
+        elif not is_needed and self._offered.pop(name, False):
+            dock.hide()
 
     def _switch(self, name: str) -> None:
         """Close the panel if it is on screen, otherwise show it."""
@@ -161,8 +190,6 @@ def _share_height(docks: list[QDockWidget]) -> dict[QDockWidget, int]:
     for dock in docks:
         panel = not_null(dock.widget())
         wanted = panel.sizeHint().height() + dock.height() - panel.height()
-        if dock.objectName() == "frames":
-            wanted = total
         wanted = total if dock is docks[-1] else min(wanted, int(MOST * total))
         heights[dock] += max(0, min(wanted - heights[dock], total - sum(heights.values())))
     return heights

@@ -1,4 +1,4 @@
-"""The Events and Frames panels, both filterable lists, and the status line."""
+"""The Events and Frames panels, both filterable lists."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -6,12 +6,11 @@ from html import escape
 from typing import Any
 
 from PyQt6.QtCore import QAbstractListModel, QModelIndex, Qt, pyqtSignal
-from PyQt6.QtGui import QBrush, QColor
+from PyQt6.QtGui import QBrush
 from PyQt6.QtWidgets import (
     QLabel,
     QLineEdit,
     QListView,
-    QSizePolicy,
     QSplitter,
     QTextEdit,
     QVBoxLayout,
@@ -20,87 +19,25 @@ from PyQt6.QtWidgets import (
 
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import frames
-from raftnow.host_ui.model.events import (
-    ALARM,
-    BACK,
-    COMMIT,
-    ELECTION,
-    FAILURE,
-    NOTE,
-    REBOOT,
-    ROLE,
-    SILENT,
-    Event,
-)
+from raftnow.host_ui.model.active_faults import event_text
+from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.style import EVENT_SIGNS
 from raftnow.host_ui.model.timeline import History
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.qt import not_null
-from raftnow.host_ui.viewer.theme import look
+from raftnow.host_ui.viewer.qt import follow_end, not_null
 
 SEARCH_S = 0.005  # time budget for the frame search in each refresh
 AT_ONCE_S = 0.2  # time budget after a click; the UI blocks meanwhile
-NEWS_MS = 1500  # how long an important event stays in the status bar
 _Found = tuple[int, ReceivedFrame]  # an item number of the history, and its frame
 NO_PARENT = QModelIndex()
-# Event kind -> (symbol, colour), in increasing order of importance.
-KINDS = {
-    BACK: ("●", "good"),
-    COMMIT: ("✓", "text"),
-    NOTE: ("✎", "text"),
-    REBOOT: ("↻", "warn"),
-    ELECTION: ("▲", "warn"),
-    SILENT: ("✕", "bad"),
-    FAILURE: ("!", "bad"),
-    ROLE: ("♛", "text"),
-    ALARM: ("⚠", "bad"),
-}
 
 
 def clock_time(wall_ms: float) -> str:
     """Format a Unix time in ms as local time of day."""
     seconds, ms = divmod(int(wall_ms), 1000)
     return time.strftime("%H:%M:%S", time.localtime(seconds)) + f".{ms:03}"
-
-
-def news(model: Model, now_ms: float) -> Event | None:
-    """Return the event for the status bar: the most important recent one, else the latest."""
-    recent = [event for event in model.events if now_ms - event.at_ms < NEWS_MS]
-    recent = recent or list(model.events)[-1:]
-    weights = list(KINDS)
-    return max(reversed(recent), key=lambda event: weights.index(event.kind), default=None)
-
-
-class News(QLabel):
-    """The status line: one event, on up to two lines. See Events for `wall_ms`."""
-
-    def __init__(self, wall_ms: float) -> None:
-        super().__init__()
-        self._wall_ms = wall_ms
-        self.setTextFormat(Qt.TextFormat.PlainText)
-        self.setIndent(theme.GAP)
-        # A long text must not make the window wider.
-        self.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
-
-    def refresh(self, model: Model, now_ms: float) -> None:
-        """Show the news of `model`. Words that do not fit are left to the tooltip."""
-        text, event = "Nothing has happened yet.", news(model, now_ms)
-        if event is not None:
-            at = clock_time(event.at_ms + self._wall_ms)[:-4]
-            text = f"{at}  {KINDS[event.kind][0]} {event.text}"
-        self.setToolTip(theme.plain(text))
-        letters, lines = self.fontMetrics(), [""]
-        for word in text.split(" "):
-            is_full = letters.horizontalAdvance(f"{lines[-1]}{word} …") > self.width() - theme.GAP
-            if is_full and len(lines) == 2:
-                lines[-1] += "…"
-                break
-            if is_full:
-                lines.append("")
-            lines[-1] += word + " "
-        self.setMinimumHeight(2 * letters.lineSpacing())
-        self.setText("\n".join(line.rstrip() for line in lines))
 
 
 class _Rows(QAbstractListModel):
@@ -124,12 +61,12 @@ class _Rows(QAbstractListModel):
         if role == Qt.ItemDataRole.ToolTipRole:
             return theme.plain(self._text(row))
         if role == Qt.ItemDataRole.ForegroundRole:
-            return QBrush(QColor(getattr(look, self._colour(row))))
+            return QBrush(theme.colour(self._colour(row)))
         return None
 
 
 class FilteredList(QWidget):
-    """A list, newest row first, with a filter field above it.
+    """A list, newest row last, with a filter field above it.
 
     Emits `chosen(row)` when the user clicks a row or presses Enter.
 
@@ -138,7 +75,7 @@ class FilteredList(QWidget):
         example: An example filter, for the placeholder text.
         names: The field names that a filter may use.
         text: Returns the text of a row.
-        colour: Returns the colour of a row, as a name in theme.COLOURS.
+        colour: Returns the colour of a row, as a name in style.THEMES.
     """
 
     chosen = pyqtSignal(object)
@@ -152,6 +89,7 @@ class FilteredList(QWidget):
         colour: Callable[[Any], str],
     ) -> None:
         super().__init__()
+        self.setAttribute(Qt.WidgetAttribute.WA_StyledBackground)
         self._names = names
         self.filter = Filter("", names)
         self.line = QLineEdit()
@@ -169,6 +107,8 @@ class FilteredList(QWidget):
         self.view.setUniformItemSizes(True)
         self.view.setMinimumHeight(20)  # tables get their height first
         self.view.setAccessibleName(name)
+        follow_end(not_null(self.view.verticalScrollBar()))
+        self.view.setHorizontalScrollBarPolicy(Qt.ScrollBarPolicy.ScrollBarAlwaysOff)
         for signal in (self.view.clicked, self.view.activated):
             signal.connect(lambda index: self.chosen.emit(self.model.rows[index.row()]))
         layout = QVBoxLayout(self)
@@ -186,32 +126,44 @@ class FilteredList(QWidget):
         self.wrong.setVisible(bool(wrong))
 
     def show_rows(self, rows: list) -> None:
-        """Show `rows`, preserving the selection and the scroll position."""
+        """Show `rows`, preserving the selection. Follow the end, unless scrolled up."""
         model, view, before = self.model, self.view, self.model.rows
         if rows == before:
             return
         bar, row = not_null(view.verticalScrollBar()), view.currentIndex().row()
         above = bar.value()
-        top = before[above] if 0 < above < len(before) else None
+        top = before[above] if above < min(bar.maximum(), len(before)) else None
         current = before[row] if 0 <= row < len(before) else None
         model.beginResetModel()
         model.rows = rows
         model.endResetModel()
         if current in rows:
             view.setCurrentIndex(model.index(rows.index(current)))
-        bar.setValue(rows.index(top) if top in rows else 0)
+        view.scrollToBottom()
+        if top in rows:
+            bar.setValue(rows.index(top))
 
 
 class Events(FilteredList):
     """The Events panel. `wall_ms` is the offset from model time to Unix time, in ms."""
 
-    def __init__(self, wall_ms: float) -> None:
+    def __init__(self, model: Model, wall_ms: float) -> None:
+        self._has_details = False
+
         def text(event: Event) -> str:
-            return f"{clock_time(event.at_ms + wall_ms)}  {KINDS[event.kind][0]}  {event.text}"
+            at = clock_time(event.at_ms + wall_ms)[: None if self._has_details else -4]
+            return f"{at}  {EVENT_SIGNS[event.kind][0]}  {event_text(model, event)}"
 
         names = ("type", "node")
-        colour = lambda event: KINDS[event.kind][1]  # noqa: E731
+        colour = lambda event: EVENT_SIGNS[event.kind][1]  # noqa: E731
         super().__init__("events", "type:election node:4", names, text, colour)
+
+    def show_details(self, on: bool) -> None:
+        """Show or hide the filter, the milliseconds, and the events that only an expert needs."""
+        self._has_details = on
+        self.line.clear()
+        self.line.setVisible(on)
+        self.show_rows([])
 
     def refresh(self, model: Model) -> None:
         """Show the events of `model`."""
@@ -219,7 +171,8 @@ class Events(FilteredList):
         def wanted(event: Event) -> bool:
             return self.filter.matches(event.text, {"type": event.kind, "node": event.node}.get)
 
-        self.show_rows([event for event in reversed(model.events) if wanted(event)])
+        events = (event for event in model.events if self._has_details or not event.is_detail)
+        self.show_rows(list(filter(wanted, events)))
 
 
 class Frames(QSplitter):
@@ -261,7 +214,7 @@ class Frames(QSplitter):
             self._search = frames.Search(self._history, self._searched)
         until = time.perf_counter() + seconds
         self._search.go(number, lambda: time.perf_counter() < until)
-        self.list.show_rows(list(self._search.found))
+        self.list.show_rows(self._search.found[::-1])
 
     def show_only(self, text: str, number: int) -> None:
         """Apply the filter `text` up to history item `number`, and select a matching frame.
@@ -271,8 +224,7 @@ class Frames(QSplitter):
         self.list.line.setText(text)
         self._find(number, AT_ONCE_S)
         if self.list.model.rows:
-            last = self.list.model.index(len(self.list.model.rows) - 1)
-            self.list.view.setCurrentIndex(last)
+            self.list.view.setCurrentIndex(self.list.model.index(0))
 
     def _moved(self, index: QModelIndex, _before: QModelIndex) -> None:
         if index.isValid():

@@ -85,7 +85,7 @@ class FaultBanner(Banner):
             if fault.kind in LASTING:
                 left_s = (at_ms + fault.lasts_ms - now_ms + 999) // 1000
                 texts.append(f"{replace(fault, lasts_s=LASTS_S)}: {left_s} s left")
-        if not texts and self._topology.groups:
+        if not texts and self._topology.scene.groups:
             texts = ["The network is partitioned."]
         self.show_text(escape(" · ".join(texts)))
 
@@ -115,6 +115,10 @@ class FaultBanner(Banner):
     def node(self) -> int | None:
         """The target of the actions: the selected node, or else the leader."""
         return self._topology.selected or self._model.leader()
+
+    def switch(self, node: int, on: bool) -> None:
+        """Switch a simulated node on or off."""
+        self.inject(f"{'start' if on else 'kill'} {node}")
 
     def offered(self, name: str) -> None:
         """Apply the action `name`, a key of NodeActions.offers, to the target node."""
@@ -154,13 +158,6 @@ class FaultBanner(Banner):
         faults = examples(node, [other for other in nodes if other != node])
         can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
         FaultDialog(self.window(), can, lambda words: self._do(self._parse(words))).open()
-
-    # Used by the tour.
-
-    def part(self, groups: list[list[int]]) -> None:
-        """Partition the network, so that each node reaches only the nodes of its own group."""
-        assert self._actions and self._link  # a replay has no tour
-        self._actions.part(groups, self._link.now_ms())
 
     def heal(self) -> None:
         """End all faults."""

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass
 
-MENUS = ("&File", "&View", "&Time", "&Node", "&Lessons", "&Help")
-FILE, VIEW, TIME, NODE, LESSON, HELP = MENUS
+MENUS = ("&File", "&View", "&Time", "&Node", "&Help")
+FILE, VIEW, TIME, NODE, HELP = MENUS
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Row:
 PANELS = (
     ("store", "Store", "F4"),
     ("nodes", "Nodes", "F5"),
-    ("logs", "Logs", "F6"),
+    ("logs", "Log", "F6"),
     ("timeline", "Timeline", "F7"),
     ("events", "Events", "F8"),
     ("frames", "Frames", "F9"),
@@ -40,12 +40,6 @@ PANELS = (
     ("output", "Output", "A"),
 )
 SHOWN_KEYS = (("Left", "←"), ("Right", "→"), ("+-", "+−"), (";", " "))
-SIGNS = (
-    "<p>Square with a crown: the leader. Circle: a follower. Triangle: requests votes."
-    "<br>Crossed out: silent. The arc around a node shows the time since leader contact.</p>"
-    "<p>Each mark is one radio frame, in slow motion. A broadcast fades before it arrives,"
-    "<br>because this host does not know which nodes received it.</p>"
-)
 
 
 def _sheet(rows: Iterable[Row], panels: Container[str]) -> Iterator[tuple[str, str]]:
@@ -70,4 +64,4 @@ def help_text(rows: Iterable[Row], panels: Container[str]) -> str:
     lines = "".join(f"<tr>{''.join(cells[at::half])}</tr>" for at in range(half))
     # Keep the message box from breaking lines.
     lines = lines.replace(" ", "&nbsp;").replace("++", "+&#8288;+")
-    return f"<table cellpadding='1'>{lines}</table>{SIGNS}"
+    return f"<table cellpadding='1'>{lines}</table>"

@@ -3,8 +3,11 @@
 from collections.abc import Callable
 from html import escape
 
-from raftnow.host_ui.model.lessons import LESSONS, Lesson
+from PyQt6.QtCore import Qt
+
+from raftnow.host_ui.model.lessons import Lesson
 from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.qt import not_null
 
@@ -14,7 +17,7 @@ class LessonBanner(Banner):
 
     def __init__(self, name: str, player: Player, teach: Callable[[str], None]) -> None:
         super().__init__(
-            "tour",
+            "guide",
             {
                 "&Yes": lambda: self.lesson.guess("Yes"),
                 "&No": lambda: self.lesson.guess("No"),
@@ -23,7 +26,9 @@ class LessonBanner(Banner):
             },
         )
         self.lesson = Lesson(name, player)
-        self.label.setObjectName("lesson")
+        for button in self.buttons.values():
+            button.setObjectName("main")
+        self.label.setAlignment(Qt.AlignmentFlag.AlignTop)
         self._step = None  # the step that was shown last
 
     def _open_next(self, teach: Callable[[str], None]) -> None:
@@ -31,11 +36,7 @@ class LessonBanner(Banner):
         teach(self.lesson.following)
         not_null(self.window()).close()
 
-    @property
-    def title(self) -> str:
-        return self.lesson.title
-
-    def refresh(self, _now_ms: int) -> None:
+    def refresh(self) -> None:
         """Update the text and the buttons for the displayed time."""
         lesson = self.lesson
         lesson.hold()
@@ -45,11 +46,11 @@ class LessonBanner(Banner):
         resume.setVisible(not lesson.asks and not lesson.is_over)
         resume.setEnabled(lesson.can_continue)
         following.setVisible(lesson.is_over and lesson.following is not None)
-        position = f" &nbsp;({lesson.number} of {len(LESSONS)})" if lesson.number else ""
+        position = theme.dimmed(lesson.position)
         verdict, rest = (escape(text, quote=False) for text in lesson.text)
         verdict = f"<b>{verdict}</b>" if verdict else ""
         title = escape(lesson.title, quote=False)
-        self.show_text(f"<b>{title}</b>{position}<br>{verdict}{rest}", 4)
+        self.show_text(f"<b>{title}</b> &nbsp; {position}<br>{verdict}{rest}", 4)
         if lesson.step not in (None, self._step):  # so that the user can go on by keyboard
             (yes if lesson.asks else resume).setFocus()
         self._step = lesson.step

@@ -4,6 +4,7 @@ A broadcast is drawn as one mark per possible receiver. These marks fade before 
 the host does not know which nodes received the frame.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 
@@ -11,8 +12,9 @@ from PyQt6.QtCore import QPointF, QRectF
 from PyQt6.QtGui import QColor, QPainter, QPen, QPolygonF
 
 from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.model.style import FRAME_SIGNS
 from raftnow.host_ui.viewer import theme
-from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID
+from raftnow.raft.message import FIRST_CLIENT_ID
 
 MOVING_MS = 450  # animation time; a real transmission takes about a millisecond
 MARKS_MAX = 600  # beyond this, the oldest marks are dropped
@@ -20,40 +22,15 @@ STANDS_AT = 0.5  # position along the path, 0 to 1, if animation is off
 REACH = 4.5  # px: radius of a mark
 FADING = 0.25  # final fraction of the path, over which a mark fades
 
-# Frame kind (host_ui.model.scene.sign_of) -> (shape, colour).
-SIGNS = {
-    "heartbeat": ("dot", theme.SKY),
-    "entry": ("square", theme.BLUE),
-    "ack": ("ring", theme.GREEN),
-    "vote request": ("triangle", theme.ORANGE),
-    "vote": ("diamond", theme.YELLOW),
-    "write or its result": ("arrow", theme.VERMILION),
-}
-CORNERS = {
-    "triangle": ((0, -1.3), (1.2, 0.9), (-1.2, 0.9)),
-    "arrow": ((0, 1.3), (1.2, -0.9), (-1.2, -0.9)),
-    "diamond": ((0, -1.3), (1.3, 0), (0, 1.3), (-1.3, 0)),
-    "square": ((-1, -1), (1, -1), (1, 1), (-1, 1)),
-}
 
-
-def polygon(shape: str, at: QPointF, reach: float) -> QPolygonF:
-    """Return the polygon `shape`, a key of CORNERS, centred on `at` and scaled by `reach` px."""
-    return QPolygonF([at + QPointF(x * reach, y * reach) for x, y in CORNERS[shape]])
-
-
-def paint_sign(painter: QPainter, name: str, at: QPointF, line: str, reach: float = REACH) -> None:
-    """Paint the mark `name`, a key of SIGNS, with the outline colour `line` and radius `reach`."""
-    shape, colour = SIGNS[name]
-    painter.setPen(QPen(QColor(line), 1))
-    painter.setBrush(QColor(colour))
-    if shape == "dot":
-        painter.drawEllipse(at, reach - 1, reach - 1)
-    elif shape in CORNERS:
-        painter.drawPolygon(polygon(shape, at, reach))
+def paint_sign(painter: QPainter, name: str, at: QPointF, reach: float = REACH) -> None:
+    """Paint the mark `name`, a key of FRAME_SIGNS, with the radius `reach`."""
+    colour, corners, is_hollow = FRAME_SIGNS[name]
+    painter.setPen(QPen(QColor(colour), 2) if is_hollow else QPen(theme.colour("mark_line"), 1))
+    painter.setBrush(QColor("transparent" if is_hollow else colour))
+    if corners:
+        painter.drawPolygon(QPolygonF([at + QPointF(x, y) * reach for x, y in corners]))
     else:
-        painter.setPen(QPen(QColor(colour), 2))
-        painter.setBrush(QColor(0, 0, 0, 0))
         painter.drawEllipse(at, reach - 1, reach - 1)
 
 
@@ -64,7 +41,7 @@ class MovingMarks:
         self._marks = deque(maxlen=MARKS_MAX)  # (Mark, receiver), the oldest first
         self._lasts_ms = lasts_ms
         self.motion = True  # False: animation is off
-        self.beats = True  # False: hide heartbeats and their acks
+        self.beats = True  # False: show only the marks that are `loaded`
 
     def clear(self) -> None:
         """Remove all marks."""
@@ -73,41 +50,39 @@ class MovingMarks:
     def start(self, marks: Iterable[Mark], receivers: Callable[[int], Iterable[int]]) -> None:
         """Start animating `marks`. A broadcast moves towards each node in `receivers(sender)`."""
         for mark in marks:
-            if self.beats or mark.loaded or mark.type not in (APPEND, ACK):
+            if self.beats or mark.loaded:
                 targets = receivers(mark.src) if mark.dst is None else (mark.dst,)
                 self._marks.extend((mark, node) for node in targets if node != mark.src)
 
     def at(
-        self, now_ms: float, points: dict[int, QPointF], host: QPointF, edge: float
+        self, now_ms: float, boxes: dict[int, QRectF], reach: float = REACH
     ) -> Iterator[tuple[Mark, QPointF, float]]:
-        """Yield (mark, position, opacity from 0 to 1) for each mark in flight.
+        """Yield (mark, position, opacity from 0 to 1) for each mark in flight between the boxes.
 
         Args:
             now_ms: The displayed time.
-            points: Maps each node id to the centre of its symbol.
-            host: The centre of the host's symbol.
-            edge: Distance from a centre at which marks start and end, in px.
+            boxes: Maps each node id to its card. FIRST_CLIENT_ID stands for all clients.
+            reach: The radius of a mark in px. No mark touches a box.
         """
         while self._marks and now_ms - self._marks[0][0].at_ms >= self._lasts_ms:
             self._marks.popleft()
+        edge = 2.5 * reach
+        boxes = {node: box.adjusted(-edge, -edge, edge, edge) for node, box in boxes.items()}
         for mark, target in self._marks:
-            one = host if mark.src >= FIRST_CLIENT_ID else points.get(mark.src)
-            other = host if target >= FIRST_CLIENT_ID else points.get(target)
+            one, other = (boxes.get(min(node, FIRST_CLIENT_ID)) for node in (mark.src, target))
             done = (now_ms - mark.at_ms) / self._lasts_ms
             if one is None or other is None or not 0 <= done < 1:
                 continue
-            way = other - one
-            length = max(1.0, (way.x() ** 2 + way.y() ** 2) ** 0.5)
-            start = min(0.5, edge / length)
-            end = 1 - start if mark.dst is not None else 0.8 - 0.5 * start
-            left = min(1.0, (1 - done) / FADING)
-            share = start + (done if self.motion else STANDS_AT) * (end - start)
+            way = other.center() - one.center()
+            start, end = _share_inside(one, way), 1 - _share_inside(other, way)
+            flown = (done if self.motion else STANDS_AT) * (1 if mark.dst is not None else 0.85)
             # Offset sideways, so that marks in opposite directions do not overlap.
-            beside = QPointF(-way.y(), way.x()) * (REACH / length)
-            yield mark, one + way * share + beside, left if self.motion else 1.0
+            beside = QPointF(-way.y(), way.x()) * (reach / max(1, math.hypot(way.x(), way.y())))
+            point = one.center() + way * (start + flown * (end - start))
+            if not any(box.contains(point) for box in boxes.values() if box not in (one, other)):
+                yield mark, point + beside, min(1.0, (1 - done) / FADING) if self.motion else 1.0
 
 
-def near(point: QPointF, other: QPointF, reach: float) -> bool:
-    """Return whether two points are within `reach` px of each other on both axes."""
-    box = QRectF(other.x() - reach, other.y() - reach, 2 * reach, 2 * reach)
-    return box.contains(point)
+def _share_inside(box: QRectF, way: QPointF) -> float:
+    """Return the share of `way` that is inside `box`, if it begins at the box's centre."""
+    return 0.5 / max(abs(way.x()) / box.width(), abs(way.y()) / box.height(), 1)

@@ -2,7 +2,6 @@
 
 from PyQt6.QtWidgets import QPlainTextEdit
 
-from raftnow.host_ui.client.logs import RESTARTED
 from raftnow.host_ui.model.output import LINES_MAX, NodeOutput
 
 
@@ -12,19 +11,18 @@ class Output(QPlainTextEdit):
     def __init__(self, output: NodeOutput) -> None:
         super().__init__()
         self._output = output
-        self._shown = 0
-        self._has_printed = False
+        self._shown = self._clears = 0
         self.setReadOnly(True)
         self.setMinimumHeight(40)  # tables get their height first
         self.setMaximumBlockCount(LINES_MAX)
         self.setAccessibleName("output of the apps")
-        self.setPlaceholderText("What the apps print, and their errors, appear here.")
+        self.setPlaceholderText("Nothing has been printed yet.")
 
-    def refresh(self) -> bool:
-        """Show the new lines, and return whether they include the first that a node has printed."""
+    def refresh(self) -> None:
+        """Show the new lines."""
+        if self._clears != self._output.clears:
+            self._clears = self._output.clears
+            self.clear()
         lines, self._shown = self._output.after(self._shown), self._output.count
         for line in lines:
             self.appendPlainText(line)
-        had_printed = self._has_printed
-        self._has_printed |= any(not line.endswith(RESTARTED) for line in lines)
-        return self._has_printed and not had_printed

@@ -2,15 +2,14 @@
 
 from collections.abc import Callable
 
-from PyQt6.QtCore import QPointF, QRectF, Qt
+from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QFontMetricsF, QImage, QPainter, QPen
 
 from raftnow.host_ui.client.store_text import shortened
 from raftnow.host_ui.model.scene import RANGES, SceneNode, caption_of, label_of, range_of
-from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.theme import look
 
-HIGH, GAP = 22, 8
+HIGH, GAP = 28, 12
 LIGHT = 14  # px between adjacent LEDs of a strip
 LIGHTS_MAX = 12  # further LEDs are not drawn
 SLIDER = 64
@@ -45,52 +44,25 @@ class Parts:
         """Clear the hit areas before a repaint."""
         self._areas.clear()
 
-    def paint(
-        self, painter: QPainter, seen: SceneNode, top: QPointF, space: float, zoom: float
-    ) -> None:
-        """Draw the parts of a node in rows below `top`, magnified by `zoom` up to `space` px."""
-        line_px = QFontMetricsF(painter.font()).height()
-        for row in _rows(seen.parts):
-            size = self._paint_row(painter, seen.node_id, row, top, space, zoom)
-            top = top + QPointF(0, size * rows_height(row, line_px))
-
-    def _paint_row(
-        self,
-        painter: QPainter,
-        node_id: int,
-        parts: list[dict],
-        top: QPointF,
-        space: float,
-        zoom: float,
-    ) -> float:
-        """Draw one row, and return its magnification."""
+    def paint(self, painter: QPainter, seen: SceneNode, top: QPointF) -> None:
+        """Draw the parts of a node in rows, centred below `top`."""
         measure = QFontMetricsF(painter.font())
-        captions = [f"{shortened(caption_of(part))} {label_of(part)}".strip() for part in parts]
-        widths = [
-            max(_width(part), measure.horizontalAdvance(caption))
-            for part, caption in zip(parts, captions, strict=True)
-        ]
-        wide = max(1, sum(widths) + GAP * (len(widths) - 1))
-        painter.save()
-        painter.translate(top)
-        size = min(zoom, space / wide)
-        painter.scale(size, size)
-        self._caption_px = measure.height() * size
-        left = -wide / 2
-        for part, caption, own in zip(parts, captions, widths, strict=True):
-            box = QRectF(left + (own - _width(part)) / 2, 4, _width(part), _height(part))
-            getattr(self, "_paint_" + part["kind"])(painter, box, part)
-            painter.setPen(QColor(look.dim))
-            below = QRectF(left - 1, box.bottom() + 1, own + 2, measure.height())
-            painter.drawText(below, Qt.AlignmentFlag.AlignCenter, caption)
-            area = QRectF(top + box.topLeft() * size, box.size() * size)
-            self._areas.append((area, node_id, part))
-            left += own + GAP
-        painter.restore()
-        return size
+        self._caption_px = measure.height() * painter.transform().m11()
+        for row in _rows(seen.parts):
+            left = top.x() - size_of(row, measure).width() / 2
+            for part in row:
+                wide = _full_width(part, measure)
+                box = QRectF(left + (wide - _width(part)) / 2, top.y(), _width(part), _height(part))
+                getattr(self, "_paint_" + part["kind"])(painter, box, part)
+                painter.setPen(QColor(look.dim))
+                below = QRectF(left - 1, box.bottom() + 1, wide + 2, measure.height())
+                painter.drawText(below, Qt.AlignmentFlag.AlignCenter, _caption(part))
+                self._areas.append((painter.transform().mapRect(box), seen.node_id, part))
+                left += wide + GAP
+            top = top + QPointF(0, size_of(row, measure).height())
 
     def _paint_lamp(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        _shine(painter, box.center(), HIGH / 2 - 3, QColor(theme.ORANGE), part["level"])
+        _shine(painter, box.center(), HIGH / 2 - 3, QColor(look.light), part["level"])
 
     def _paint_lights(self, painter: QPainter, box: QRectF, part: dict) -> None:
         for number, colour in enumerate(part["colours"][:LIGHTS_MAX]):
@@ -117,12 +89,12 @@ class Parts:
         painter.drawImage(box.adjusted(BEZEL, BEZEL, -BEZEL, -BEZEL), image)
 
     def _paint_button(self, painter: QPainter, box: QRectF, part: dict) -> None:
-        painter.setPen(QPen(QColor(look.text), 1.4))
-        painter.setBrush(QColor(look.panel))
-        painter.drawRoundedRect(box.adjusted(1, 1, -1, -1), 4, 4)
-        is_down = part["value"]
-        painter.setBrush(QColor(look.accent if is_down else look.line))
-        painter.drawEllipse(box.center(), *((HIGH / 2 - (7 if is_down else 5),) * 2))
+        painter.setPen(QPen(QColor(look.dim), 1))
+        painter.setBrush(QColor(look.field))
+        painter.drawRoundedRect(box, 6, 6)
+        painter.setPen(Qt.PenStyle.NoPen)
+        painter.setBrush(QColor(look.accent))
+        painter.drawEllipse(box.center(), *((HIGH / 2 - (8 if part["value"] else 5),) * 2))
 
     def _paint_slider(self, painter: QPainter, box: QRectF, part: dict) -> None:
         least, most = range_of(part) or (0, 1)
@@ -191,9 +163,19 @@ class Parts:
         return f"pin {part['pin']}: {WORDS[part['kind']]}"
 
 
-def rows_height(parts: list[dict], line_px: float) -> float:
-    """Return the height in px of the rows of `parts`, whose captions are `line_px` high."""
-    return sum(max(map(_height, row)) + line_px + GAP for row in _rows(parts))
+def size_of(parts: list[dict], measure: QFontMetricsF) -> QSizeF:
+    """Return the size in px of the rows of `parts`, with their captions."""
+    widths = [sum(_full_width(part, measure) + GAP for part in row) - GAP for row in _rows(parts)]
+    high = sum(max(map(_height, row)) + measure.height() + 4 for row in _rows(parts))
+    return QSizeF(max(widths, default=0), high)
+
+
+def _caption(part: dict) -> str:
+    return f"{shortened(caption_of(part))} {label_of(part)}".strip()
+
+
+def _full_width(part: dict, measure: QFontMetricsF) -> float:
+    return max(_width(part), measure.horizontalAdvance(_caption(part)))
 
 
 def _rows(parts: list[dict]) -> list[list[dict]]:

@@ -1,8 +1,8 @@
-"""Narrows the types that PyQt declares too widely."""
+"""Small helpers for Qt."""
 
 from typing import TypeVar
 
-from PyQt6.QtWidgets import QApplication
+from PyQt6.QtWidgets import QApplication, QScrollBar
 
 T = TypeVar("T")
 
@@ -14,6 +14,18 @@ def not_null(pointer: T | None) -> T:
     """
     assert pointer is not None
     return pointer
+
+
+def follow_end(bar: QScrollBar) -> None:
+    """Keep `bar` at its end while its range changes, unless the user has scrolled away from it."""
+    is_following = True
+
+    def scrolled() -> None:
+        nonlocal is_following
+        is_following = bar.sliderPosition() >= bar.maximum()
+
+    bar.actionTriggered.connect(scrolled)
+    bar.rangeChanged.connect(lambda _, end: is_following and bar.setValue(end))
 
 
 def application() -> QApplication:

@@ -1,57 +1,30 @@
-"""The tables of the Nodes, Store and Logs panels."""
+"""The tables of the Nodes, Store and Log panels."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Sequence
 
-from PyQt6.QtCore import QSize, Qt, pyqtSignal
-from PyQt6.QtGui import QBrush, QColor, QFont
-from PyQt6.QtWidgets import QAbstractItemView, QHeaderView, QTableWidget, QTableWidgetItem
+from PyQt6.QtCore import QModelIndex, QRectF, QSize, Qt, pyqtSignal
+from PyQt6.QtGui import QBrush, QFont, QFontMetrics, QPainter, QPen
+from PyQt6.QtWidgets import (
+    QAbstractItemView,
+    QHeaderView,
+    QStyledItemDelegate,
+    QStyleOptionViewItem,
+    QTableWidget,
+    QTableWidgetItem,
+)
 
-from raftnow.firmware.store.text import format_text
-from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.client.store_text import Key, key_text, shortened, value_text
-from raftnow.host_ui.model.log_table import COMMITTED, SUPERSEDED, LogCell, log_table
+from raftnow.host_ui.client.store_text import shortened
+from raftnow.host_ui.model.log_table import APPENDED, LogCell, log_table
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import CRASHED, DISTANT, ROLE_SIGNS, NodeState, Store
+from raftnow.host_ui.model.node_state import DISTANT, ROLE_SIGNS, NodeState
+from raftnow.host_ui.model.store_table import NOTHING, UNKNOWN, WORDS_MAX, Cell, Line, node_heads
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.qt import follow_end, not_null
 from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.message import NOBODY
 
-FRESH_MS = 1500  # how long a changed value is highlighted
-WORDS_MAX = 6  # with more nodes, columns are narrow and show symbols instead of words
 ENTRIES_MAX = 60  # only the newest log entries are shown
-UNKNOWN = "·"  # not known
-NOTHING = "–"  # known to be empty
-LETTERS_MAX = 9  # longer strings are truncated; the tooltip shows them in full
-
-
-@dataclass(frozen=True, slots=True)
-class Cell:
-    """A table cell.
-
-    Attributes:
-        text: The displayed text.
-        tip: The tooltip.
-        colour: The text colour, a name in theme.COLOURS.
-        ground: The background: such a name, a Raft term for that term's colour, or "" for none.
-        is_underlined: Whether the text is underlined.
-    """
-
-    text: str
-    tip: str = ""
-    colour: str = "text"
-    ground: str | int = ""
-    is_underlined: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Line:
-    """A table row: its header, the header's tooltip, and its cells."""
-
-    head: str
-    tip: str
-    cells: Sequence[Cell]
+MARK = 10  # px: the side of the mark for an entry without a text
 
 
 class Table(QTableWidget):
@@ -61,7 +34,7 @@ class Table(QTableWidget):
     header.
     """
 
-    ROW_PADDING = 6  # px
+    row_padding: float = 6  # px
     chosen = pyqtSignal(int, int)
 
     def __init__(
@@ -88,7 +61,7 @@ class Table(QTableWidget):
 
     def show_lines(self, heads: Sequence[str], lines: Sequence[Line]) -> bool:
         """Show `lines` under the column headers `heads`, and return whether anything changed."""
-        shown = heads, lines, look.name
+        shown = heads, lines, look.name, self.fontMetrics().height()
         if shown == self._shown:
             return False
         self._shown = shown
@@ -105,7 +78,7 @@ class Table(QTableWidget):
                 self.setItem(row, column, self._item(cell))
         widths = map(self.sizeHintForColumn, range(len(heads)))
         not_null(self.horizontalHeader()).setMinimumSectionSize(max(widths, default=0))
-        high = self.fontMetrics().height() + self.ROW_PADDING
+        high = self.fontMetrics().height() + round(self.row_padding)
         not_null(self.verticalHeader()).setDefaultSectionSize(high)
         self.updateGeometry()
         return True
@@ -114,15 +87,8 @@ class Table(QTableWidget):
         item = QTableWidgetItem(cell.text)
         item.setToolTip(theme.plain(cell.tip))
         item.setTextAlignment(Qt.AlignmentFlag.AlignCenter)
-        item.setForeground(QBrush(QColor(getattr(look, cell.colour))))
-        if isinstance(cell.ground, int):
-            item.setBackground(QBrush(look.term(cell.ground)))
-        elif cell.ground:
-            item.setBackground(QBrush(QColor(getattr(look, cell.ground))))
-        if cell.is_underlined:
-            font = QFont(self.font())
-            font.setUnderline(True)
-            item.setFont(font)
+        item.setForeground(QBrush(theme.colour(cell.colour)))
+        item.setBackground(QBrush(theme.colour(cell.ground)))
         return item
 
     def minimumSizeHint(self) -> QSize:
@@ -132,42 +98,94 @@ class Table(QTableWidget):
         """Return a size that fits all rows."""
         rows = not_null(self.verticalHeader()).defaultSectionSize() * self.rowCount()
         header = not_null(self.horizontalHeader()).sizeHint().height()
-        return QSize(500, max(1, rows + header))  # at 0 px, it would not be seen and never filled
+        return QSize(500, rows + header + theme.GAP)
 
 
 class LogTable(Table):
-    """The Logs panel: a row of entries for each node, which scrolls with the newest entry.
+    """The Log panel: a row of entries for each node, which scrolls with the newest entry.
 
-    In a lesson, where writing to flash takes no time, entries are not underlined.
+    Attributes:
+        cells: The entries, by row and column. See `log_table` for `shows`.
     """
 
-    ROW_PADDING = 12
-
-    def __init__(self, is_lesson: bool = False) -> None:
+    def __init__(self, shows: Collection[str] = ()) -> None:
         super().__init__("logs of the nodes", QHeaderView.ResizeMode.Fixed)
-        self._underlines = not is_lesson
-        self.setObjectName("logs")
-        self.setShowGrid(True)
+        self._shows = shows
+        self.cells: list[list[LogCell | None]] = []
+        self.row_padding = self.fontMetrics().height() * (2.6 if shows else 1.3)
+        self.setItemDelegate(_EntryPainter(self))
+        follow_end(not_null(self.horizontalScrollBar()))
+        not_null(self.horizontalHeader()).setTextElideMode(Qt.TextElideMode.ElideNone)
+
+    def small_font(self) -> QFont:
+        font = QFont(self.font())
+        font.setPointSizeF(0.8 * font.pointSizeF())
+        return font
 
     def refresh(self, model: Model) -> None:
         """Show the logs of `model`."""
-        indexes, lines = of_logs(model, self._underlines)
-        if self.show_lines(indexes, lines):
-            wide = self.fontMetrics().horizontalAdvance(max(["(00)", *indexes], key=len))
-            not_null(self.horizontalHeader()).setDefaultSectionSize(wide + theme.MARGIN)
-            self.scrollToItem(self.item(0, self.columnCount() - 1))
+        indexes, logs = log_table(model, ENTRIES_MAX, self._shows)
+        self.cells = list(logs.values())
+        lines = [
+            Line(head, "", [Cell(cell.text, cell.tip) if cell else Cell("") for cell in log])
+            for head, log in zip(node_heads(model), self.cells, strict=True)
+        ]
+        if self.show_lines([str(index) for index in indexes], lines):
+            not_null(self.horizontalHeader()).setMinimumSectionSize(MARK)
+            for column, index in enumerate(indexes):
+                entries = {entry for log in self.cells if (entry := log[column])}
+                number = self.fontMetrics().horizontalAdvance(f"{index}  ")
+                self.setColumnWidth(column, max([number, *map(self._width, entries)]))
+
+    def _width(self, entry: LogCell) -> int:
+        """Return the width of `entry` in px, which does not depend on its state."""
+        note = entry.note.replace(entry.state, "committed") or "committed" * bool(entry.text)
+        text = self.fontMetrics().horizontalAdvance(entry.text and entry.text + " ✓")
+        return max(text, QFontMetrics(self.small_font()).horizontalAdvance(note)) + 16
+
+    def sizeHintForColumn(self, column: int) -> int:
+        return 0  # see `_width`
 
     def sizeHint(self) -> QSize:
         bar = not_null(self.horizontalScrollBar())  # appears when the log becomes long
         return super().sizeHint() + QSize(0, bar.sizeHint().height())
 
 
-def heads(model: Model) -> list[str]:
-    """Return the column headers, one per node."""
-    nodes, leader = model.node_ids(), model.leader()
-    if len(nodes) > WORDS_MAX:
-        return [str(node) for node in nodes]
-    return [f"{'♛ ' if node == leader else ''}{model.label(node)}" for node in nodes]
+class _EntryPainter(QStyledItemDelegate):
+    def __init__(self, table: LogTable) -> None:
+        super().__init__(table)
+        self._table = table
+
+    def paint(
+        self, painter: QPainter | None, option: QStyleOptionViewItem, index: QModelIndex
+    ) -> None:
+        entry, painter = self._table.cells[index.row()][index.column()], not_null(painter)
+        if entry is None:
+            return
+        box = QRectF(option.rect).adjusted(2.5, 2.5, -2.5, -2.5)
+        if not entry.text:
+            side = min(box.width(), 2 * MARK) if entry.note else MARK
+            box = QRectF(box.center().x() - side / 2, box.center().y() - side / 2, side, side)
+        painter.save()
+        painter.setRenderHint(QPainter.RenderHint.Antialiasing)
+        ground = theme.colour(entry.colour + "_ground" if entry.is_committed else "panel")
+        line = theme.colour(entry.colour if entry.state == APPENDED else "bad")
+        painter.setPen(QPen(ground) if entry.is_committed else QPen(line, 2, Qt.PenStyle.DotLine))
+        painter.setBrush(ground)
+        painter.drawRoundedRect(box, 4, 4)
+        painter.setPen(theme.colour("text"))
+        box.setLeft(max(0, box.left()))  # the oldest entry in view may be partly scrolled out
+        shift = 0.45 * option.fontMetrics.height() * bool(entry.text and entry.note)
+        for text, font, down in (
+            (f"{entry.text} {entry.sign}".strip(), self._table.font(), -0.85 * shift),
+            (entry.note, self._table.small_font(), shift),
+        ):
+            painter.setFont(font)
+            text = painter.fontMetrics().elidedText(
+                text, Qt.TextElideMode.ElideLeft, int(box.width())
+            )
+            painter.drawText(box.translated(0, down), Qt.AlignmentFlag.AlignCenter, text)
+        painter.restore()
 
 
 # Nodes.
@@ -175,7 +193,7 @@ def heads(model: Model) -> list[str]:
 
 def _role(node: NodeState) -> str | None:
     if node.is_off:
-        return f"✕ {CRASHED}"
+        return f"✕ {node.role_name}"
     if node.silent:
         return DISTANT if node.is_distant else "✕ silent"
     return node.role_name and f"{ROLE_SIGNS[node.role_name]} {node.role_name}"
@@ -261,14 +279,13 @@ FACTS = (
         _app,
     ),
 )
-LESSON_FACTS = FACTS[:3]
 
 
-def of_nodes(model: Model, facts: Sequence[tuple[str, str, _Read]] = FACTS) -> list[Line]:
-    """Return the rows of the Nodes panel: one per entry of `facts`, with a column per node."""
+def of_nodes(model: Model) -> list[Line]:
+    """Return the rows of the Nodes panel: one per entry of FACTS, with a column per node."""
     return [
         Line(name, tip, [_fact(model, model.nodes[n], tip, read) for n in model.node_ids()])
-        for name, tip, read in facts
+        for name, tip, read in FACTS
     ]
 
 
@@ -279,97 +296,3 @@ def _fact(model: Model, node: NodeState, tip: str, read: _Read) -> Cell:
         text = text[0]
     short = text.replace("pre-candidate", "pre-cand.") if read is _role else shortened(text, 12)
     return Cell(short, tip if short == text else text, "dim" if node.silent else "text")
-
-
-# Stores.
-
-_NO_STORE = Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
-
-
-def of_stores(model: Model, now_ms: float) -> list[Line]:
-    """Return the rows of the Store panel: one per key, then one per lock; a column per node.
-
-    A value that differs from the most up-to-date store is marked by a symbol and a colour.
-    """
-    newest = model.newest_store()
-    keys, owners, ttls = model.keys(), model.ephemeral_owners(), model.ttls()
-    stores = [node.store for node in model.nodes.values() if node.store]
-    locks = sorted({name for store in stores for name in store.lock_holders})
-    if newest is None or not keys and not locks:
-        why = "The store is empty." if newest else "No node has sent its store yet."
-        return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
-    lines = []
-    for key in keys:
-        cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
-        name, tip = shortened(printable(str(key))), f"{key_text(key)}; click to change"
-        if key in owners:
-            owner = model.label(owners[key])
-            name += f" (owner: {owner})"
-            tip = f"{key_text(key)} is ephemeral: it disappears when {owner} or its app stops"
-        if key in ttls:
-            name += f" (ttl: {ttls[key]})"
-            tip = f"{key_text(key)} is deleted {ttls[key]} after it was last written"
-        lines.append(Line(name, tip, cells))
-    for lock in locks:
-        cells = [_holder(model, model.nodes[node], lock) for node in model.node_ids()]
-        tip = "The holder of this lock, according to each node."
-        lines.append(Line(f"lock {shortened(printable(lock))}", tip, cells))
-    return lines
-
-
-def _holder(model: Model, node: NodeState, lock: str) -> Cell:
-    if node.store is None:
-        return _NO_STORE
-    holder = node.store.lock_holders.get(lock)
-    text, tip = NOTHING, "free"
-    if holder is not None:
-        tip = f"held by {model.label(holder)}"
-        is_wide = len(model.nodes) <= WORDS_MAX
-        text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
-    tip, ground = f"{tip}, after entry {node.store.index}", "field"
-    if not node.outdated and holder != model.lock_holders().get(lock):
-        text, ground = f"≠ {text}", "differs"
-    return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
-
-
-def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float) -> Cell:
-    if node.store is None:
-        return _NO_STORE
-    value = node.store.values.get(key)
-    text = NOTHING if value is None else printable(format_text(value))
-    tip = f"{value_text(value)}, after entry {node.store.index}"
-    if not isinstance(value, int):
-        text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
-    ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
-    if model.differs(node.node_id, key, newest):
-        text, ground = f"≠ {text}", "differs"
-        latest = value_text(newest.values.get(key))
-        tip += f"; the newest store, after {newest.index}, has {latest}"
-    return Cell(text, tip, "dim" if node.silent or node.outdated else "text", ground)
-
-
-# Logs, as in Figure 6 of the Raft paper.
-
-
-def of_logs(model: Model, underlines: bool = True) -> tuple[list[str], list[Line]]:
-    """Return the Logs panel's column headers (log indexes) and rows (one per node).
-
-    A cell shows the entry's term, on that term's colour: in brackets if not yet committed, with ✕
-    if superseded by another entry, and, with `underlines`, underlined if it is on flash.
-    """
-    indexes, logs = log_table(model, ENTRIES_MAX)
-    tip = "The term of each entry. (In brackets): not committed yet. ✕: replaced."
-    tip += "\nUnderlined: on flash." * underlines
-    lines = [
-        Line(head, tip, [_entry(entry, underlines) for entry in log])
-        for head, log in zip(heads(model), logs.values(), strict=True)
-    ]
-    return [str(index) for index in indexes], lines
-
-
-def _entry(entry: LogCell | None, underlines: bool) -> Cell:
-    if entry is None:
-        return Cell("")
-    term, state, is_durable, tip = entry
-    text = {COMMITTED: "%d", SUPERSEDED: "%d ✕"}.get(state, "(%d)") % term
-    return Cell(text, tip, "text", term, is_durable and underlines)

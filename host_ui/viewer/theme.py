@@ -1,9 +1,4 @@
-"""The viewer's light and dark themes.
-
-Marks and terms use the Okabe-Ito palette, which is colour-blind safe. Colour is never the only cue:
-there is always a shape or a label, too. Text does not use the palette, because most of its colours
-have too little contrast on white (below 4.5:1).
-"""
+"""The viewer's light and dark themes, in the colours of host_ui.model.style."""
 
 from types import SimpleNamespace
 
@@ -11,48 +6,15 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtGui import QColor, QGuiApplication, QMouseEvent, QPalette
 from PyQt6.QtWidgets import QToolTip, QWidget
 
+from raftnow.host_ui.model.style import THEMES
 from raftnow.host_ui.viewer.qt import application, not_null
-
-ORANGE = "#E69F00"
-SKY = "#56B4E9"
-GREEN = "#009E73"
-YELLOW = "#F0E442"
-BLUE = "#0072B2"
-VERMILION = "#D55E00"
-PURPLE = "#CC79A7"
-TERMS = (SKY, ORANGE, GREEN, PURPLE, VERMILION, BLUE, YELLOW)  # term 0, term 1, and so on
 
 MARGIN = 12
 GAP = 8
 
 
-# {name: (in the dark theme, in the light theme)}
-COLOURS = {
-    "window": ("#14171c", "#eef0f4"),
-    "panel": ("#1c2027", "#ffffff"),
-    "field": ("#262b34", "#f6f7f9"),
-    "line": ("#363d49", "#d3d8e0"),
-    "text": ("#e8ebf0", "#1b2027"),
-    "dim": ("#98a2b3", "#5b6572"),
-    "accent": ("#56B4E9", "#0072B2"),
-    "on_accent": ("#0b1015", "#ffffff"),
-    "mark_line": ("#0d0f12", "#2b323b"),  # outline of marks
-    "differs": ("#7a3d10", "#ffd9b8"),  # background of a value that differs
-    "fresh": ("#1f5c48", "#bfead9"),  # background of a value that has just changed
-    "good": ("#35c79a", "#00734f"),
-    "bad": ("#ff8a5c", "#b84700"),
-    "warn": ("#E69F00", "#8a5f00"),
-}
-
-
 class Theme(SimpleNamespace):
-    """A theme: a `name`, and one #rrggbb attribute for each entry of COLOURS."""
-
-    def term(self, term: int) -> QColor:
-        """Return the background colour for a Raft term, blended with the panel colour."""
-        colour, ground = QColor(TERMS[term % len(TERMS)]), QColor(self.panel)
-        parts = zip(colour.getRgb()[:3], ground.getRgb()[:3], strict=True)
-        return QColor(*((a + 2 * b) // 3 for a, b in parts))
+    """A theme: a `name`, and one #rrggbb attribute for each colour in style.THEMES."""
 
     def palette(self) -> QPalette:
         """Return the palette for Qt's Fusion style."""
@@ -78,50 +40,50 @@ class Theme(SimpleNamespace):
         """Return the styles that a palette cannot express, for the font size `points`."""
         return f"""
             QToolTip {{ border: 1px solid {self.line}; padding: 4px; }}
-            QMenuBar {{ background: transparent; }}
+            QMenuBar, QAbstractScrollArea::corner {{ background: transparent; }}
             QMenuBar::item {{ padding: 6px 10px; }}
             QMenuBar::item:selected, QMenu::item:selected {{ background: {self.accent};
                 color: {self.on_accent}; }}
             QMenu {{ background: {self.panel}; border: 1px solid {self.line}; padding: 4px; }}
             QMenu::item {{ padding: 5px 24px; }}
-            QDockWidget {{ color: {self.dim}; font-weight: 600; }}
-            QDockWidget::title {{ background: {self.panel}; padding: 6px {MARGIN}px; }}
+            QLabel#title {{ background: {self.panel}; padding: {MARGIN}px {GAP}px 4px; }}
             QDockWidget > QWidget {{ background: {self.panel}; }}
-            QMainWindow::separator {{ background: {self.window}; width: 6px; height: 6px; }}
+            QMainWindow::separator {{ background: {self.line}; width: 1px; height: 1px; }}
             QMainWindow::separator:hover {{ background: {self.accent}; }}
-            QFrame#alarm, QFrame#fault, QFrame#tour, QFrame#error {{ background: {self.panel};
-                border: 2px solid {self.warn}; border-radius: 6px; }}
-            QFrame#alarm {{ border-color: {self.bad}; }}
-            QFrame#tour {{ border-color: {self.accent}; }}
-            QLabel#big {{ font-size: {points * 1.25:.1f}pt; font-weight: 600; }}
-            QLabel#lesson {{ font-size: {points * 1.25:.1f}pt; }}
+            QFrame#head, QFrame#guide, QFrame#alarm, QFrame#fault, QFrame#error {{
+                background: {self.panel}; border-bottom: 1px solid {self.line}; }}
+            QFrame#alarm, QFrame#fault, QFrame#error {{ border-left: 4px solid {self.warn}; }}
+            QFrame#alarm {{ border-left-color: {self.bad}; }}
+            QLabel#big, QFrame#guide QLabel {{ font-size: {points * 1.3:.1f}pt; }}
+            QFrame#head QPushButton, QFrame#guide QPushButton {{ padding: 6px 14px;
+                font-size: {points * 1.15:.1f}pt; }}
+            QPushButton::menu-indicator {{ width: 0; }}
             *[large="true"], *[large="true"] QHeaderView {{ font-size: {points * 1.15:.1f}pt; }}
-            QTableView#logs[large="true"] {{ font-size: {points * 2.3:.1f}pt; }}
             QLabel#dim {{ color: {self.dim}; }}
             QLineEdit, QPushButton, QToolButton {{ background: {self.field};
                 border: 1px solid {self.line}; border-radius: 5px; padding: 5px 8px; }}
             QLineEdit:focus, QPushButton:hover, QPushButton:focus,
                 QToolButton:hover {{ border-color: {self.accent}; }}
             QLineEdit[wrong="true"] {{ border-color: {self.bad}; }}
-            QPushButton#main, QPushButton:checked, QToolButton:checked {{
-                background: {self.accent}; color: {self.on_accent}; font-weight: 600; }}
+            QPushButton#main:enabled, QPushButton:checked, QToolButton:checked {{
+                background: {self.accent}; color: {self.on_accent}; }}
             QPushButton:disabled {{ background: {self.panel}; color: {self.dim}; }}
-            QTableView, QListView {{ background: {self.panel}; border: none; }}
-            QTableView#logs {{ gridline-color: {self.panel}; }}
-            QPlainTextEdit {{ border: none; }}
-            QToolBar {{ border: none; spacing: 4px; }}
-            QToolBar QToolButton {{ padding: 3px 2px; }}
-            QToolBar QToolButton:checked {{ font-weight: normal; }}
+            QTableView {{ background: {self.panel}; border: none; padding: 0 {GAP}px; }}
+            QListView, QPlainTextEdit {{ background: {self.panel}; border: none;
+                padding-left: {GAP}px; }}
+            QListView::item {{ padding: 2px 0; }}
+            QScrollBar {{ background: {self.panel}; width: 8px; height: 8px; }}
+            QScrollBar::handle {{ background: {self.line}; border-radius: 4px; min-width: 24px;
+                min-height: 24px; }}
+            QScrollBar::add-line, QScrollBar::sub-line {{ width: 0; height: 0; }}
+            QScrollBar::add-page, QScrollBar::sub-page {{ background: none; }}
             QHeaderView {{ background: {self.panel}; }}
             QHeaderView::section, QTableCornerButton::section {{ background: {self.panel};
                 border: none; color: {self.dim}; padding: 2px; }}
         """
 
 
-DARK, LIGHT = (
-    Theme(name=name, **{colour: pair[at] for colour, pair in COLOURS.items()})
-    for at, name in enumerate(("dark", "light"))
-)
+DARK, LIGHT = (Theme(name=name, **THEMES[name]) for name in ("dark", "light"))
 look = Theme(**vars(DARK))  # the active theme, shared by all windows
 
 
@@ -131,6 +93,16 @@ def apply(theme: Theme) -> None:
     app = application()
     app.setPalette(look.palette())
     app.setStyleSheet(look.style_sheet(app.font().pointSizeF()))
+
+
+def colour(name: str) -> QColor:
+    """Return the colour `name` of the active theme."""
+    return QColor(getattr(look, name))
+
+
+def dimmed(html: str) -> str:
+    """Return `html` in the active theme's colour for secondary text."""
+    return f"<span style='color: {look.dim}'>{html}</span>"
 
 
 def plain(text: str) -> str:

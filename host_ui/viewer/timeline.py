@@ -10,6 +10,7 @@ from raftnow.host_ui.client.names import ROLE_NAMES
 from raftnow.host_ui.model.events import ALARM, COMMIT, NOTE, REBOOT, Event
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.roles import Roles
+from raftnow.host_ui.model.style import term_colour
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.events import clock_time
 from raftnow.host_ui.viewer.theme import look
@@ -31,7 +32,9 @@ class Lanes(TimeChart):
     # Geometry.
 
     def left_px(self) -> float:
-        return QFontMetricsF(self.font()).horizontalAdvance("♛ 223 ") + theme.MARGIN
+        labels = map(self._player.history.model.label, self._roles.lanes)
+        widths = (self.fontMetrics().horizontalAdvance(f"♛ {label} ") for label in labels)
+        return max(widths, default=0) + theme.MARGIN
 
     def _lane(self, position: int) -> tuple[float, float]:
         """Return (top, height) of a lane, in px."""
@@ -78,12 +81,12 @@ class Lanes(TimeChart):
             painter.setPen(QColor(look.text))
             right = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
             box = QRectF(0, middle - 20, self.left_px() - theme.GAP, 40)
-            painter.drawText(box, right, f"♛ {node}" if leads else str(node))
+            painter.drawText(box, right, "♛ " * leads + self._player.history.model.label(node))
         for start_ms, end_ms, role, term in self.segments(node):
             left, wide = self.x_of(start_ms), max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
             if role == LEADER and term is not None:
                 box = QRectF(left, top + 2, wide, high - 4)
-                painter.fillRect(box, look.term(term))
+                painter.fillRect(box, theme.colour(term_colour(term) + "_ground"))
                 text = f"leads term {term}"
                 if wide > letters.horizontalAdvance(text) + 8 and high > letters.height():
                     painter.setPen(QColor(look.text))

@@ -1,82 +1,80 @@
-"""The topology view: the nodes on a circle, their peripherals, and the frames between them.
+"""The topology view, which renders a host_ui.model.scene.Scene.
 
-It renders a host_ui.model.scene.Scene. During a partition, each group has its own circle, and
-dashed lines separate the groups.
+Each node is a card that holds all its labels and controls, so that frames have the space between
+the cards to themselves. During a partition, each group has its own ring.
 """
 
-import math
-from collections.abc import Iterator
-from itertools import islice
+from collections.abc import Collection, Iterator
+from itertools import combinations, islice
 
-from PyQt6.QtCore import QPointF, QRectF, Qt, pyqtSignal
-from PyQt6.QtGui import QColor, QFont, QFontMetricsF, QMouseEvent, QPainter, QPaintEvent, QPen
+from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt, pyqtSignal
+from PyQt6.QtGui import QFont, QFontMetricsF, QMouseEvent, QPainter, QPaintEvent, QPen, QResizeEvent
 from PyQt6.QtWidgets import QWidget
 
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.model.events import Mark
-from raftnow.host_ui.model.frames import member_name
 from raftnow.host_ui.model.lessons import FLIGHT_MS
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.scene import (
-    CAMPAIGNS,
+    CROWD,
     FOLLOWS,
     GONE,
-    LEADS,
     Scene,
     SceneBuilder,
     SceneNode,
     routed,
     sign_of,
 )
+from raftnow.host_ui.model.style import FRAME_SIGNS
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.moving_marks import (
-    MOVING_MS,
-    REACH,
-    SIGNS,
-    MovingMarks,
-    near,
-    paint_sign,
-    polygon,
-)
-from raftnow.host_ui.viewer.parts import Parts, rows_height
-from raftnow.host_ui.viewer.theme import look
+from raftnow.host_ui.viewer.moving_marks import MOVING_MS, REACH, MovingMarks, paint_sign
+from raftnow.host_ui.viewer.parts import Parts, size_of
+from raftnow.host_ui.viewer.theme import colour
+from raftnow.raft.message import FIRST_CLIENT_ID
 
-NEAR_PX = 10
-HOST_PX = 16  # half the height of the host's icon
-STRETCH = 1.3  # the greatest ratio of a ring's radii
-PARTS_AT_PX = 580  # in a larger view, parts are magnified
+# In px, before the cards are magnified.
+PAD = 10  # inside a card
+APART = 24  # between two cards, and around all
+SWITCH = QSizeF(40, 18)
+ZOOM_AT_PX = 560  # in a larger view, the cards are magnified
+STRETCH = 1.4  # the greatest ratio of a ring's width to its height
 SETTLES = 0.25  # fraction of the remaining distance that a node moves in each repaint
 AS_TEXT = "The Nodes and Events panels show the same information as text"
-HINT = "Right-click a node to kill it, split it off…"
+LEFT, CENTRE = Qt.AlignmentFlag.AlignVCenter, Qt.AlignmentFlag.AlignCenter
 
 
 class TopologyView(QWidget):
     """The widget that draws `model`. Call `show_moment` for each repaint.
 
-    If `is_lesson`, it shows each node's term, and a frame only while it really is in flight. It
-    leaves out the host, which has no part in a lesson, and the timers, which are only estimates.
+    With the `shows` of a Lesson, it shows a frame only while that really is in flight.
+
+    Attributes:
+        boxes: {node id: its card, in px}. FIRST_CLIENT_ID has the client's, if that is shown.
+        switches: {node id: its power switch, in px}.
     """
 
     picked = pyqtSignal(int)  # a node was clicked
     menu_wanted = pyqtSignal(object)  # a node's context menu was requested at this screen position
     mark_picked = pyqtSignal(object)  # a Mark was clicked
     touched = pyqtSignal(int, int, float)  # (node, pin, value): the user operated a peripheral
+    switched = pyqtSignal(int, bool)  # (node, on): the user clicked a power switch
 
-    def __init__(self, model: Model, is_lesson: bool = False) -> None:
+    def __init__(self, model: Model, shows: Collection[str] = ()) -> None:
         super().__init__()
         self._model = model
-        self._is_lesson = is_lesson
-        self.moving = MovingMarks(FLIGHT_MS if is_lesson else MOVING_MS)
+        self.moving = MovingMarks(FLIGHT_MS if shows else MOVING_MS)
+        self._reach = REACH * (2 if shows else 1.2)
         self._taken = 0  # number of the model's marks that have been started
         self._now_ms = 0.0
-        self._points = {}  # node id -> centre, in px
-        self._builder = SceneBuilder()
+        self._builder = SceneBuilder(shows)
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
-        self._space = 0.0  # px available for one node's peripherals
+        self._sizes: dict[int, QSizeF] = {}  # of the cards, before `_zoom`
+        self._zoom = 1.0
+        self.boxes: dict[int, QRectF] = {}
+        self.switches: dict[int, QRectF] = {}
         self.selected = None  # id of the selected node
-        self.hint = HINT
         # Nobody can aim at marks at full speed, so they would only catch stray clicks.
         self.are_marks_clickable = False
         self.past: str | None = None  # the notice shown while the view is in the past
@@ -86,6 +84,7 @@ class TopologyView(QWidget):
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
         self.setAccessibleName("Nodes")
         self.setAccessibleDescription(AS_TEXT)
+        self._arrange()
 
     def select(self, node: int) -> None:
         """Select `node` as the target of the Node menu."""
@@ -105,114 +104,84 @@ class TopologyView(QWidget):
         self._taken = model.mark_count
         marks = list(islice(reversed(model.marks), new))
         self.moving.start(routed(reversed(marks), model), self._receivers)
-        for node, position in self._positions().items():
-            at = self._points.get(node, position)
-            self._points[node] = at + (position - at) * (SETTLES if self.moving.motion else 1)
+        self._arrange()
         self.update()
 
     def _receivers(self, node: int) -> list[int]:
         """Return the nodes that can receive frames from `node`."""
-        return next((group for group in self.groups if node in group), self._model.node_ids())
-
-    @property
-    def groups(self) -> list[list[int]]:
-        """The groups of a network partition; empty if there is no partition."""
-        return self.scene.groups
+        group = next((group for group in self.scene.groups if node in group), self.scene.nodes)
+        return [n for n, seen in self.scene.nodes.items() if n in group and seen.style != GONE]
 
     def is_gone(self, node: NodeState) -> bool:
-        """Return whether `node` is silent, and therefore drawn crossed out."""
+        """Return whether `node` is switched off or silent."""
         return self._builder.is_gone(node)
 
     # Geometry, px.
 
-    @property
-    def size_px(self) -> float:
-        """The radius of a node."""
-        space = min(self.width() / (1 + bool(self.groups)), self.height())
-        size = min(space / (5 + 1.1 * len(self._model.nodes)), self.height() / 13)
-        return max(17.0, size - self._parts_px() / 4)
+    def _size(self, seen: SceneNode) -> QSizeF:
+        """Return the size of a node's card. It does not shrink while the node is gone."""
+        if seen.style == GONE and seen.node_id in self._sizes:
+            return self._sizes[seen.node_id]
+        letters, bold = QFontMetricsF(self.font()), QFontMetricsF(self._font(1.15, True))
+        parts, lines = size_of(seen.parts, letters), [*seen.lines, *filter(None, [seen.warning])]
+        title = bold.horizontalAdvance(f"♛ {seen.title}")
+        title += (SWITCH.width() + PAD) * (seen.is_on is not None)
+        usual = ["pre-candidate, term 1"] if len(self.scene.nodes) <= CROWD else []
+        wide = max(title, parts.width(), *map(letters.horizontalAdvance, lines + usual), 0)
+        high = bold.height() + len(lines) * (letters.height() + 2) + 8 * (seen.timer is not None)
+        high += parts.height() + 4 if seen.parts else 0
+        # In steps, so that the card does not change whenever a reading gets another digit.
+        return QSizeF(-(-wide // 8) * 8 + 2 * PAD, high + 2 * PAD)
 
-    def _parts_px(self) -> float:
-        """Return the greatest height of the parts of a node."""
-        line = self.fontMetrics().height()
-        rows = (rows_height(seen.parts, line) for seen in self.scene.nodes.values())
-        return self._parts_zoom() * max(rows, default=0)
-
-    def _parts_zoom(self) -> float:
-        return max(1.0, min(self.width(), self.height()) / PARTS_AT_PX)
-
-    def _ring(self) -> tuple[float, float, float]:
-        """Return the y position of the centre of a ring of nodes, and its radii in x and y."""
-        groups = self.groups or [self._model.node_ids()]
-        size, line = self.size_px, self.fontMetrics().height()
-        # Above a node is the crown and the title of its group; below are its name, role and parts.
-        above = size + 4 + QFontMetricsF(self._font(size / 2.5)).height() + 50 * bool(self.groups)
-        has_names = any(seen.name for seen in self.scene.nodes.values())
-        below = size + 12 + (1 + has_names) * line + self._parts_px() + theme.GAP
-        # With an odd number of nodes, none is at the lowest point of the ring.
-        depth = max(math.cos(len(group) % 2 * math.pi / max(3, len(group))) for group in groups)
-        high = self.height() - above - below
-        wide = self.width() / len(groups) / 2
-        across = max(size, wide - max(size + 30, wide / 3 if self._parts_px() else 0))
-        down = max(size, min(high / (1 + depth), STRETCH * across))
-        return above + (high + down * (1 - depth)) / 2, min(across, STRETCH * down), down
-
-    def _middle(self) -> QPointF:
-        """Return the host's position: the centre, unless the top node's parts reach down to it."""
-        y, _, down = self._ring()
-        top = self.scene.nodes.get(min(self._model.nodes, default=0))
-        if top and top.parts and not self.groups:
-            line = self.fontMetrics().height()
-            labels = self.size_px + 12 + (1 + bool(top.name) + bool(top.warning)) * line
-            parts = self._parts_zoom() * rows_height(top.parts, line)
-            y = max(y, y - down + labels + parts + HOST_PX)
-        return QPointF(self.width() / 2, y)
-
-    def _is_host_clear(self) -> bool:
-        """Return False if parts have pushed the host onto a node, or out of the ring."""
-        centre, _, down = self._ring()
-        middle, reach = self._middle(), self.size_px + 3 * HOST_PX
-        is_crowded = any(near(middle, point, reach) for point in self._points.values())
-        return middle.y() == centre or middle.y() < centre + down and not is_crowded
-
-    def _positions(self) -> dict[int, QPointF]:
-        """Return the target position of each node."""
-        groups = self.groups or [self._model.node_ids()]
-        size, wide = self.size_px, self.width() / len(groups)
-        centre, across, down = self._ring()
-        most = max(map(len, groups), default=1)
-        # With many nodes, a row of parts must not be wider than its node.
-        apart = 2 * across * math.sin(math.pi / max(2, most))
-        self._space = (
-            min(0.9 * apart, wide - 1.9 * across) - theme.MARGIN if most <= 5 else 2 * size
+    def _arrange(self) -> None:
+        """Move the cards towards their places, as large as they can be without touching."""
+        nodes, line = self.scene.nodes, self.fontMetrics().height()
+        self._sizes = {node: self._size(seen) for node, seen in nodes.items()}
+        wide = max((size.width() for size in self._sizes.values()), default=1)
+        high = max((size.height() for size in self._sizes.values()), default=1)
+        column = self.width() / max(1, len(self.scene.groups))
+        top = APART + 2 * line * bool(self.scene.groups or self.past)
+        down = self.height() - top - APART - line  # the last line is for the legend
+        across = min(column - 2 * APART, STRETCH * down)
+        zoom = min(
+            max(1, min(self.width(), self.height()) / ZOOM_AT_PX), across / wide, down / high
         )
-        positions = {}
-        for number, group in enumerate(groups):
-            middle = QPointF((number + 0.5) * wide, centre)
-            for at, node in enumerate(group):
-                turn = 2 * math.pi * at / len(group)
-                positions[node] = middle + QPointF(across * math.sin(turn), -down * math.cos(turn))
-        return positions
+        for one, other in combinations((seen.place for seen in nodes.values()), 2):
+            if one[0] == other[0]:
+                x, y = abs(one[1] - other[1]), abs(one[2] - other[2])
+                fits = x * across / (wide * (1 + x) + APART), y * down / (high * (1 + y) + APART)
+                zoom = min(zoom, max(fits))
+        self._zoom, boxes = zoom, {}
+        for node, seen in nodes.items():
+            group, x, y = seen.place
+            x = (group + 0.5) * column + (x - 0.5) * (across - zoom * wide)
+            middle = QPointF(x, top + down / 2 + (y - 0.5) * (down - zoom * high))
+            if node in self.boxes and self.moving.motion:
+                middle += (self.boxes[node].center() - middle) * (1 - SETTLES)
+            boxes[node] = _centred(middle, self._sizes[node] * zoom)
+        middle = QPointF(self.width() / 2, top + 0.54 * down)
+        client = _centred(middle, QSizeF(5 * line, 2 * line) * zoom)
+        if self.scene.has_client and not any(map(client.intersects, boxes.values())):
+            boxes[FIRST_CLIENT_ID] = client
+        self.boxes = boxes
+
+    def resizeEvent(self, _event: QResizeEvent) -> None:
+        self.boxes = {}  # so that no card lags behind, outside the view
+        self._arrange()
 
     def node_at(self, point: QPointF) -> int | None:
         """Return the id of the node at `point`, or None."""
-        reach = self.size_px + 4
-        return next(
-            (n for n, position in self._points.items() if near(point, position, reach)), None
-        )
+        return next((node for node in self.scene.nodes if self.boxes[node].contains(point)), None)
 
     def mark_at(self, point: QPointF) -> Mark | None:
-        """Return the clickable `Mark` at `point`, or None. Parts cover the marks behind them."""
-        if not self.are_marks_clickable or self._parts.words(point):
-            return None
-        marks = [
-            mark for mark, position, _ in self.marks_in_flight() if near(point, position, NEAR_PX)
-        ]
-        return marks[-1] if marks else None
+        """Return the clickable `Mark` at `point`, or None."""
+        marks = self.marks_in_flight() if self.are_marks_clickable else ()
+        near = [mark for mark, at, _ in marks if (at - point).manhattanLength() < 3 * self._reach]
+        return near[-1] if near else None
 
     def marks_in_flight(self) -> Iterator[tuple[Mark, QPointF, float]]:
         """Yield (mark, position, opacity from 0 to 1) for each mark that is drawn."""
-        return self.moving.at(self._now_ms, self._points, self._middle(), self.size_px + 4)
+        return self.moving.at(self._now_ms, self.boxes, self._reach)
 
     # Painting.
 
@@ -224,175 +193,129 @@ class TopologyView(QWidget):
         self.painted += 1
 
     def paint(self, painter: QPainter) -> None:
-        """Draw everything. Labels come last, so that nothing covers them."""
-        model = self._model
-        painter.fillRect(self.rect(), QColor(look.window))
-        self._text(painter, self.hint, QPointF(theme.GAP, theme.GAP), -1, look.dim)
-        if self.groups:
-            self._paint_split(painter)
-        if model.nodes and not self._is_lesson and self._is_host_clear():
-            self._paint_host(painter)
-        if model.nodes:
+        """Draw everything. The cards come last, so that nothing covers them."""
+        painter.fillRect(self.rect(), colour("window"))
+        painter.setPen(QPen(colour("line"), 2))
+        for one, other in self.scene.links:
+            painter.drawLine(self.boxes[one].center(), self.boxes[other].center())
+        self._paint_groups(painter)
+        if self.moving.beats:
             self._paint_legend(painter)
-        reach = 2 * REACH if self._is_lesson else REACH
         for mark, position, left in self.marks_in_flight():
             painter.setOpacity(left)
-            paint_sign(painter, sign_of(mark), position, look.mark_line, reach)
+            paint_sign(painter, sign_of(mark), position, self._reach)
         painter.setOpacity(1)
+        if (client := self.boxes.get(FIRST_CLIENT_ID)) is not None:
+            painter.setPen(QPen(colour("line"), 1.5))
+            painter.setBrush(colour("panel"))
+            painter.drawRoundedRect(client, client.height() / 2, client.height() / 2)
+            _text(painter, client, CENTRE, "client", "dim", self._font(self._zoom))
         self._parts.begin()
-        for node, point in self._points.items():
-            if node in self.scene.nodes:
-                self._paint_node(painter, self.scene.nodes[node], point)
+        self.switches = {}
+        for node, seen in self.scene.nodes.items():
+            painter.save()
+            painter.translate(self.boxes[node].topLeft())
+            painter.scale(self._zoom, self._zoom)
+            self._paint_node(painter, seen, QRectF(QPointF(), self._sizes[node]))
+            painter.restore()
         if self.past:
-            painter.setPen(QPen(QColor(look.warn), 4))
+            painter.setPen(QPen(colour("warn"), 4))
             painter.setBrush(Qt.BrushStyle.NoBrush)
             painter.drawRect(self.rect())
-            top = QPointF(self.width() / 2, theme.MARGIN)
-            self._text(painter, self.past, top, 1, look.warn, centred=True)
+            _text(painter, QRectF(0, 0, self.width(), 26), CENTRE, self.past, "warn", self.font())
 
-    def _text(
-        self,
-        painter: QPainter,
-        text: str,
-        at: QPointF,
-        bigger: float,
-        colour: str,
-        centred: bool = False,
-        bold: bool = False,
-    ) -> float:
-        """Draw a line of text below `at` on an opaque background, and return its height."""
-        font = self._font(bigger, bold)
-        measure = QFontMetricsF(font)
-        wide, high = measure.horizontalAdvance(text), measure.height()
-        box = QRectF(at.x() - wide / 2 if centred else at.x(), at.y(), wide + 1, high)
-        painter.fillRect(box.toRect(), QColor(look.window))
-        painter.setFont(font)
-        painter.setPen(QColor(colour))
-        painter.drawText(box, Qt.AlignmentFlag.AlignCenter, text)
-        return high
-
-    def _font(self, bigger: float, bold: bool = False) -> QFont:
+    def _font(self, times: float, bold: bool = False) -> QFont:
         font = QFont(self.font())
-        font.setPointSizeF(max(7.0, font.pointSizeF() + bigger))
+        font.setPointSizeF(font.pointSizeF() * times)
         font.setBold(bold)
         return font
 
-    def _paint_split(self, painter: QPainter) -> None:
-        """Draw a dashed line between the groups, and above each group its count of live voters."""
-        count = len(self.groups)
-        wide = self.width() / count
-        voters = {node_id for node_id, node in self._model.nodes.items() if node.votes}
-        live_voters = voters & {n for n, node in self.scene.nodes.items() if node.shape != GONE}
-        painter.setPen(QPen(QColor(look.bad), 6, Qt.PenStyle.DashLine))
-        for number in range(1, count):
-            x = number * wide
-            painter.drawLine(QPointF(x, 40), QPointF(x, self.height() - 20.0))
-        for number, group in enumerate(self.groups):
-            votes, leader = len(live_voters.intersection(group)), self.scene.leader
-            text = f"{votes} of {len(voters)} votes"
-            if leader is not None and leader in group:
-                text += f", led by {self.scene.nodes[leader].name or leader}"
-            elif 2 * votes <= len(voters):
-                text += ", cut off"
-            top = QPointF((number + 0.5) * wide, 30)
-            self._text(painter, text, top, 1, look.text, centred=True, bold=True)
-
-    def _paint_host(self, painter: QPainter) -> None:
-        middle = self._middle()
-        painter.setPen(QPen(QColor(look.dim), 1.6))
-        painter.setBrush(QColor(look.panel))
-        painter.drawRoundedRect(QRectF(middle.x() - 22, middle.y() - HOST_PX, 44, 28), 4, 4)
-        painter.drawLine(middle + QPointF(-26, 16), middle + QPointF(26, 16))
-        self._text(painter, "this host", middle + QPointF(0, 18), -1, look.dim, centred=True)
+    def _paint_groups(self, painter: QPainter) -> None:
+        """Draw a wall between the groups of a partition, and above each its title."""
+        for number, title in enumerate(self.scene.titles):
+            wide = self.width() / len(self.scene.titles)
+            box = QRectF(number * wide, APART, wide, self.fontMetrics().height() * 1.3)
+            _text(painter, box, CENTRE, title, "text", self._font(1.15, True))
+            if number:
+                painter.setPen(QPen(colour("bad"), 3, Qt.PenStyle.DashLine))
+                painter.drawLine(box.topLeft(), QPointF(box.left(), self.height() - 2 * APART))
 
     def _paint_legend(self, painter: QPainter) -> None:
-        high = QFontMetricsF(self._font(-1)).height()
-        top = self.height() - high * len(SIGNS) - theme.GAP
-        if len(self.scene.nodes) == 3 and not self.groups:  # these fill the lower corners
-            top = 2 * high + theme.GAP
-        for number, name in enumerate(SIGNS):
-            at = QPointF(theme.MARGIN, top + number * high)
-            paint_sign(painter, name, at + QPointF(0, high / 2), look.mark_line)
-            self._text(painter, name, at + QPointF(10, 0), -1, look.dim)
+        letters = self.fontMetrics()
+        widths = {name: letters.horizontalAdvance(name) + 30 for name in FRAME_SIGNS}
+        at = QPointF((self.width() - sum(widths.values())) / 2, self.height() - letters.height())
+        for name, wide in widths.items():
+            paint_sign(painter, name, at + QPointF(PAD, 0))
+            box = _centred(at + QPointF(wide / 2 + 5, 0), QSizeF(wide, letters.height()))
+            _text(painter, box, CENTRE, name, "dim", self.font())
+            at += QPointF(wide, 0)
 
-    def _paint_node(self, painter: QPainter, seen: SceneNode, point: QPointF) -> None:
-        """Draw a node, whose shape shows its role.
-
-        A square with a crown is the leader, a triangle is campaigning, and a crossed-out node is
-        silent.
-        """
-        size, leads = self.size_px, seen.crowned
-        painter.setPen(QPen(QColor(look.accent if leads else look.text), 3 if leads else 1.8))
-        painter.setBrush(QColor(look.field))
-        if seen.warning:
-            painter.setPen(QPen(QColor(look.bad), 3))
-        if seen.shape == GONE:
-            painter.setPen(QPen(QColor(look.dim), 1.8, Qt.PenStyle.DashLine))
-        if seen.shape == LEADS:
-            painter.drawRoundedRect(
-                QRectF(point.x() - size, point.y() - size, 2 * size, 2 * size), 6, 6
-            )
-        elif seen.shape == CAMPAIGNS:
-            painter.drawPolygon(polygon("triangle", point, size))
-        else:
-            painter.drawEllipse(point, size, size)
-        if leads:
-            rise = size + 3 + QFontMetricsF(self._font(size / 2.5)).height()
-            self._text(painter, "♛", point - QPointF(0, rise), size / 2.5, theme.ORANGE, True)
-        elif seen.shape == FOLLOWS and self.moving.motion and not self._is_lesson:
-            self._paint_timer(painter, point, size + 5)
-        if seen.shape == GONE:
-            painter.setPen(QPen(QColor(look.bad), 4))
-            for corner in (QPointF(size, size) * 0.8, QPointF(size, -size) * 0.8):
-                painter.drawLine(point - corner, point + corner)
-        around = size + 9
-        box = QRectF(point.x() - around, point.y() - around, 2 * around, 2 * around)
+    def _paint_node(self, painter: QPainter, seen: SceneNode, card: QRectF) -> None:
+        is_gone, is_plain = seen.style == GONE, seen.style == FOLLOWS and not seen.warning
+        pen = QPen(colour("line" if is_plain else seen.colour), 1.2 if is_plain or is_gone else 2.2)
+        pen.setStyle(Qt.PenStyle.DashLine if is_gone else Qt.PenStyle.SolidLine)
+        painter.setPen(pen)
+        painter.setBrush(colour("window" if is_gone else "panel"))
+        painter.drawRoundedRect(card, PAD, PAD)
         if seen.node_id == self.selected:
-            painter.setPen(QPen(QColor(look.accent), 1.6, Qt.PenStyle.DashLine))
+            painter.setPen(QPen(colour("dim"), 1, Qt.PenStyle.DotLine))
             painter.setBrush(Qt.BrushStyle.NoBrush)
-            painter.drawRoundedRect(box, 12, 12)
-        painter.setFont(self._font(size / 5, bold=True))
-        painter.setPen(QColor(look.text))
-        painter.drawText(box, Qt.AlignmentFlag.AlignCenter, str(seen.node_id))
-        below = point + QPointF(0, size + 12)
-        if seen.name:
-            below += QPointF(
-                0, self._text(painter, seen.name, below, 0, look.text, True, bold=True)
-            )
-        if len(self.scene.nodes) <= 9 or leads:
-            colour = look.text if leads else look.dim
-            word = f"{seen.word}, term {seen.term}" if self._is_lesson else seen.word
-            high = self._text(painter, word, below, 0, colour, True, bold=leads)
-            below += QPointF(0, high)
-        if seen.warning:
-            below += QPointF(0, self._text(painter, seen.warning, below, 0, look.bad, True, True))
-        painter.setFont(self._font(-1))
-        self._parts.paint(painter, seen, below, self._space, self._parts_zoom())
+            painter.drawRoundedRect(card.adjusted(-4, -4, 4, 4), PAD + 4, PAD + 4)
+        bold = self._font(1.15, True)
+        row = QRectF(PAD, PAD, card.width() - 2 * PAD, QFontMetricsF(bold).height())
+        indent = QFontMetricsF(bold).horizontalAdvance("♛ ")
+        _text(painter, row, LEFT, seen.sign, seen.colour, bold)
+        title = row.adjusted(indent, 0, 0, 0)
+        _text(painter, title, LEFT, seen.title, "dim" if is_gone else "text", bold)
+        if seen.is_on is not None:
+            middle = QPointF(row.right() - SWITCH.width() / 2, row.center().y())
+            self._paint_switch(painter, seen, _centred(middle, SWITCH))
+        for at, text in enumerate([*seen.lines, *filter(None, [seen.warning])]):
+            row = QRectF(PAD, row.bottom() + 2, row.width(), self.fontMetrics().height())
+            shade = seen.colour if at == 0 or text == seen.warning else "dim"
+            _text(painter, row, LEFT, text, shade, self.font())
+        if seen.timer is not None:
+            for share, name in ((1, "line"), (seen.timer, "warn")):
+                painter.fillRect(
+                    QRectF(PAD, row.bottom() + 4, share * row.width(), 4), colour(name)
+                )
+        painter.setFont(self.font())
+        self._parts.paint(painter, seen, QPointF(card.center().x(), row.bottom() + 8))
 
-    def _paint_timer(self, painter: QPainter, point: QPointF, reach: float) -> None:
-        """Draw an arc for the time since leader contact, orange once the node may campaign."""
-        waits = self.scene.waits
-        if waits is None:
-            return
-        box = QRectF(point.x() - reach, point.y() - reach, 2 * reach, 2 * reach)
-        may_campaign = waits > self.scene.may_campaign
-        painter.setPen(QPen(QColor(look.warn if may_campaign else look.dim), 3))
-        painter.setBrush(Qt.BrushStyle.NoBrush)
-        painter.drawArc(box, 90 * 16, int(-360 * 16 * waits))
+    def _paint_switch(self, painter: QPainter, seen: SceneNode, box: QRectF) -> None:
+        self.switches[seen.node_id] = painter.transform().mapRect(box.adjusted(-4, -4, 4, 4))
+        radius, side = box.height() / 2, QPointF(1 if seen.is_on else -1, 0)
+        painter.setPen(Qt.PenStyle.NoPen)
+        painter.setBrush(colour("good" if seen.is_on else "dim"))
+        painter.drawRoundedRect(box, radius, radius)
+        painter.setBrush(colour("panel"))
+        painter.drawEllipse(
+            box.center() + side * (box.width() / 2 - radius), radius - 2, radius - 2
+        )
+        word, font = "on" if seen.is_on else "off", self._font(1)
+        font.setPixelSize(10)
+        _text(painter, box.translated(side * -7), CENTRE, word, "panel", font)
 
     # Mouse.
 
+    def _switch_at(self, point: QPointF) -> int | None:
+        return next((node for node, box in self.switches.items() if box.contains(point)), None)
+
     def mousePressEvent(self, event: QMouseEvent) -> None:
+        point = event.position()
         if event.button() == Qt.MouseButton.LeftButton:
-            stays = bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
-            if self._parts.press(event.position(), stays):
+            if node := self._switch_at(point):
+                self.switched.emit(node, not self.scene.nodes[node].is_on)
                 return
-        node, mark = self.node_at(event.position()), self.mark_at(event.position())
-        if node is not None:
+            if self._parts.press(
+                point, bool(event.modifiers() & Qt.KeyboardModifier.ShiftModifier)
+            ):
+                return
+        if node := self.node_at(point):
             self.picked.emit(node)
             if event.button() == Qt.MouseButton.RightButton:
                 self.menu_wanted.emit(event.globalPosition().toPoint())
-        elif mark is not None:
+        elif mark := self.mark_at(point):
             self.mark_picked.emit(mark)
 
     def mouseReleaseEvent(self, _event: QMouseEvent) -> None:
@@ -402,19 +325,28 @@ class TopologyView(QWidget):
         point = event.position()
         if self._parts.drag(point):
             return
-        node_id, mark = self.node_at(point), self.mark_at(point)
-        if node_id is not None:
-            node = self._model.nodes.get(node_id)  # None: no frame received from it yet
-            text = self._model.label(node_id) + (f" runs {node.app}" if node and node.app else "")
-            text += "\nclick: select it; right-click: open its menu"
-        elif mark is not None:
-            text = describe(mark) + "\nclick: show its fields"
-        else:
-            text = self._parts.words(point)
+        text = "its power switch" if self._switch_at(point) else self._parts.words(point)
+        if not text and (node := self._model.nodes.get(self.node_at(point) or 0)):
+            text = node.label + (f" runs {node.app}" if node.app else "")
+            text += "\nright-click: split it off, pause it, and more"
+        elif not text and (mark := self.mark_at(point)):
+            ends = [self._name(node) for node in (mark.src, mark.dst)]
+            text = f"{TYPE_NAMES[mark.type]}: {' → '.join(ends)}\nclick: show its fields"
         theme.show_tip(self, event, text)
 
+    def _name(self, node: int | None) -> str:
+        if node is None:
+            return "all nodes (receivers unknown)"
+        return "client" if node >= FIRST_CLIENT_ID else self._model.label(node)
 
-def describe(mark: Mark) -> str:
-    """Return a one-line description of a frame."""
-    target = member_name(mark.dst) if mark.dst else "all nodes (receivers unknown)"
-    return f"{TYPE_NAMES[mark.type]}: {member_name(mark.src)} → {target}, term {mark.term}"
+
+def _centred(middle: QPointF, size: QSizeF) -> QRectF:
+    return QRectF(middle - QPointF(size.width(), size.height()) / 2, size)
+
+
+def _text(
+    painter: QPainter, box: QRectF, align: Qt.AlignmentFlag, text: str, shade: str, font: QFont
+) -> None:
+    painter.setFont(font)
+    painter.setPen(colour(shade))
+    painter.drawText(box, align, text)

@@ -7,7 +7,7 @@ drawing, so the drawing cost does not depend on the frame rate.
 import os
 import pathlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from html import escape
 from typing import Any
 
@@ -17,48 +17,35 @@ from PyQt6.QtWidgets import (
     QAbstractButton,
     QAbstractItemView,
     QComboBox,
-    QHBoxLayout,
-    QLabel,
     QMainWindow,
-    QMenuBar,
+    QMenu,
     QMessageBox,
     QSizePolicy,
-    QStatusBar,
-    QWidget,
 )
 
 from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.events import Event, Mark
+from raftnow.host_ui.model.examples import NO_APP
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_state import counted
+from raftnow.host_ui.model.node_actions import is_news
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.recording import Recording, RecordingError
+from raftnow.host_ui.model.store_table import node_heads, store_table
 from raftnow.host_ui.model.timeline import History, Live, Replay
-from raftnow.host_ui.viewer import tables, theme
+from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.host_ui.viewer.appearance import Appearance
 from raftnow.host_ui.viewer.banner import Banner
-from raftnow.host_ui.viewer.demo_panels import ExampleBar
+from raftnow.host_ui.viewer.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.docks import Docks, column, is_seen
-from raftnow.host_ui.viewer.events import Events, Frames, News
+from raftnow.host_ui.viewer.events import Events, Frames
 from raftnow.host_ui.viewer.faults import IN_THE_PAST, FaultBanner
 from raftnow.host_ui.viewer.form import Form
+from raftnow.host_ui.viewer.header import Header, details_bar
 from raftnow.host_ui.viewer.invariants import InvariantBanner
-from raftnow.host_ui.viewer.keys import (
-    FILE,
-    HELP,
-    LESSON,
-    MENUS,
-    NODE,
-    PANELS,
-    TIME,
-    VIEW,
-    Row,
-    help_text,
-)
+from raftnow.host_ui.viewer.keys import FILE, HELP, MENUS, NODE, PANELS, TIME, VIEW, Row, help_text
 from raftnow.host_ui.viewer.lesson_banner import LessonBanner
 from raftnow.host_ui.viewer.menu import Menu
 from raftnow.host_ui.viewer.output import Output
@@ -67,10 +54,9 @@ from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.recordings import ask_to_open, ask_to_save, save_alarm
 from raftnow.host_ui.viewer.status import StatusMonitor
-from raftnow.host_ui.viewer.tables import LogTable, Table
+from raftnow.host_ui.viewer.tables import LogTable, Table, of_nodes
 from raftnow.host_ui.viewer.timeline import Timeline
 from raftnow.host_ui.viewer.topology import TopologyView
-from raftnow.host_ui.viewer.tour_banner import TourBanner
 
 FRAME_MS = 25
 TEXT_MS = 100  # texts and tables change less often than the topology view
@@ -97,7 +83,6 @@ class Window(QMainWindow):
         recordings: The directory in which an alarm's recording is saved.
         preferences: The user's saved preferences.
         simulated: Controls simulated nodes; by default through `link`.
-        offers_tour: Whether a first-time user gets the tour.
         run_scenario: `run_scenario(name)` runs a scenario and returns its History. None disables
             lessons.
         load: Compiles an app that is dropped on the window (see AppDrop).
@@ -116,7 +101,6 @@ class Window(QMainWindow):
         recordings: str = FOLDER,
         preferences: Preferences | None = None,
         simulated: SimulationControl | None = None,
-        offers_tour: bool = False,
         run_scenario: Callable[[str], History] | None = None,
         load: Callable | None = None,
         lesson: str = "",
@@ -150,15 +134,14 @@ class Window(QMainWindow):
         self._lay_out()
         self._connect()
         space = not_null(self.screen()).availableSize() - QSize(*FRAME)
+        self.setMinimumSize(720, 480)  # else Qt reserves the height of banners wrapped to 320 px
         self.resize(space.boundedTo(QSize(*SIZE)))
         self.docks.restore()
-        if replay is not None and not lesson:
-            self.docks.show("timeline")
-        if replay is not None:
-            self.topology.hint = ""
-        if offers_tour and not self.preferences.get("tour", False):
-            self._tour()
-        self.topology.setFocus()  # so that single-key shortcuts work until a field is clicked
+        self._show_details(not lesson and self.preferences.get("details", False))
+        self.actions_by_name["details"].setChecked(self._has_details)
+        self.actions_by_name["motion"].setChecked(self.preferences.get("motion", True))
+        self._animate(self.actions_by_name["motion"].isChecked())
+        self._show_texts(self._opened_ms)
         self._timer = QTimer(self)
         self._timer.timeout.connect(self._frame)
         self._timer.start(FRAME_MS)
@@ -181,8 +164,15 @@ class Window(QMainWindow):
     # Panels, menus and layout.
 
     def _make_panels(self, lesson: str, offers_examples: bool) -> None:
-        model, wall_ms = self.player.model, self.history.wall_ms
-        self.topology = TopologyView(model, is_lesson=bool(lesson))
+        self.lesson = self.demo = self.form = self.output = None
+        self._shows: Collection[str] = ()
+        if lesson:
+            self.lesson = LessonBanner(lesson, self.player, self._teach)
+            self._shows = self.lesson.lesson.shows
+            self.setWindowTitle(self.lesson.lesson.title)
+        if offers_examples and self._simulated is not None:
+            self.demo = DemoBanner(self._simulated)
+        self.topology = TopologyView(self.model, self._shows)
         self.faults = FaultBanner(
             self.link, self.player, self.topology, self._simulated, self.show_error
         )
@@ -190,25 +180,16 @@ class Window(QMainWindow):
         self.error_banner = Banner("error")
         self.store = Table("stores of the nodes")
         self.nodes = Table("what is known of the nodes")
-        self.logs = LogTable(is_lesson=bool(lesson))
-        self.events = Events(wall_ms)
+        self.logs = LogTable(self._shows)
+        self.events = Events(self.history.model, self.history.wall_ms)
         self.frames = Frames(self.history)
         self.plot = PlotPanel(self.player)
-        self.news = News(wall_ms)
-        self.output = None if self.link is None else Output(self._live.output)
-        self.examples = None
-        if offers_examples and self._simulated is not None:
-            self.examples = ExampleBar(self._simulated)
-        if lesson:
-            self.guide = LessonBanner(lesson, self.player, self._teach)
-            self.setWindowTitle(self.guide.title)
-            for table in (self.nodes, self.logs):
-                table.setProperty("large", True)  # see the style sheet
-        else:
-            self.guide = TourBanner(self._write)
-        self.form = None
+        for panel in (self.store, self.logs, self.events.view):
+            panel.setProperty("large", True)  # see the style sheet
         if self.link is not None:
+            self.output = Output(self._live.output)
             self.form = Form(self.link, self.history.model)
+        self._is_form_wanted = self.demo is None
 
     def _rows(self) -> tuple[Row, ...]:
         """Return all menu and shortcut actions, except those for panels and lessons."""
@@ -221,12 +202,12 @@ class Window(QMainWindow):
             Row("bigger", VIEW, "&Bigger text", "Ctrl++; Ctrl+=", appearance.bigger),
             Row("smaller", VIEW, "&Smaller text", "Ctrl+-", appearance.smaller),
             Row("whole", VIEW, "&Full screen", "F11", self._use_whole_screen, True),
-            Row("beats", VIEW, "Show &heartbeats", "H", lambda on: self._switch("beats", on), True),
-            Row("motion", VIEW, "&Animation", "", lambda on: self._switch("motion", on), True),
+            Row("details", VIEW, "&Details", "D", self._show_details, True),
+            Row("motion", VIEW, "&Animation", "", self._animate, True),
             Row("layout", VIEW, "&Reset layout", "", lambda: self.docks.reset()),
-            Row("pause", TIME, "&Pause", "Space", self._pause),
-            Row("back", TIME, "One frame &back", "Left", lambda: self._step(-1)),
-            Row("step", TIME, "One frame &forward", "Right; .", lambda: self._step(1)),
+            Row("pause", TIME, "&Pause", "Space", player.toggle),
+            Row("back", TIME, "One frame &back", "Left", lambda: player.step(-1)),
+            Row("step", TIME, "One frame &forward", "Right; .", lambda: player.step(1)),
             Row("before", TIME, "P&revious event", "Shift+N", lambda: player.jump(back=True)),
             Row("next", TIME, "&Next event", "N", player.jump),
             Row("slower", TIME, "&Slower", "[", lambda: player.change_speed(-1)),
@@ -236,7 +217,7 @@ class Window(QMainWindow):
             Row("first", TIME, "To the be&ginning", "Home", lambda: player.go(0)),
             Row("live", TIME, "To the &end", "End", player.go_live),
             Row("clock", TIME, "Set the time of &day from this computer", "", self._set_time),
-            Row("power", NODE, "Kill", "K", lambda: faults.offered("power")),
+            Row("power", NODE, "Switch off", "K", lambda: faults.offered("power")),
             Row("split", NODE, "Split off", "P", lambda: faults.offered("split")),
             Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.offered("stall")),
             Row("lead", NODE, "Make it leader", "L", lambda: faults.offered("lead")),
@@ -244,10 +225,9 @@ class Window(QMainWindow):
             Row("press", "", "Press the selected node's button", "T", self._press),
             Row("menu", "", "Open the selected node's menu", "Menu; Shift+F10", self._menu),
             Row("heal", "", "End all faults", "B", faults.heal),
-            Row("write", "", "Change the store", "W", self._to_form),
-            Row("tour", HELP, "&Tour", "F2", self._tour),
+            Row("write", VIEW, "&Change the store", "W", self._to_form),
             Row("invariants", HELP, "Safety &invariants", "F3", self._explain),
-            Row("help", HELP, "&Keys and symbols", "F1; ?", self._help),
+            Row("help", HELP, "&Keys", "F1; ?", self._help),
         )
 
     def _make_actions(self) -> None:
@@ -265,57 +245,41 @@ class Window(QMainWindow):
             if row.menu:
                 self.menus[row.menu].addAction(action)
         self.menus[NODE].insertMenu(self.actions_by_name["fault"], self.faults.links)
-        for name in ("beats", "motion"):
-            on = self.preferences.get(name, True)
-            self.actions_by_name[name].setChecked(on)
-            self._switch(name, on)
         for node in range(1, 10):
             action = QAction(self)
             action.setShortcut(QKeySequence(str(node)))
             action.triggered.connect(lambda _, node=node: self.select(node))
             self.addAction(action)
         if self.link is None:
-            names = "tour", "slow", "still", "clock", "press", "menu", "heal", "write"
+            names = "slow", "still", "clock", "press", "menu", "heal", "write"
             others = [self.actions_by_name[name] for name in names]
             for action in (*self.menus[NODE].actions(), *others):
                 action.setEnabled(False)
-        if self._run_scenario is not None:
-            for number, (name, title) in enumerate(LESSONS.items(), 1):
-                action = not_null(self.menus[LESSON].addAction(f"&{number}  {title}"))
-                action.triggered.connect(lambda _, name=name: self._teach(name))
+        self.lessons = QMenu("Lessons", self)
+        for number, (name, title) in enumerate(LESSONS.items() if self._run_scenario else (), 1):
+            action = not_null(self.lessons.addAction(f"&{number}  {title}"))
+            action.triggered.connect(lambda _, name=name: self._teach(name))
 
     def _lay_out(self) -> None:
-        menus = QMenuBar()
-        for menu in self.menus.values():
-            menus.addMenu(menu)
-        self.state = QLabel()
-        self.state.setObjectName("big")
-        head = QWidget()
-        row = QHBoxLayout(head)
-        row.setContentsMargins(theme.GAP, theme.GAP, theme.MARGIN, theme.GAP)
-        row.addWidget(menus, 1)
-        row.addWidget(self.state)
-        banners = self.invariants, self.error_banner, self.faults, self.guide
-        self.setMenuWidget(column(head, *banners))
-        self.setCentralWidget(column(self.examples, self.topology, stretched=self.topology))
+        self.setCentralWidget(self.topology)
         self.store.setSizePolicy(QSizePolicy.Policy.Expanding, QSizePolicy.Policy.Maximum)
         panels = {name: getattr(self, name) for name, _, _ in PANELS}
         panels["store"] = column(self.store, self.form)
-        self.docks = Docks(self, panels, self.preferences, isinstance(self.guide, LessonBanner))
+        self.docks = Docks(self, panels, self.preferences, self._shows)
         self.menus[VIEW].addSeparator()
         self.menus[VIEW].addActions(self.docks.actions.values())
-        bar = QStatusBar()
-        bar.setSizeGripEnabled(False)
-        bar.addWidget(self.news, 1)
-        for one in (self.invariants.summary, *self.docks.buttons):
-            bar.addPermanentWidget(one)
-        self.setStatusBar(bar)
+        menus = [self.lessons, *([self.demo.menu] if self.demo else [])]
+        self.header = Header(menus, self.actions_by_name["details"])
+        self._bar = details_bar(self.menus.values(), [self.invariants.summary, *self.docks.buttons])
+        banners = self.demo, self.lesson, self.invariants, self.error_banner, self.faults
+        self.setMenuWidget(column(self.header, self._bar, *banners))
 
     def _connect(self) -> None:
         self.menus[NODE].aboutToShow.connect(
             lambda: self.faults.update_labels(self.actions_by_name)
         )
         self.topology.picked.connect(self.select)
+        self.topology.switched.connect(self.faults.switch)
         self.topology.menu_wanted.connect(self._menu)
         self.topology.mark_picked.connect(self._to_frame)
         if self.link is not None:
@@ -332,9 +296,22 @@ class Window(QMainWindow):
     def _use_whole_screen(self, on: bool) -> None:
         self.showFullScreen() if on else self.showNormal()
 
-    def _switch(self, name: str, on: bool) -> None:
-        self.preferences.put(name, on)
-        setattr(self.topology.moving, name, on)
+    def _animate(self, on: bool) -> None:
+        self.preferences.put("motion", on)
+        self.topology.moving.motion = on
+
+    def _show_details(self, on: bool) -> None:
+        """Show or hide what only an expert needs. Hiding it also restores the first panels."""
+        if self.lesson is None:
+            self.preferences.put("details", on)
+        self._has_details = on
+        self._bar.setVisible(on)
+        self.events.show_details(on)
+        self.topology.moving.beats = on or self.lesson is not None
+        if not on and self.isVisible():
+            self._is_form_wanted = self.demo is None
+            self.docks.reset()
+        self.topology.setFocus()  # so that single-key shortcuts work until a field is clicked
 
     # Periodic work.
 
@@ -358,7 +335,7 @@ class Window(QMainWindow):
         self._live.follow(link, now_ms)
         self._live.output.follow(link)
         for command in link.client.finished():
-            if command.fault is None or command.state != DONE:  # active faults have a banner
+            if is_news(command):
                 text = f"{command.words}: {command.text}"
                 self._live.note(now_ms, command.node, text)
         if self._drop is not None:
@@ -376,48 +353,37 @@ class Window(QMainWindow):
         is_past = player.follows and not player.live
         self.topology.past = f"{ago_s:.1f} s ago. Press End to return to now" if is_past else None
         self.actions_by_name["pause"].setText("&Pause" if player.playing else "&Play")
-        self.state.setText(self._state(model))
-        is_lesson = isinstance(self.guide, LessonBanner)
-        if not is_lesson:  # there, the banner tells the news
-            self.news.refresh(model, player.at_ms)
+        state = self._simulated.state if self._simulated else None
+        self.header.refresh(self.topology.scene, state.speed if state else 1)
         if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
             problems = self._status.diagnosis(), self._live.warning.capitalize()
             self.error_banner.show_text("<br>".join(escape(text) for text in problems if text))
         if self.form is not None:
+            has_no_app = self.demo is not None and self.demo.example == NO_APP
+            self.form.setVisible(self._is_form_wanted or has_no_app)
             self.form.setEnabled(player.live)
             self.form.refresh()
-        self.invariants.refresh()
-        self.guide.refresh(now_ms)
-        heads = tables.heads(model)
+        for banner in filter(None, (self.invariants, self.demo, self.lesson)):
+            banner.refresh()
+        heads = node_heads(model, is_narrow=True)
         if is_seen(self.store):
-            self.store.show_lines(heads, tables.of_stores(model, player.at_ms))
+            self.store.show_lines(heads, store_table(model, player.at_ms))
         if is_seen(self.nodes):
-            facts = tables.LESSON_FACTS if is_lesson else tables.FACTS
-            self.nodes.show_lines(heads, tables.of_nodes(model, facts))
+            self.nodes.show_lines(heads, of_nodes(model))
         if is_seen(self.logs):
             self.logs.refresh(model)
         if is_seen(self.events):
             self.events.refresh(model)
         if is_seen(self.frames):
             self.frames.refresh(player.number)
-        for panel in (self.timeline, self.plot, self.examples):
-            if panel is not None and is_seen(panel):
-                panel.refresh()
-        # Real boards print at every boot, which is no reason to open the panel.
-        if self.output is not None and self.output.refresh() and self.examples is not None:
-            self.docks.show("output")
+        for panel in filter(is_seen, (self.timeline, self.plot)):
+            panel.refresh()
+        if self.output is not None:
+            self.output.refresh()
+            # Real boards print at every boot, which is no reason to open the panel.
+            self.docks.offer("output", self._live.output.has_printed and self.demo is not None)
+        self.docks.offer("timeline", is_past or not (player.follows or self.lesson))
         self.docks.fit()
-
-    def _state(self, model: Model) -> str:
-        """Return the headline: the leader, and the number of reachable nodes."""
-        reachable = sum(not self.topology.is_gone(node) for node in model.nodes.values())
-        leader = model.leader()
-        who = "no leader" if leader is None else f"♛ {model.label(leader)} leads term {model.term}"
-        state = self.link and self.link.client.subscription.state
-        speed = "" if not state or state.speed == 1 else "  ·  slow motion"
-        if state and not state.speed:
-            speed = "  ·  time is stopped"
-        return f"{who}  ·  {counted(reachable, len(model.nodes))} reachable{speed}"
 
     # User actions.
 
@@ -433,10 +399,6 @@ class Window(QMainWindow):
         else:
             middle = self.topology.mapToGlobal(self.topology.rect().center())
             self.menus[NODE].popup(where or middle)
-
-    def _pause(self) -> None:
-        self.player.toggle()
-        self._show_time()
 
     def _run_nodes_at(self, speed: float) -> None:
         """Toggle the speed of simulated time between `speed` and normal."""
@@ -464,15 +426,6 @@ class Window(QMainWindow):
             self.show_error("This node has no button: select another node.")
         for value in (1, 0) if buttons else ():
             self.topology.touched.emit(node, buttons[0], value)
-
-    def _step(self, frames: int) -> None:
-        self.player.step(frames)
-        self._show_time()
-
-    def _show_time(self) -> None:
-        """Open the timeline when the user leaves the live view. A recording already shows it."""
-        if self.player.follows and not self.player.live:
-            self.docks.show("timeline")
 
     def _hold_at(self, at_ms: float) -> None:
         self.player.go(at_ms)
@@ -513,21 +466,7 @@ class Window(QMainWindow):
         self._show_message("Safety invariants", self.invariants.table())
 
     def _help(self) -> None:
-        self._show_message("Keys and symbols", help_text(self.rows, self.docks.docks))
-
-    def _tour(self) -> None:
-        assert isinstance(self.guide, TourBanner)  # in a lesson, the action is disabled
-        self.preferences.put("tour", True)
-        self.player.go_live()
-        faults = self.faults if self._simulated else None
-        self.guide.begin(self.history.model, self.now_ms(), faults)
-        self.guide.next.setFocus()  # so that Space advances the tour
-
-    def _write(self, node: int | None, key: str, value: int) -> None:
-        """Set `key` through `node`, for the tour."""
-        assert self.link is not None
-        self.link.client.set(node, key, value, self.now_ms())
-        self.link.flush()
+        self._show_message("Keys", help_text(self.rows, self.docks.docks))
 
     def _teach(self, name: str) -> None:
         """Show the lesson in another window."""
@@ -548,20 +487,23 @@ class Window(QMainWindow):
         if not self.player.live:
             self.show_error(IN_THE_PAST)
         elif self.form is not None:
-            self.form.setEnabled(True)  # the next refresh would do it, but keys may arrive earlier
+            self._is_form_wanted = True
+            self._show_texts(self.now_ms())  # keys may arrive before the next refresh
             self.docks.show("store")
             (self.form.value if self.form.key.text() else self.form.key).setFocus()
 
     def _to_cell(self, row: int, column: int) -> None:
         self.select(self.model.node_ids()[column])
         keys = self.model.keys()
+        if row >= 0 and self.form is not None and self.player.live:
+            self._to_form()
         if 0 <= row < len(keys):
             self.plot.choose(keys[row])
-            if self.form is not None and self.form.isEnabled():
+            if self.form is not None and self.player.live:
                 self.form.fill(keys[row])
 
     def _to_entry(self, row: int, column: int) -> None:
-        if row >= 0:
+        if row >= 0 and self._has_details:
             self._show_frames(f"entry:{not_null(self.logs.horizontalHeaderItem(column)).text()}")
 
     def _to_frame(self, mark: Mark) -> None:
@@ -573,7 +515,6 @@ class Window(QMainWindow):
 
     def _to_event(self, event: Event) -> None:
         self._hold_at(event.at_ms)
-        self.docks.show("timeline")
         self.select(event.node)
 
     # Qt event handlers.

@@ -2,7 +2,7 @@
 
 `presenter.py` builds the view states and executes the commands. The browser loads the other files:
 
-    index.html, page.css   markup and styles
+    index.html, page.css   markup and styles; the colours are in palette.css, which is generated
     page.js                entry point: renders view states and sends commands
     topology.js            the topology view, which renders a host_ui.model.scene.Scene
     wall.js                a dashboard of switches and numbers for a wall-mounted tablet

@@ -88,11 +88,8 @@ export class Apps {
   }
 
   /** Show the output in a view state. */
-  show({ printed, is_new_app }) {
-    if (is_new_app) {
-      $("printed").replaceChildren();
-      this.editor.clearFailure();
-    }
+  show({ printed, is_output_new }) {
+    if (is_output_new) this.editor.clearFailure();
     this.print(printed, this.running.source);
   }
 
@@ -114,6 +111,7 @@ export class Apps {
     $("restore").hidden = draftOf(example) === null;
     $("untrusted-app").hidden = !example.isUntrusted || running?.example === example;
     set($("app-status"), { textContent: isRunning ? "" : "not running yet" });
+    document.body.classList.toggle("no-app", running?.source === "");
     const isEdited = running && running.source !== running.example.source;
     set($("hint"), { textContent: isEdited ? "Your app runs on all nodes." : (running?.example.hint ?? "") });
   }

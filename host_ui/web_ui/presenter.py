@@ -2,23 +2,23 @@
 
 import inspect
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
-from raftnow.firmware.node.admin import ADMIN_SET_TIME
 from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.client.store_text import editable_text, read_key, read_values
+from raftnow.host_ui.model.active_faults import event_text
+from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.lessons import FLIGHT_MS, LESSONS, Lesson
 from raftnow.host_ui.model.log_table import log_table
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.node_actions import NodeActions
+from raftnow.host_ui.model.node_actions import NodeActions, is_news
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.scene import (
     GONE,
-    Scene,
     SceneBuilder,
     SceneNode,
     caption_of,
@@ -27,7 +27,10 @@ from raftnow.host_ui.model.scene import (
     routed,
     sign_of,
 )
+from raftnow.host_ui.model.store_table import node_heads, store_table
+from raftnow.host_ui.model.style import EVENT_SIGNS, FRAME_SIGNS, SUBTITLES
 from raftnow.host_ui.model.timeline import History, Live
+from raftnow.raft.message import FIRST_CLIENT_ID
 
 EVENTS_MAX = 60  # per view state
 MARKS_MAX = 60
@@ -57,12 +60,13 @@ class Presenter:
         self._notices: list[tuple[str, str]] = []  # (kind, text) to show to the user
         self._executed = 0  # number of commands from the page
         self._printed = 0  # number of lines of output already sent
+        self._clears = live.output.clears
         self._lesson: Lesson | None = None
         self._watch(Player(live, live=True))
 
     def _watch(self, player: Player) -> None:
         self._player = player
-        self._builder = SceneBuilder()
+        self._builder = SceneBuilder(self._lesson.shows if self._lesson else ())
         self._model = None  # the Model of the last view state
         self._events = self._marks = 0  # number of that Model's events and marks already sent
 
@@ -90,19 +94,28 @@ class Presenter:
         output = self._live.output
         output.follow(self._link)
         printed, self._printed = output.after(self._printed), output.count
+        shows = self._lesson.shows if self._lesson else ()
+        is_output_new, self._clears = self._clears != output.clears, output.clears
         return {
-            "title": self._title(scene, diagnosis),
+            "title": "No node is reachable" if diagnosis and not scene.nodes else scene.headline,
+            "summary": scene.summary,
             "error": diagnosis or (self._live.warning if player.live else ""),
-            "nodes": [self._node(seen, model, now_ms) for _, seen in sorted(scene.nodes.items())],
+            "nodes": [self._node(seen, model, now_ms) for seen in scene.nodes.values()],
             "groups": scene.groups,
-            "logs": self._logs(model, scene),
+            "titles": scene.titles,
+            "links": scene.links,
+            "client": FIRST_CLIENT_ID if scene.has_client else None,
+            "logs": self._logs(model, shows),
+            "store": [node_heads(model, is_narrow=True), store_table(model, player.at_ms)],
             "keys": self._keys(model),
-            "ttls": model.ttls(),
-            "locks": [[name, model.label(node)] for name, node in model.lock_holders().items()],
             "is_new": is_new,
-            "events": [[e.at_ms - player.history.first_ms, e.kind, e.text] for e in events],
-            "marks": [[sign_of(mark), mark.src, mark.dst] for mark in marks[-MARKS_MAX:]],
+            "events": [self._event(model, event) for event in events],
+            "marks": [[sign_of(m), m.src, m.dst, m.loaded] for m in marks[-MARKS_MAX:]],
+            "signs": FRAME_SIGNS,
+            "subtitles": SUBTITLES,
             "printed": printed,
+            "has_printed": output.has_printed,
+            "is_output_new": is_output_new,
             "time": self._time(),
             "lesson": self._lesson and self._asked(self._lesson),
             "notices": notices,
@@ -110,58 +123,35 @@ class Presenter:
             "finished": self._executed - len(self._commands),
         }
 
-    def _title(self, scene: Scene, diagnosis: str) -> str:
-        reachable = sum(seen.shape != GONE for seen in scene.nodes.values())
-        if not reachable:
-            return "No node is reachable" if scene.nodes or diagnosis else "Looking for the nodes…"
-        if scene.leader is None:
-            return "No leader"
-        return "%s leads" % (scene.nodes[scene.leader].name or "Node %d" % scene.leader)
-
     def _node(self, seen: SceneNode, model: Model, now_ms: int) -> dict:
         node = model.nodes[seen.node_id]
-        is_gone, offers = seen.shape == GONE, {}
-        if self._player.live and self._simulated:
-            offers = self._actions.offers(seen.node_id, is_gone, now_ms)
-        return {
-            "node_id": seen.node_id,
-            "name": seen.name,
-            "shape": seen.shape,
-            "crowned": seen.crowned,
-            "word": seen.word,
-            "term": seen.term,
-            "vote": node.vote or None,
+        offers = {}
+        if self._player.live and self._simulated and seen.style != GONE:
+            offers = self._actions.offers(seen.node_id, False, now_ms)
+        return seen._asdict() | {
             "parts": [_part(part) for part in seen.parts],
-            "warning": seen.warning,
-            "app_error": node.app_error or "",
-            "memory": _memory(node),
-            "offers": [offer for name, offer in offers.items() if name == "power" or not is_gone],
+            "facts": [node.term is not None and f"term {node.term}", _memory(node), node.app_error],
+            "offers": [offer for name, offer in offers.items() if name != "power"],
         }
 
-    def _logs(self, model: Model, scene: Scene) -> dict:
-        indexes, logs = log_table(model, ENTRIES_MAX)
-        rows = [
-            [("♛ " if scene.nodes[node].crowned else "") + model.label(node), log]
-            for node, log in logs.items()
-        ]
-        return {"indexes": list(indexes), "rows": rows}
+    def _logs(self, model: Model, shows: Collection[str]) -> dict:
+        indexes, logs = log_table(model, ENTRIES_MAX, shows)
+        cells = [[cell and cell._asdict() for cell in log] for log in logs.values()]
+        return {"indexes": list(indexes), "rows": list(zip(node_heads(model), cells, strict=True))}
 
     def _keys(self, model: Model) -> list[list]:
-        """Return [key, value, nodes that differ, owner if ephemeral] for each key."""
+        """Return [key, its newest value or None] for the store's first rows."""
         newest = model.newest_store()
-        if newest is None:
-            return []
-        owners = newest.ephemeral_owners
+        values = newest.values if newest else {}
         return [
-            [
-                str(key),
-                editable_text(newest.values[key]),
-                [model.label(n) for n in model.node_ids() if model.differs(n, key, newest)],
-                model.label(owners[key]) if key in owners else None,
-            ]
-            for key in model.keys()
-            if key in newest.values
+            [key, editable_text(values[key]) if key in values else None] for key in model.keys()
         ]
+
+    def _event(self, model: Model, event: Event) -> list:
+        """Return [its time for `do_go`, its Unix time in ms, sign, colour, text, is_detail]."""
+        history = self._player.history
+        times = event.at_ms - history.first_ms, event.at_ms + history.wall_ms
+        return [*times, *EVENT_SIGNS[event.kind], event_text(model, event), event.is_detail]
 
     def _time(self) -> dict:
         player = self._player
@@ -178,12 +168,13 @@ class Presenter:
         verdict, text = lesson.text
         return {
             "title": lesson.title,
+            "position": lesson.position,
+            "shows": sorted(lesson.shows),
             "asks": lesson.asks,
             "can_continue": lesson.can_continue,
             "is_over": lesson.is_over,
             "in_flight": self._in_flight(),
             "verdict": verdict,
-            "is_right": lesson.is_right,
             "text": text,
             "following": lesson.following,
         }
@@ -201,9 +192,8 @@ class Presenter:
         """Return and clear the pending notices, including the results of finished commands."""
         for command in [command for command in self._commands if command.finished]:
             self._commands.remove(command)
-            is_time = command.fault is None and command.operation == ADMIN_SET_TIME
-            if command.is_admin_request and command.state == DONE and not is_time:
-                continue  # a fault shows in the topology view and in the events
+            if not is_news(command):
+                continue
             kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
             self._notices.append((kind, "%s: %s" % (command.words, command.text)))
         notices, self._notices = self._notices, []

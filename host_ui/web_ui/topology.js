@@ -1,166 +1,144 @@
-// The topology view: the nodes on a ring, their peripherals, and the frames between them. During a
-// partition, each group has its own ring, and a dashed line separates the groups.
+// The topology view, which renders a host_ui.model.scene.Scene as the desktop viewer does. Each node is a card
+// that holds all its labels and controls, so that frames have the space between the cards to themselves.
 
-import { make, set } from "./dom.js";
+import { $, make, renew, set, shade } from "./dom.js";
 
 const FLIGHT_MS = 450; // animation time; a real transmission takes about a millisecond
-const WORD_PX = 60; // smaller nodes have no space for a role label, and rely on their shape
-const PARTS_PX = 60; // the height of the parts below a node, with their captions
+const APART = 24; // px between two cards, and around all
+const ZOOM_AT_PX = 560; // in a larger view, the cards are magnified
+const STRETCH = 1.4; // the greatest ratio of a ring's width to its height
 const SVG = "http://www.w3.org/2000/svg";
-// Coordinates range from about -1 to 1. Shapes must be distinguishable without colour.
-const SHAPES = {
-  square: "M-.85-.85H.85V.85H-.85Z",
-  circle: "M-1 0A1 1 0 0 0 1 0 1 1 0 0 0-1 0Z",
-  triangle: "M0-1.1 1.1.85H-1.1Z",
-  cross: "M-.8-.8.8.8M.8-.8-.8.8",
-  plain: "M-1 0A1 1 0 0 0 1 0 1 1 0 0 0-1 0Z",
-};
-const SIGNS = {
-  heartbeat: SHAPES.circle,
-  entry: SHAPES.square,
-  ack: SHAPES.circle,
-  "vote request": "M0-1.3 1.2.9H-1.2Z",
-  vote: "M0-1.3 1.3 0 0 1.3-1.3 0Z",
-  "write or its result": "M0 1.3 1.2-.9H-1.2Z",
-};
 const still = matchMedia("(prefers-reduced-motion: reduce)");
 
-function draw(name, facts) {
+function draw(name, facts, ...inside) {
   const element = document.createElementNS(SVG, name);
   for (const [key, value] of Object.entries(facts)) element.setAttribute(key, value);
+  element.append(...inside);
   return element;
 }
 
-/** Create the symbol for a kind of frame, for the animation and the legend. */
-function mark(sign) {
-  return draw("path", { d: SIGNS[sign], class: `mark ${sign.replaceAll(" ", "-")}` });
+/** Create the symbol for a host_ui.model.style.Sign. */
+function mark([colour, corners, isHollow]) {
+  const style = isHollow ? `fill: none; stroke: ${colour}; stroke-width: .45` : `fill: ${colour}`;
+  return draw(corners.length ? "polygon" : "circle", { points: corners.join(" "), r: 0.8, class: "mark", style });
 }
 
 /** Draws into `root`. `sendCommand` is the source's; `choose(id)` is called when a node is clicked. */
 export class TopologyView {
   constructor(root, sendCommand, choose) {
-    this.root = root;
-    this.sendCommand = sendCommand;
-    this.choose = choose;
+    Object.assign(this, { root, sendCommand, choose, nodes: new Map(), boxes: new Map(), flying: 0 });
+    this.ground = draw("svg", {}); // links, walls and the titles of groups
     this.air = draw("svg", { "aria-hidden": true });
-    root.append(this.air);
-    const signs = Object.keys(SIGNS).map((sign) => {
-      const svg = draw("svg", { viewBox: "-1.5 -1.5 3 3" });
-      svg.append(mark(sign));
-      return make("span", {}, svg, sign);
-    });
-    root.after(make("div", { className: "legend", ariaHidden: "true" }, ...signs));
-    this.nodes = new Map();
-    this.flying = 0;
+    this.client = make("div", { className: "client", hidden: true }, "client");
+    root.append(this.ground, this.air, this.client);
   }
 
   /** Draw the nodes of `viewState`. `chosen` is the id of the selected node. */
   show(viewState, chosen) {
-    const { nodes, groups, marks, time, lesson } = viewState;
+    const { nodes, groups, marks, signs, time, lesson } = viewState;
+    const symbol = (sign) => draw("svg", { viewBox: "-1.5 -1.5 3 3" }, mark(sign));
+    renew($("legend"), signs, () => Object.entries(signs).map(([name, sign]) => make("span", {}, symbol(sign), name)));
     for (const [id, node] of this.nodes) {
       if (nodes.some((seen) => seen.node_id === id)) continue;
       node.root.remove();
       this.nodes.delete(id);
     }
-    const hasDisplays = nodes.some((seen) => seen.parts.some((part) => part.kind === "display"));
-    this.arrange(groups.length ? groups : [nodes.map((seen) => seen.node_id)], hasDisplays);
-    for (const seen of nodes) this.node(seen).show(seen, seen.node_id === chosen);
-    const listeners = (id) => groups.find((group) => group.includes(id)) ?? nodes.map((b) => b.node_id);
+    for (const seen of nodes) this.node(seen.node_id).show(seen, seen.node_id === chosen);
+    this.arrange(viewState);
+    const alive = nodes.filter((seen) => seen.style !== "gone").map((seen) => seen.node_id);
+    const listeners = (id) => alive.filter((other) => groups.every((group) => group.includes(id) === group.includes(other)));
     const paths = (from, to) =>
       (to === null ? listeners(from) : [to]).map((id) => this.path(from, id, to === null)).filter(Boolean);
-    for (const [sign, from, to] of marks) {
-      for (const path of paths(from, to)) this.fly(sign, path, FLIGHT_MS / Math.min(1, time.speed));
+    for (const [name, from, to, isLoaded] of marks) {
+      if (!isLoaded && !document.body.classList.contains("details")) continue;
+      for (const path of paths(from, to)) this.fly(signs[name], path, FLIGHT_MS / Math.min(1, time.speed));
     }
     // A lesson says where each frame is.
     for (const old of this.air.querySelectorAll(lesson ? ".mark" : ".placed")) old.remove();
-    for (const [sign, from, to, share] of lesson?.in_flight ?? []) {
+    for (const [name, from, to, share] of lesson?.in_flight ?? []) {
       for (const path of paths(from, to)) {
-        const element = this.air.appendChild(mark(sign));
+        const element = this.air.appendChild(mark(signs[name]));
         element.classList.add("placed");
-        element.style.transform = `${path(share)} scale(2)`;
+        element.style.transform = `${path(share)} scale(1.7)`;
       }
     }
   }
 
-  node(seen) {
-    if (!this.nodes.has(seen.node_id)) {
-      const node = new NodeView(seen.node_id, this.sendCommand, this.choose);
-      this.nodes.set(seen.node_id, node);
+  node(id) {
+    if (!this.nodes.has(id)) {
+      this.nodes.set(id, new NodeView(id, this.sendCommand, this.choose));
       // Keep the elements sorted by id, which is the tab order.
-      const next = [...this.nodes.keys()].filter((id) => id > seen.node_id).sort((a, b) => a - b)[0];
-      this.root.insertBefore(node.root, next ? this.nodes.get(next).root : null);
+      const next = [...this.nodes.keys()].filter((other) => other > id).sort((a, b) => a - b)[0];
+      this.root.insertBefore(this.nodes.get(id).root, next ? this.nodes.get(next).root : null);
     }
-    return this.nodes.get(seen.node_id);
+    return this.nodes.get(id);
   }
 
-  /** Compute the position of each node. */
-  arrange(groups, hasDisplays) {
+  /** Put the cards in their places, as large as they can be without touching. */
+  arrange({ nodes, titles, links, client }) {
     const { clientWidth: width, clientHeight: height } = this.root;
-    // In steps, so that the nodes do not move whenever a reading gets another digit.
-    const partsWidth = 20 * Math.ceil(Math.max(0, ...[...this.nodes.values()].map(({ row }) => row.offsetWidth)) / 20);
-    const known = JSON.stringify([groups, width, height, hasDisplays, partsWidth]);
+    const sizes = nodes.map((seen) => this.node(seen.node_id).size());
+    const known = JSON.stringify([width, height, sizes, nodes.map((seen) => seen.place), titles, links, client]);
     if (known === this.known || !width) return;
     this.known = known;
-    const count = groups.flat().length;
-    const wide = width / groups.length;
-    const display = hasDisplays ? Math.min(128, wide / 4.6, (1.5 * height) / count) : 0; // its width
-    const size = Math.max(34, Math.min(104, Math.min(width, height) / (3 + count * 0.42), wide / 3.2) - display / 4);
-    this.root.style.setProperty("--display", `${display}px`);
-    this.root.style.setProperty("--size", `${size}px`);
-    this.root.classList.toggle("small", size < WORD_PX);
-    const across = Math.max(0, wide / 2 - Math.max(size * 0.75, Math.min(partsWidth, wide / 2) / 2));
-    const up = Math.max(0, height / 2 - size * 0.55 - PARTS_PX / 2 - display / 8);
-    this.positions = new Map();
-    groups.forEach((group, number) => {
-      group.forEach((id, at) => {
-        const turn = (2 * Math.PI * at) / group.length;
-        const reach = group.length > 1 ? 1 : 0;
-        const x = (number + 0.5) * wide + Math.sin(turn) * Math.min(across, up * 3) * reach;
-        const y = height / 2 - PARTS_PX / 2 + size * 0.08 - display / 8 - Math.cos(turn) * Math.min(up, across * 2) * reach;
-        this.positions.set(id, [x, y]);
-      });
-    });
-    this.middle = [width / 2, height / 2];
-    this.size = size;
-    const walls = groups.slice(1).map((_, number) => {
-      const x = (number + 1) * wide;
-      return draw("line", { class: "wall", x1: x, x2: x, y1: 8, y2: height - 8 });
-    });
-    this.air.replaceChildren(...walls);
-    for (const [id, [x, y]] of this.positions) {
-      this.node({ node_id: id }).root.style.translate = `${x}px ${y}px`;
+    const [wide, high] = [0, 1].map((axis) => Math.max(1, ...sizes.map((size) => size[axis])));
+    const column = width / Math.max(1, titles.length);
+    const margin = Math.min(APART, width / 40);
+    const top = margin + (titles.length ? 28 : 0);
+    const down = height - top - margin;
+    const across = Math.min(column - 2 * margin, STRETCH * down);
+    let zoom = Math.min(Math.max(1, Math.min(width, height) / ZOOM_AT_PX), across / wide, down / high);
+    for (const { place: one } of nodes) {
+      for (const { place: other } of nodes.filter(({ place }) => place !== one && place[0] === one[0])) {
+        const [x, y] = [Math.abs(one[1] - other[1]), Math.abs(one[2] - other[2])];
+        zoom = Math.min(zoom, Math.max((x * across) / (wide * (1 + x) + APART), (y * down) / (high * (1 + y) + APART)));
+      }
     }
+    this.root.style.setProperty("--zoom", zoom);
+    this.boxes = new Map(); // id: [x and y of the centre, width, height]
+    const put = (id, element, x, y, size) => {
+      this.boxes.set(id, [x, y, size[0] * zoom, size[1] * zoom]);
+      element.style.translate = `${x}px ${y}px`;
+    };
+    nodes.forEach(({ node_id, place: [group, x, y] }, at) => {
+      const middle = [(group + 0.5) * column + (x - 0.5) * (across - zoom * wide), top + down / 2 + (y - 0.5) * (down - zoom * high)];
+      put(node_id, this.node(node_id).root, ...middle, sizes[at]);
+    });
+    const middle = [width / 2, top + 0.54 * down];
+    const covers = ([x, y, w, h]) => Math.abs(x - middle[0]) < w / 2 + 37 * zoom && Math.abs(y - middle[1]) < h / 2 + 14 * zoom;
+    this.clientId = client;
+    this.client.hidden = !client || [...this.boxes.values()].some(covers);
+    if (!this.client.hidden) put(client, this.client, ...middle, [74, 28]);
+    const line = ([x1, y1], [x2, y2], kind = "") => draw("line", { x1, y1, x2, y2, class: kind });
+    this.ground.replaceChildren(
+      ...links.map(([one, other]) => line(this.boxes.get(one), this.boxes.get(other))),
+      ...titles.map((title, at) => draw("text", { x: (at + 0.5) * column, y: top - 20 }, title)),
+      ...titles.slice(1).map((_, at) => line([(at + 1) * column, margin], [(at + 1) * column, height - margin], "wall")),
+    );
   }
 
   /** Return a function from the share of a frame's way (0 to 1) to its mark's transform; null if there is
    * no way. A broadcast ends before it arrives, because its receivers are unknown. */
   path(from, to, isForAll) {
-    const start = this.positions?.get(from) ?? this.middle;
-    const end = this.positions?.get(to) ?? this.middle;
-    if (start === end) return null;
-    const way = [end[0] - start[0], end[1] - start[1]];
-    const first = Math.min(0.45, (0.62 * this.size) / Math.hypot(...way));
-    const last = isForAll ? 0.8 - 0.5 * first : 1 - first;
+    const [start, end] = [from, to].map((id) => this.boxes.get(Math.min(id, this.clientId ?? id)));
+    if (!start || !end || start === end) return null;
+    const [dx, dy] = [end[0] - start[0], end[1] - start[1]];
+    const inside = ([, , wide, high]) => 0.5 / Math.max(Math.abs(dx) / (wide + 36), Math.abs(dy) / (high + 36), 1);
+    const aside = 6 / Math.hypot(dx, dy); // so that marks in opposite directions do not overlap
     return (done) => {
-      const share = still.matches ? 0.5 : first + done * (last - first);
-      return `translate(${start[0] + way[0] * share}px, ${start[1] + way[1] * share}px) scale(4.5)`;
+      const flown = (still.matches ? 0.5 : done) * (isForAll ? 0.85 : 1);
+      const share = inside(start) + flown * (1 - inside(end) - inside(start));
+      return `translate(${start[0] + dx * share - dy * aside}px, ${start[1] + dy * share + dx * aside}px) scale(5.4)`;
     };
   }
 
   /** Animate a frame along `path`. */
   fly(sign, path, lasts) {
     if (this.flying > 150 || document.hidden) return;
-    const element = mark(sign);
-    this.air.append(element);
+    const element = this.air.appendChild(mark(sign));
     this.flying += 1;
-    const flight = element.animate(
-      [
-        { transform: path(0), opacity: 1 },
-        { opacity: 1, offset: 0.75 },
-        { transform: path(1), opacity: 0 },
-      ],
-      lasts,
-    );
+    const steps = [{ transform: path(0), opacity: 1 }, { opacity: 1, offset: 0.75 }, { transform: path(1), opacity: 0 }];
+    const flight = element.animate(steps, lasts);
     flight.onfinish = flight.oncancel = () => {
       this.flying -= 1;
       element.remove();
@@ -170,40 +148,43 @@ export class TopologyView {
 
 class NodeView {
   constructor(id, sendCommand, choose) {
-    this.id = id;
-    this.sendCommand = sendCommand;
-    const svg = draw("svg", { viewBox: "-1.2 -1.2 2.4 2.4", "aria-hidden": true });
-    this.shape = draw("path", { d: SHAPES.plain });
-    svg.append(this.shape);
-    this.crown = make("span", { className: "crown", textContent: "♛" });
-    this.word = make("small");
-    this.label = make("b");
-    this.button = make("button", { className: "node" }, svg, this.crown, this.label, this.word);
-    this.button.onclick = () => choose(id);
+    Object.assign(this, { id, sendCommand, parts: new Map() });
+    this.sign = make("i");
+    this.name = make("span");
+    this.title = make("button", { className: "title" }, this.sign, this.name);
+    this.power = make("button", { className: "power", role: "switch" });
+    this.power.onclick = () => sendCommand("fault", `${this.power.ariaChecked === "true" ? "kill" : "start"} ${id}`);
+    this.lines = make("div", { className: "lines" });
+    this.timer = make("progress", { ariaHidden: "true" });
     this.row = make("div", { className: "parts" });
-    this.knobs = make("div", { className: "knobs" }); // there is no space for them beside the node
-    this.parts = new Map();
-    this.root = make("div", { className: "position" }, this.button, this.row);
+    this.root = make("div", {}, make("div", { className: "head" }, this.title, this.power), this.lines, this.timer, this.row);
+    this.root.onclick = ({ target }) => target.closest(".power, .parts figure") || choose(id);
+  }
+
+  /** Return the card's [width, height] before it is magnified. In steps, so that a longer reading moves no node. */
+  size() {
+    return [8 * Math.ceil(this.root.offsetWidth / 8), this.root.offsetHeight];
   }
 
   show(seen, isChosen) {
-    if (this.seen !== seen.shape) {
-      this.seen = seen.shape;
-      this.shape.setAttribute("d", SHAPES[seen.shape]);
-      this.button.dataset.shape = seen.shape;
-    }
-    set(this.crown, { hidden: !seen.crowned });
-    set(this.label, { textContent: seen.name || String(this.id), className: seen.name ? "name" : "" });
-    set(this.word, { textContent: [seen.word, seen.warning].filter(Boolean).join("\n") });
-    const lamps = seen.parts.filter((part) => part.kind === "lamp");
-    const lit = lamps.map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
-    const words = [seen.name || `Node ${this.id}`, seen.word, ...lit, seen.warning && "its app failed"];
-    set(this.button, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
-    this.button.classList.toggle("failed", Boolean(seen.warning));
+    // A node that is gone has no parts, but its card keeps its size.
+    if (seen.style === "gone" && this.parts.size) {
+      Object.assign(this.root.style, { width: `${this.root.offsetWidth}px`, height: `${this.root.offsetHeight}px` });
+    } else if (seen.parts.length || seen.is_on === null) this.root.style.width = this.root.style.height = "";
+    set(this.root, { className: `node ${seen.style} ${seen.warning && "failed"} ${seen.lines.length ? "" : "small"}` });
+    this.root.style.setProperty("--colour", shade(seen.colour));
+    set(this.sign, { textContent: seen.sign });
+    set(this.name, { textContent: seen.title });
+    set(this.lines, { textContent: [...seen.lines, seen.warning].filter(Boolean).join("\n") });
+    set(this.timer, { hidden: seen.timer === null, value: seen.timer ?? 0 });
+    set(this.power, { hidden: seen.is_on === null, ariaChecked: String(seen.is_on), textContent: seen.is_on ? "on" : "off" });
+    set(this.power, { ariaLabel: `Power of ${seen.title}` });
+    const lit = seen.parts.filter((part) => part.kind === "lamp").map((part) => (part.level > 0 ? "lamp on" : "lamp off"));
+    const words = [seen.title, seen.word, ...lit, seen.warning && "its app failed"];
+    set(this.title, { ariaLabel: words.filter(Boolean).join(", "), ariaPressed: String(isChosen) });
     for (const [pin, part] of this.parts) {
       if (seen.parts.some((one) => one.pin === pin && one.kind === part.kind)) continue;
       part.root.remove();
-      part.knob?.remove();
       this.parts.delete(pin);
     }
     for (const part of seen.parts) {
@@ -213,10 +194,9 @@ class NodeView {
         const root = make("figure", {}, fresh.root, caption);
         this.parts.set(part.pin, { ...fresh, kind: part.kind, root, caption });
         this.row.append(root);
-        if (fresh.knob) this.knobs.append(fresh.knob);
       }
       const { caption, show } = this.parts.get(part.pin);
-      set(caption, { textContent: part.caption });
+      set(caption, { textContent: `${part.caption} ${part.label}`.trim() });
       show(part);
     }
   }
@@ -229,13 +209,11 @@ const where = (part) => (part.pin < 0 ? part.name : `pin ${part.pin}`);
 const PARTS = {
   lamp() {
     const light = make("i", { className: "lamp" });
-    const label = make("small");
     return {
-      root: make("span", {}, light, label),
+      root: light,
       show(part) {
         light.style.setProperty("--level", part.level);
         light.classList.toggle("on", part.level > 0);
-        set(label, { textContent: part.label });
       },
     };
   },
@@ -293,18 +271,8 @@ const PARTS = {
     const what = part.pin < 0 ? part.name : part.kind === "slider" ? "Knob" : "Temperature";
     const ariaLabel = `${what} of node ${id}, ${where(part)}`;
     const slider = make("input", { type: "range", min, max, step: "any", ariaLabel });
-    const meter = make("meter", { min, max, ariaLabel });
-    const label = make("small");
     slider.oninput = () => setInput(slider.valueAsNumber);
-    return {
-      root: make("span", {}, meter, label),
-      knob: make("label", {}, what, slider),
-      show(now) {
-        if (!slider.matches(":active")) set(slider, { valueAsNumber: now.value });
-        set(meter, { value: now.value, hidden: Boolean(now.label) });
-        set(label, { textContent: now.label });
-      },
-    };
+    return { root: slider, show: ({ value }) => slider.matches(":active") || set(slider, { valueAsNumber: value }) };
   },
 };
 PARTS.thermometer = PARTS.slider;

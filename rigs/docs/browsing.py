@@ -110,13 +110,12 @@ def take(folder: pathlib.Path) -> None:
     file = DATA / "screenshots" / "cluster.toml"
     with chromium() as browser, Demo(app=modules, file=file) as demo:
         with Link.to(demo.cluster) as link, serving(file, free_port()) as address:
-            link.set(None, "lamp", 1, 30)
-            link.set(None, "goal", 21, 30)
             page = browser.new_page(color_scheme="light")
             page.goto(address)
             first = leader(page)
-            page.get_by_role("button", name="Node %d, leader" % first).click()
-            page.get_by_role("button", name="Kill").click()
+            link.set(None, "lamp", True, 30)
+            link.set(None, "goal", 21, 30)
+            page.get_by_role("switch", name="Power of node %d" % first).click()
             leader(page, first)
             for name, (width, height, part) in SHOTS.items():
                 page.set_viewport_size({"width": width, "height": height})

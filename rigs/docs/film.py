@@ -3,12 +3,14 @@ lamps, then the leader loses power.
 """
 
 import pathlib
+import time
+from itertools import pairwise
 
 from PIL import Image, ImageDraw, ImageFont, ImageQt
 from PyQt6.QtCore import QTimer
 
 from raftnow.host_ui.viewer import theme
-from rigs.docs.screenshots import pause, wait, window_of, write
+from rigs.docs.screenshots import pause, press, wait, window_of
 
 NAME = "lamp.gif"
 FRAME_MS = 100
@@ -22,23 +24,23 @@ def shoot(path: pathlib.Path) -> None:
     shots, words = [], ""
     with window_of(theme.LIGHT, SIZE) as (_, window):
         model, topology = window.model, window.topology
-        topology.hint = ""
 
         def lit():
             nodes = topology.scene.nodes.values()
             return all(p["level"] for b in nodes for p in b.parts if p["kind"] == "lamp")
 
-        write(window, "lamp", "false")
+        press(window)
+        pause(1000)  # the cards reach their places
         leader = model.leader()
         timer = QTimer()
-        timer.timeout.connect(lambda: shots.append((topology.grab(), words)))
+        timer.timeout.connect(lambda: shots.append((topology.grab(), words, time.monotonic())))
         timer.start(FRAME_MS)
         words = "Node %d leads. All lamps are off." % leader
         pause(2000)
         other = next(node for node in model.node_ids() if node != leader)
         words = "Somebody presses the button of node %d." % other
-        window.select(other)
-        window.actions_by_name["press"].trigger()
+        for value in (1, 0):
+            topology.touched.emit(other, 0, value)
         wait(lit, "all lamps")
         pause(2500)
         words = "Node %d, the leader, loses its power." % leader
@@ -49,10 +51,12 @@ def shoot(path: pathlib.Path) -> None:
         pause(3500)
         timer.stop()
     size = shots[0][0].width(), shots[0][0].height() + HEIGHT  # later shots may be less high
-    frames = [_frame(size, *shot) for shot in shots]
-    colours = frames[len(frames) // 2].quantize(64)  # one palette: the file is a third as big
+    frames = [_frame(size, *shot[:2]) for shot in shots]
+    # On a busy host, the timer fires late.
+    lasts_ms = [*(round(1000 * (b[2] - a[2])) for a, b in pairwise(shots)), FRAME_MS]
+    colours = frames[-1].quantize(128)  # one palette: the file is a third as big
     first, *others = [frame.quantize(palette=colours, dither=Image.Dither.NONE) for frame in frames]
-    first.save(path, save_all=True, append_images=others, duration=FRAME_MS, loop=0)
+    first.save(path, save_all=True, append_images=others, duration=lasts_ms, loop=0)
 
 
 def _frame(size, topology, words):

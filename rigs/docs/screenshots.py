@@ -12,8 +12,6 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.examples import FIRST
 from raftnow.host_ui.viewer import qt, theme
-from raftnow.host_ui.viewer.lesson_banner import LessonBanner
-from raftnow.host_ui.viewer.tour_banner import TourBanner
 from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
@@ -22,15 +20,15 @@ from raftnow.tools.sim.scenario.scenario import run_scenario
 FOLDER = ROOT / "docs" / "screenshots"
 SIZE = 1366, 768  # of a small laptop
 HOUSE = ROOT / "examples" / "house.py"
-LESSON = "figure_8"
+LESSON = "one_write"
 WAIT_MS = 20000
 
 
 def take(folder: pathlib.Path) -> None:
     """Save all screenshots in `folder`. Raises UserError."""
     with window_of() as (_, window):
-        write(window, "lamp", "false")
-        write(window, "lamp", "true")
+        press(window)
+        press(window)
         photograph(window, folder / "demo.png")
         a_leader_dies(window)
         photograph(window, folder / "leader-died.png")
@@ -38,6 +36,7 @@ def take(folder: pathlib.Path) -> None:
         photograph(window, folder / "split.png")
     with window_of(app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
         window.docks.show("plot")
+        window.docks.docks["logs"].hide()
         write(window, "door", "open")
         write(window, "goal", 23)
         wait(lambda: shown(window, "room 3") == ["23"] * 5, "the coldest room")
@@ -54,14 +53,13 @@ def _start_qt() -> QApplication:
 
 
 def take_lesson(path: pathlib.Path) -> None:
-    """Save a screenshot of the lesson on Figure 8, at the step that shows the votes."""
+    """Save a screenshot of the first lesson, at the step that shows the commit."""
     _start_qt()
     window = Window(None, "", theme.DARK, replay=run_scenario(LESSON), lesson=LESSON)
-    assert isinstance(window.guide, LessonBanner)
-    lesson = window.guide.lesson
+    lesson = qt.not_null(window.lesson).lesson
     window.resize(*SIZE)
     window.show()
-    while "votes are in flight" not in lesson.text[1]:
+    while "result is in flight" not in lesson.text[1]:
         lesson.guess("Yes") if lesson.asks else lesson.resume()
         wait(lambda: not window.player.playing, "the next step")
     photograph(window, path)
@@ -77,16 +75,18 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
     demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml")
     if app is None:
         demo.live.run_example(FIRST)
+    demo.live.awaits_client = True
     with demo:
         with Link.to(demo.cluster) as link:
-            window = Window(link, "raftnow demo", look, offers_examples=True)
-            assert isinstance(window.guide, TourBanner)
-            window.guide.stop()
+            window = Window(
+                link, "raftnow demo", look, offers_examples=True, run_scenario=run_scenario
+            )
             window.resize(*size)
             window.show()
             window.activateWindow()
             wait(lambda: window.model.leader() is not None, "a leader")
             wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
+            wait(lambda: app or window.model.keys(), "the first values")
             yield demo, window
             window.close()
 
@@ -115,9 +115,21 @@ def wait(condition, what):
     raise UserError("the demo took too long: waited for %s. Try again" % what)
 
 
+def press(window):
+    """Press the button of a follower, and wait until the store of the leader has changed."""
+    model = window.model
+    leader = model.nodes[model.leader()]
+    before = leader.store.values
+    window.topology.touched.emit(node := max(set(model.followers()) - {leader.node_id}), 0, 1)
+    window.topology.touched.emit(node, 0, 0)
+    wait(lambda: leader.store.values != before, "the lamps")
+    pause(1000)
+
+
 def write(window, key, value):
     """Submit a write through a follower with the form, and wait until all nodes show it."""
     form, model = window.form, window.model
+    window.actions_by_name["write"].trigger()
     reachable = [
         node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])
     ]
@@ -143,7 +155,8 @@ def a_leader_dies(window):
     leader = window.model.leader()
     window.faults.inject(f"kill {leader}")
     wait(lambda: window.model.leader() not in (None, leader), "the next leader")
-    write(window, "lamp", "false")
+    pause(1000)
+    press(window)
 
 
 def the_radio_is_cut(window):
@@ -153,11 +166,11 @@ def the_radio_is_cut(window):
     window.faults.inject(f"start {dead}")
     wait(lambda: model.nodes[dead].role_name == "follower", "the dead node")
     leader = model.leader()
-    few = [leader, next(node_id for node_id in model.node_ids() if node_id != leader)]
-    window.faults.part([few, [node_id for node_id in model.node_ids() if node_id not in few]])
+    first, *others = (str(node_id) for node_id in model.node_ids() if node_id != leader)
+    window.faults.inject(f"partition {leader} {first} / {' '.join(others)}")
     wait(lambda: model.leader() not in (None, leader), "the next leader")
-    window.select(model.leader())
-    window.actions_by_name["press"].trigger()  # only the majority's lamps switch
+    pause(1000)
+    press(window)  # only the majority's lamps switch
 
 
 def shown(window, key):

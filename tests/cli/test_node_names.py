@@ -26,7 +26,7 @@ def test_status_radio_and_the_views_show_names():
         with Link.to(demo.cluster, lambda received: observe.frame(model, received)) as link:
             link.run(lambda: False, 2)
             scene = SceneBuilder().show(model, link.now_ms())
-    assert [node.name for _, node in sorted(scene.nodes.items())] == NAMES
+    assert [node.title.split(" (")[0] for node in scene.nodes.values()] == NAMES
     assert scene.nodes[3].word.endswith("via shed")
     assert "shed is online" in [event.text for event in model.events]
 

@@ -59,7 +59,7 @@ def test_an_update_is_parsed_and_formatted():
     changes, expect = {"a": 1, "b": None}, {"b": 2, "c": None}
     command = update_command(changes, expect)
     assert parsed_command(command) == ("update", None, (changes, expect))
-    assert command_text(command) == 'set "a" to 1 and delete "b" if "b" is 2 and "c" is nothing'
+    assert command_text(command) == 'set "a" to 1 and delete "b" if "b" is 2 and "c" is missing'
 
 
 def test_invalid_key_is_explained():
@@ -75,7 +75,7 @@ def test_invalid_key_is_explained():
         ("set", "lamp", ("on",), 'set "lamp" to "on"'),
         ("add", "2", (-4,), "add -4 to key 2"),
         ("cas", "2", (34, 7), "set key 2 to 7 if it is 34"),
-        ("cas", "lamp", (None, 1), 'set "lamp" to 1 if it is nothing'),
+        ("cas", "lamp", (None, 1), 'set "lamp" to 1 if it is missing'),
         ("cas", "lamp", (1, None), 'delete "lamp" if it is 1'),
         ("cas", "t", (True, 21.1), 'set "t" to 21.1 if it is true'),
         ("set", "raw", (b"\x1b",), r"""set "raw" to hex:1b"""),

@@ -252,7 +252,9 @@ def test_status_explains_how_to_start_a_switched_off_simulated_node():
 
 
 def test_a_voter_that_follows_an_old_leader_does_not_count():
-    assert status_of(node2={"leader": 3})["may_fail"] == 0
+    text = "\n".join(status.lines(status_of(node2={"leader": 3})))
+    assert "3 of 3 voters reachable but only 2 follow it, 0 more may fail" in text
+    assert "into its range" in text and "switch" not in text
 
 
 def test_cluster_without_a_quorum_is_down():

@@ -50,16 +50,16 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
         nodes = shown(7)  # the first of three neighbour tables may predate the silence
-        assert nodes[3].shape != GONE and nodes[3].word == "far from collector"
-        assert nodes[4].shape == GONE
+        assert nodes[3].style != GONE and nodes[3].word == "far from collector"
+        assert nodes[4].style == GONE
         demo.world.restart(4)
         demo.world.nodes[3].kill()
-        assert shown(5)[3].shape == GONE
+        assert shown(5)[3].style == GONE
         demo.world.restart(3)
-        assert shown(5)[3].shape != GONE
+        assert shown(5)[3].style != GONE
         demo.world.nodes[1].kill()
         demo.world.nodes[3].kill()
-        assert shown(6)[3].shape == GONE, "there is no leader to confirm it"
+        assert shown(6)[3].style == GONE, "there is no leader to confirm it"
 
 
 @pytest.mark.parametrize("option", ["--row", "--cut 1-3", "--cut a-b-c --nodes a-b,b,c"])

@@ -6,11 +6,13 @@ import pytest
 
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulation_control import SimulationControl
+from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.watch import Watch
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
+from raftnow.tools.sim.board.hardware import attach
 from tests.harness.waiting import WAIT_S, wait_until
 from tests.support.cli import run_cli
 
@@ -97,6 +99,29 @@ def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
     monkeypatch.setattr(SimulationControl, "_act", lambda *words: None)
     done = run_cli("fault", "kill", "1", on=demo)
     assert done.exit_code == 1 and "may or may not" in done.output
+
+
+def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
+    with Watch(demo.cluster) as watching:
+        link, model = watching.link, watching.live.model
+        presenter = Presenter(link, watching.live)
+
+        def wait(condition):
+            wait_until(lambda: (watching.poll(), presenter.view_state()) and condition())
+
+        wait(lambda: len(model.followers()) == 3)
+        SimulationControl(link).part([[1], [2, 3]])
+        presenter.execute(["fault", "mute 2 1%"])
+        wait(lambda: model.followers() == [2, 3] and active_faults(model, link.now_ms()))
+        began_ms = link.now_ms()
+        output_of("fault", "heal", on=demo)
+        wait(lambda: len(model.followers()) == 3 and not active_faults(model, began_ms))
+
+
+def test_fan_of_the_tutorial_has_no_sliders(tmp_path):
+    with Demo(3, names=["east", "west", "fan"], file=tmp_path / "cluster.toml") as demo:
+        attach(ROOT / "examples" / "host" / "weather_hardware.py", demo.world.nodes.values())
+        assert [len(node.circuit.controls) for node in demo.world.nodes.values()] == [2, 2, 0]
 
 
 def test_web_ui_reports_a_rejected_fault(demo):

@@ -52,7 +52,7 @@ def test_slow_device_does_not_ask_whether_the_nodes_have_power(monkeypatch, step
         state = json.loads(demo.step())
         assert not state["error"]
         events = state["events"]
-    assert events[0][2].endswith("is online")
+    assert events[0][4].endswith("is online")
 
 
 def test_clock_does_not_jump_after_a_script_has_paused():

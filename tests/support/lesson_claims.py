@@ -8,6 +8,8 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple
 
+from raftnow.raft.message import FIRST_CLIENT_ID
+
 
 class Entry(NamedTuple):
     """A log entry as it is shown. `tip` is its tooltip; None if the UI has no tooltips."""
@@ -18,12 +20,21 @@ class Entry(NamedTuple):
 
 
 class Node(NamedTuple):
-    """A node as it is shown. `vote` is None if no vote is shown."""
+    """A node as it is shown. `vote` and `timer_ms` are None if they are not shown."""
 
     role: str
     term: int
     vote: int | None
     log: list[Entry]
+    timer_ms: int | None = None
+
+    @classmethod
+    def on_card(cls, lines: list[str], log: list[Entry]) -> "Node":
+        """Read the lines of a node's card."""
+        role, term = lines[0].split(", term ")
+        found = (re.search(words, " ".join(lines)) for words in (r"node (\d+)", r"in (\d+) ms"))
+        vote, timer_ms = (one and int(one[1]) for one in found)
+        return cls(role, int(term), vote, log, timer_ms)
 
 
 class Picture(NamedTuple):
@@ -32,11 +43,13 @@ class Picture(NamedTuple):
     Attributes:
         in_flight: (sign, sender, addressee or None) of each frame in flight.
         groups: The sides of a partition.
+        stores: {key: the text of its value on each node}.
     """
 
     nodes: dict[int, Node]
     in_flight: set[tuple[str, int, int | None]] | None = None
     groups: list[list[int]] | None = None
+    stores: dict[str, list[str]] | None = None
 
     def having(self, role: str) -> list[int]:
         return [node_id for node_id, node in self.nodes.items() if node.role == role]
@@ -65,7 +78,9 @@ class Picture(NamedTuple):
 
 def _each(check: Callable[..., bool]) -> Callable[..., bool]:
     """Make `check(node, ...)` a claim about each of a list of nodes."""
-    return lambda shown, ids, *rest: all(check(shown.nodes[one], *rest) for one in ids)
+    return lambda shown, ids, *rest: all(
+        one in shown.nodes and check(shown.nodes[one], *rest) for one in ids
+    )
 
 
 def _each_index(check: Callable[..., bool]) -> Callable[..., bool]:
@@ -86,6 +101,21 @@ def _longer(shown: Picture, one: list[int], other: list[int]) -> bool:
     return len(shown.nodes[one[0]].log) > len(shown.nodes[other[0]].log)
 
 
+def _stores(shown: Picture, key: int, value: int, ids: list[int]) -> bool:
+    if shown.stores is None:
+        return True
+    return [n for n, text in enumerate(shown.stores[str(key)], 1) if text == str(value)] == ids
+
+
+def _timers(shown: Picture, ids: list[int], low_ms: int, high_ms: int) -> bool:
+    timers = [shown.nodes[one].timer_ms for one in ids]
+    return shown.in_flight is None or all(ms and low_ms <= ms <= high_ms for ms in timers)
+
+
+def _are_logs_equal(shown: Picture) -> bool:
+    return len({tuple(entry[:2] for entry in node.log) for node in shown.nodes.values()}) == 1
+
+
 def _voters(shown: Picture) -> list[int]:
     candidates = shown.having("candidate")
     return [one for one in shown.having("follower") if shown.nodes[one].vote in candidates]
@@ -95,7 +125,7 @@ _IS = "(?:is|are)(?: still)?"
 # {phrase: whether it is true of a picture}. NODES and ENTRIES are lists, and N is a number.
 CLAIMS: dict[str, Callable[..., bool]] = {
     "NODES leads term N": _each(lambda node, term: (node.role, node.term) == ("leader", term)),
-    f"NODES {_IS}(?: an?)? ROLE": _each(lambda node, role: node.role == role),
+    f"NODES {_IS}(?: an?| the)? ROLE": _each(lambda node, role: node.role == role),
     f"NODES {_IS}(?: an? ROLE| ROLE)? in term N": _each(lambda node, *rest: node.term == rest[-1]),
     "NODES ha(?:s|ve) crashed": _each(lambda node: node.role == "crashed"),
     "all nodes have crashed": lambda shown: shown.having("crashed") == list(shown.nodes),
@@ -110,11 +140,19 @@ CLAIMS: dict[str, Callable[..., bool]] = {
         "vote request", shown.having("candidate")
     ),
     "votes are in flight": lambda shown: shown.flies("vote", _voters(shown)),
+    "(?:write|result) is in flight": lambda shown: shown.flies(
+        "write or its result", [FIRST_CLIENT_ID, *shown.having("leader")]
+    ),
+    "entry is in flight": lambda shown: shown.flies("entry", shown.having("leader")),
+    "acks are in flight": lambda shown: shown.flies("ack", shown.having("follower")),
+    "key N is N on NODES": _stores,
+    "NODES times out in N ms": lambda shown, ids, ms: _timers(shown, ids, ms, ms),
+    "timeout between N and N ms": lambda shown, *span: _timers(shown, list(shown.nodes), *span),
     "a partition separates NODES from": lambda shown, ids: (
         ids in (shown.groups or [ids]) and shown.groups != []
     ),
     "the partition has healed": lambda shown: not shown.groups,
-    "all logs are equal": lambda shown: len({tuple(one.log) for one in shown.nodes.values()}) == 1,
+    "all logs are equal": _are_logs_equal,
     "logs? of NODES ends? with term N": _each(lambda node, term: node.log[-1].term == term),
     "NODES has a longer log than NODES": _longer,
     "NODES has ENTRIES of term N": lambda *words: _held(*words) == {True},
@@ -141,7 +179,7 @@ CLAIMS: dict[str, Callable[..., bool]] = {
 }
 _LIST = r"(\d+(?:(?:, | and | to )\d+)*)"
 _PARTS = {"NODES": "nodes? " + _LIST, "ENTRIES": "entr(?:y|ies) " + _LIST, "N": r"(\d+)"}
-_PARTS["ROLE"] = "(follower|pre-candidate|candidate|leader|crashed)s?"
+_PARTS["ROLE"] = "(follower|pre-candidate|candidate|leader|learner|joining|crashed|removed)s?"
 _PART = re.compile("|".join(_PARTS))
 
 
@@ -175,7 +213,7 @@ def _misleading_frames(shown: Picture) -> list[str]:
     """Return the vote requests and votes in flight that contradict the table of the nodes."""
     wrong = []
     for sign, sender, addressee in shown.in_flight or ():
-        node = shown.nodes[sender]
+        node = shown.nodes.get(sender)
         if sign == "vote request" and not node.role.endswith("candidate"):
             wrong.append("node %d does not campaign, but its vote request is in flight" % sender)
         if sign == "vote" and node.vote != addressee:

@@ -77,10 +77,10 @@ def test_hints_of_the_demo_appear_among_the_events():
 
 def test_node_with_an_app_error_does_not_look_healthy():
     async def script(pilot, app, cluster):
-        await until(pilot, lambda: "2 nodes online" in lines(app)[0])
+        await until(pilot, lambda: "2 of 2 nodes follow" in lines(app)[0])
         cluster.world.own_app = {"app": b"async def main(c):\n  1 / (2 - c.node.id)"}
         await until(pilot, lambda: "⚠ app error on shed" in lines(app)[0])
-        assert lines(app)[3].split()[:3] == ["⚠", "2", "shed"]
+        assert lines(app)[3].split()[:3] == ["⚠", "shed", "(2)"]
 
     seen(2, script, names=["fan", "shed"])
 
@@ -97,11 +97,11 @@ def test_free_memory_is_shown_once_a_node_reports_it():
 def test_everything_fits_in_80_by_24_characters():
     async def script(pilot, app, cluster):
         await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)
-        await until(pilot, lambda: "5 nodes online" in lines(app)[0])
+        await until(pilot, lambda: "5 of 5 nodes follow" in lines(app)[0])
         # A node's first frame does not always reveal its role.
         await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
         shown = lines(app)
-        assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 nodes online" in shown[0]
+        assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 of 5 nodes follow" in shown[0]
         assert shown[1].split() == [
             *"node role term vote last flash commit apply".split(),
             "[0]",
@@ -154,7 +154,7 @@ def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_tim
     async def main(watching):
         app = Terminal(watching)
         async with app.run_test(size=(80, 24)) as pilot:
-            await until(pilot, lambda: any("2 battery" in row for row in lines(app)))
+            await until(pilot, lambda: any("battery (2)" in row for row in lines(app)))
             await until(pilot, lambda: any(" asleep " in row for row in lines(app)))
 
     file = tmp_path / "cluster.toml"

@@ -39,11 +39,11 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
         qtbot.waitUntil(lambda: getattr(window.model.nodes[1].store, "values", {}).get("0") == 3)
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "count.py")
-        qtbot.mouseMove(window.topology, window.topology._points[1].toPoint())
+        qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
         qtbot.waitUntil(lambda: "node 1 runs count.py" in QToolTip.text())
         texts = [event.text for event in window.model.events]
         assert "sending count.py to 3 nodes" in texts
-        choices = window.examples.choices
+        choices = window.demo.choices
         qtbot.waitUntil(lambda: not any(action.isChecked() for action in choices.values()))
         choices["pump"].trigger()
         qtbot.waitUntil(lambda: "pump" in window.model.lock_holders())

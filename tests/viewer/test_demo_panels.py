@@ -1,36 +1,95 @@
-"""The demo's examples, and the output of its apps."""
+"""The demo's first screen, its examples, and the output of its apps."""
+# ruff: noqa: F811
 
-from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
+import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
+
+from raftnow.host_ui.model.examples import ABOUT, EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.viewer.docks import is_seen
+from raftnow.host_ui.viewer.keys import NODE
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
+from tests.viewer.test_parts import LEFT, click
 from tests.viewer.test_topology import written
-from tests.viewer.test_viewer import column, open_window  # noqa: F401
+from tests.viewer.test_viewer import column, node_fact, open_window  # noqa: F401
 
 
-def test_a_click_starts_an_example_and_its_output_appears(open_window, qtbot, tmp_path):  # noqa: F811
-    demo = Demo(3, file=tmp_path / "cluster.toml")
+@pytest.fixture
+def window(open_window, qtbot, tmp_path):
+    """Return the window of a demo whose nodes had a leader before it opened."""
+    demo = Demo(file=tmp_path / "cluster.toml")
     demo.live.run_example(FIRST)
+    demo.live.awaits_client = True
+    demo.world.run(1000)
     with demo:
         window = open_window(demo.cluster.port, demo.cluster.secret, offers_examples=True)
-        examples = window.examples
-        qtbot.waitUntil(lambda: column(window, 2) == {"lamp": "true"})
-        qtbot.waitUntil(lambda: {"lamp", "button"} <= {one[0] for one in written(window.topology)})
-        qtbot.waitUntil(examples.choices[FIRST].isChecked)
-        window.faults.inject("kill 1")
-        qtbot.waitUntil(lambda: not demo.world.nodes[1].alive)
-        window.faults.inject("start 1")
-        qtbot.waitUntil(lambda: "has restarted" in window.output.toPlainText())
-        assert not window.output.isVisible(), "it would take the place of the events"
-        examples.choices[NO_APP].trigger()
-        qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
-        examples.choices["standby"].trigger()
-        qtbot.waitUntil(lambda: "measuring" in window.output.toPlainText())
-        qtbot.waitUntil(lambda: examples.hint.text() == EXAMPLES["standby"].hint)
-        assert window.output.isVisible()
-        assert [name for name, one in examples.choices.items() if one.isChecked()] == ["standby"]
+        window.resize(1366, 768)
+        qtbot.waitUntil(lambda: writes(window) == [["lamp = true ✓"]] * 5)
+        yield window
 
 
-def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):  # noqa: F811
+def writes(window):
+    """Return the texts in each row of the Log panel."""
+    return [[f"{c.text} {c.sign}" for c in row if c and c.text] for row in window.logs.cells]
+
+
+def switch(window, qtbot, node):
+    qtbot.mouseClick(window.topology, LEFT, pos=window.topology.switches[node].center().toPoint())
+
+
+def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
+    controls = filter(is_seen, window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar)))
+    assert sorted(one.text() for one in controls) == ["Details", "Examples ▾", "Lessons ▾"]
+    assert ABOUT in window.demo.label.text() and EXAMPLES[FIRST].hint in window.demo.label.text()
+    assert not any("session" in event.text for event in window.events.model.rows)
+    qtbot.waitUntil(lambda: not list(window.topology.marks_in_flight()))
+    click(window, qtbot, 2, "button", 0)
+    qtbot.waitUntil(lambda: writes(window) == [["lamp = true ✓", "lamp = false ✓"]] * 5)
+    leader = window.model.leader()
+    switch(window, qtbot, leader)
+    qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
+    switch(window, qtbot, leader)
+    qtbot.waitUntil(lambda: "has restarted" in window.output.toPlainText())
+    assert not window.output.isVisible() and len(writes(window)[0]) == 2
+
+
+def test_a_student_needs_three_clicks_at_most(window, qtbot):
+    """To write through a chosen node, to partition and heal, and to see heartbeats and terms."""
+    window.demo.choices[NO_APP].trigger()  # Examples, Five integers
+    qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
+    window.store.cellClicked.emit(1, 0)
+    qtbot.keyClicks(window.focusWidget(), "34\t")
+    qtbot.keyClicks(window.focusWidget(), "3")
+    qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
+    qtbot.waitUntil(lambda: all(row[-1] == "1 = 34 ✓" for row in writes(window)))
+    assert window.form.command.node == 3
+    at = window.topology.boxes[window.model.leader()].center().toPoint()
+    qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
+    qtbot.keyClick(window.menus[NODE], "p")
+    qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
+    qtbot.mouseClick(window.faults.buttons["End all faults"], LEFT)
+    qtbot.waitUntil(lambda: "5 of 5 nodes follow the leader" in window.header.label.text())
+    qtbot.mouseClick(window.header.buttons["Details"], LEFT)
+    qtbot.waitUntil(lambda: any(not one[0].loaded for one in window.topology.marks_in_flight()))
+    assert all(map(is_seen, window.docks.buttons))
+    qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
+
+
+def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):
+    app = {"app": b"async def main(c):\n  print('mine')"}
+    with Demo(3, app=app, file=tmp_path / "cluster.toml") as demo:
+        window = open_window(demo.cluster.port, demo.cluster.secret, offers_examples=True)
+        qtbot.waitUntil(lambda: "mine" in window.output.toPlainText() and window.model.leader())
+        assert is_seen(window.output) and is_seen(window.events)
+        window.demo.choices[NO_APP].trigger()
+        qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())
+        qtbot.wait(1500)  # time for old lines and answers to arrive
+        assert not window.output.toPlainText() and not window.output.isVisible()
+        assert not any("that app" in event.text for event in window.model.events)
+
+
+def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
     with DemoCluster(2, names=["fan", "shed"]) as cluster:
         window = open_window(cluster.port, cluster.secret)
         cluster.world.own_app = {"app": b"async def main(c):\n  print(1 // (2 - c.node.id))"}

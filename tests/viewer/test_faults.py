@@ -8,7 +8,7 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QDialog, QMessageBox
 
 from raftnow.firmware import frame_types
-from raftnow.host_ui.client.faults import KINDS, POWER
+from raftnow.host_ui.client.faults import KINDS, POWER, Fault, FaultInjector
 from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import FAULT
@@ -30,9 +30,6 @@ class SimulationControl:
     def start(self, node):
         self.done.append(("start", node))
 
-    def part(self, groups):
-        self.done.append(("part", groups))
-
     def heal(self):
         self.done.append("heal")
 
@@ -40,7 +37,6 @@ class SimulationControl:
 def opened(open_window, cluster, qtbot, **options):
     window = open_window(cluster.port, cluster.secret, **options)
     qtbot.waitUntil(lambda: len(window.model.node_ids()) == 5 and window.model.leader() == 1)
-    window.guide.stop()
     window.topology.setFocus()
     qtbot.waitUntil(window.isActiveWindow)
     return window
@@ -59,7 +55,7 @@ def acts(window):
 
 def positions(window):
     """Return the position of each node, in px."""
-    return {node: (round(at.x()), round(at.y())) for node, at in window.topology._points.items()}
+    return {node: box.center().toPoint() for node, box in window.topology.boxes.items()}
 
 
 def press(qtbot, window, keys):
@@ -98,7 +94,7 @@ def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
     matching_events = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
     qtbot.waitUntil(lambda: len(matching_events()) == 5)
-    assert acts(window) == [] and window.topology.groups == []
+    assert acts(window) == [] and window.topology.scene.groups == []
 
 
 def test_faults_are_active_until_they_expire_or_are_ended():
@@ -137,7 +133,7 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
         menu.aboutToShow.emit()
         return [action.text().replace("&", "") for action in menu.actions()]
 
-    assert texts()[:4] == ["Kill", "Split off", "Pause for 2 s", "Step down"]
+    assert texts()[:4] == ["Switch off", "Split off", "Pause for 2 s", "Step down"]
     assert texts()[4:] == ["Cut its link to", "Other faults…"]
     cluster.kill(1)
     menu.actions()[0].trigger()
@@ -145,7 +141,7 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
     node = window.model.nodes[1]
     qtbot.waitUntil(lambda: window.topology.is_gone(node))
     assert not node.silent, "a killed node is crossed out before the silence timeout"
-    assert texts()[0] == "Start again"
+    assert texts()[0] == "Switch on"
     menu.actions()[0].trigger()
     assert window._simulated.done[-1] == ("start", 1)
     cluster.revive(1)
@@ -155,7 +151,6 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
 @pytest.mark.parametrize("is_injected", [True, False])
 @pytest.mark.slow
 def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster, is_injected):
-    window.actions_by_name["tour"].trigger()
     before = None
     while before != (now := positions(window)):  # until the layout has settled
         before = now
@@ -176,21 +171,24 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
 
 def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     topology = window.topology
-    window.faults.part([[1, 4], [2, 3, 5]])
-    qtbot.waitUntil(lambda: topology.groups == [[1, 4], [2, 3, 5]])
+    window.faults.inject("partition 1 4 / 2 3 5")
+    qtbot.waitUntil(lambda: topology.scene.groups == [[1, 4], [2, 3, 5]])
     middle = topology.width() / 2
 
     def sides():
-        return [node for node, point in topology._points.items() if point.x() < middle]
+        return [node for node, at in positions(window).items() if at.x() < middle]
 
     qtbot.waitUntil(lambda: sorted(sides()) == [1, 4])
+    qtbot.waitUntil(lambda: "3 of 5 nodes follow the leader" in window.header.label.text())
     assert window.faults.isVisible()
-    window.faults.heal()
-    qtbot.waitUntil(lambda: topology.groups == [])
+    FaultInjector(window.link.client).do(Fault("heal"), window.now_ms())  # as another host does
+    healed_ms = window.now_ms()
+    qtbot.waitUntil(lambda: topology.scene.groups == [])
+    assert window.now_ms() - healed_ms < 5000
     # A partition that this host did not inject is inferred from the leader that each node follows.
     follow = window.history.model.groups
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
-    qtbot.waitUntil(lambda: topology.groups == [[1, 2], [3, 4, 5]])
+    qtbot.waitUntil(lambda: topology.scene.groups == [[1, 2], [3, 4, 5]])
     window.history.model.groups = follow
 
 

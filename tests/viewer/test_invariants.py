@@ -71,7 +71,7 @@ def test_strings_from_nodes_are_not_interpreted_as_html(open_window, qtbot, tmp_
             """The new panel may still move the node, and a poll may replace its app's name."""
             qtbot.mouseMove(one.topology, QPoint(1, 1))
             one.model.nodes[1].app = evil
-            qtbot.mouseMove(one.topology, one.topology._points[1].toPoint())
+            qtbot.mouseMove(one.topology, one.topology.boxes[1].center().toPoint())
             return "elsewhere" in QToolTip.text()
 
         qtbot.waitUntil(hover)

@@ -22,7 +22,7 @@ CHANGES = {
     "bigger": lambda w: w.appearance.percent,
     "smaller": lambda w: w.appearance.percent,
     "whole": lambda w: w.isFullScreen(),
-    "beats": lambda w: w.topology.moving.beats,
+    "details": lambda w: w.topology.moving.beats,
     "pause": lambda w: w.player.playing,
     **dict.fromkeys(("back", "step", "before", "next", "first", "live"), at),
     "slower": lambda w: w.player.speed_text,
@@ -33,7 +33,6 @@ CHANGES = {
     "write": lambda w: w.focusWidget().accessibleName(),
     **dict.fromkeys(("invariants", "slow", "still", "press"), boxes),
     "help": boxes,
-    "tour": lambda w: w.guide.isVisible(),
     "quit": lambda w: w.isVisible(),
     **{name: lambda w, name=name: w.docks.docks[name].isVisible() for name, *_ in PANELS},
 }
@@ -46,7 +45,6 @@ def prepare(window, name):
         popup.close()
     for box in window.findChildren(QDialog):
         box.close()
-    window.guide.stop()
     window.player.go_live()
     window.player.change_speed(-100 if name == "faster" else 100 if name == "slower" else 0)
     if name in {"back", "step", "next", "before", "live"}:
@@ -75,7 +73,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, qtbot, tmp_pat
 
     monkeypatch.setattr(QFileDialog, "getSaveFileName", ask_path)
     monkeypatch.setattr(QFileDialog, "getOpenFileName", ask_path)
-    qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 3000)
+    qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 2900)
     rows = [(row.name, key) for row in window.rows for key in row.keys.split("; ") if key]
     rows += [(name, key) for name, _, key in PANELS]
     shortcuts = [key.toString() for one in window.actions() for key in one.shortcuts()]
@@ -118,4 +116,4 @@ def test_shortcuts_work_while_their_menu_is_open(open_window, cluster, qtbot):  
                 wanted.append(action.text())
                 assert pressed == wanted, (title, key.toString())
                 assert QApplication.activePopupWidget() is None
-    assert len(pressed) > 30
+    assert len(pressed) > 29

@@ -8,14 +8,12 @@ from raftnow.host_ui.model.export import frames_csv
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.scene import sign_of
 from raftnow.host_ui.model.timeline import load_history
-from raftnow.host_ui.viewer.keys import LESSON
-from raftnow.host_ui.viewer.tables import NOTHING
-from raftnow.host_ui.viewer.theme import look
+from raftnow.host_ui.viewer.docks import is_seen
 from raftnow.host_ui.viewer.window import TEXT_MS, Window
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.scenario.scenario import Scenario, found, run_scenario
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
-from tests.viewer.test_viewer import cluster, open_window  # noqa: F401
+from tests.viewer.test_viewer import cluster, column, open_window  # noqa: F401
 
 
 def open_lesson(name, qtbot):
@@ -34,40 +32,36 @@ def next_step(window, qtbot):
 
 
 def picture(window):
-    """Read the tables and the topology view, and check what does not depend on the text."""
-    table, logs, nodes = window.nodes, window.logs, {}
-    heads = [table.verticalHeaderItem(row).text().strip() for row in range(table.rowCount())]
-    assert heads == ["role", "term", "voted for"]
-    for one in (table, logs):
+    """Read the panels and the topology view, and check what does not depend on the text."""
+    logs, store, nodes = window.logs, window.store, {}
+    for one in filter(is_seen, (store, logs)):
         assert one.horizontalScrollBar().maximum() == one.verticalScrollBar().maximum() == 0
-    assert logs.font().pointSizeF() >= 2 * window.font().pointSizeF()
-    for at, (node_id, seen) in enumerate(sorted(window.topology.scene.nodes.items())):
-        role, term, vote = (table.item(row, at).text() for row in range(3))
-        assert seen.word.startswith(role[2:].removesuffix(".")) and str(seen.term) == term
-        log = []
-        for cell in (logs.item(at, column) for column in range(logs.columnCount())):
-            if cell.text():
-                log.append(
-                    Entry(int(cell.text().strip("( ✕)")), cell.text().isdigit(), cell.toolTip())
-                )
-                assert cell.background().color() == look.term(log[-1].term)
-        nodes[node_id] = Node(seen.word, int(term), None if vote == NOTHING else int(vote), log)
+    for at, (node_id, seen) in enumerate(window.topology.scene.nodes.items()):
+        cells = filter(None, logs.cells[at]) if is_seen(logs) else ()
+        log = [Entry(cell.term, cell.is_committed, cell.tip) for cell in cells]
+        nodes[node_id] = Node.on_card(seen.lines, log)
+    stores = {}
+    for at in range(store.columnCount()):
+        for key, text in column(window, at).items():
+            stores.setdefault(key, []).append(text)
     marks = [mark for mark, _, _ in window.topology.marks_in_flight()]
     in_flight = {(sign_of(mark), mark.src, mark.dst) for mark in marks}
-    return Picture(nodes, in_flight, window.topology.groups)
+    return Picture(nodes, in_flight, window.topology.scene.groups, stores)
 
 
 @pytest.mark.parametrize("name", LESSONS)
 def test_viewer_shows_what_each_step_says(name, qtbot):
     scenario, window = Scenario(found(name)), open_lesson(name, qtbot)
     assert scenario.title == LESSONS[name] and scenario.question.endswith("?")
-    banner, heights, texts = window.guide, set(), []
+    banner, heights, texts = window.lesson, set(), []
     yes, _, resume, following = banner.buttons.values()
-    for _ in banner.lesson.steps:
+    for number in range(1, len(banner.lesson.steps) + 1):
         next_step(window, qtbot)
-        texts.append(banner.label.text().partition("<br>")[2])
-        assert disagreements(texts[-1], picture(window)) == [], texts[-1]
-        assert yes.isVisible() == (texts[-1] == scenario.question)
+        title, _, text = banner.label.text().partition("<br>")
+        texts.append(text)
+        assert f"step {number} of {len(banner.lesson.steps)}" in title
+        assert disagreements(text, picture(window)) == [], text
+        assert yes.isVisible() == (text == scenario.question)
         heights.add(window.topology.height())
         if not banner.lesson.is_over:
             assert window.focusWidget() in (yes, resume) and not following.isVisible()
@@ -76,11 +70,12 @@ def test_viewer_shows_what_each_step_says(name, qtbot):
     assert f"<b>{verdict}</b> The answer is {scenario.answer.lower()}. {scenario.moral}" in texts
     assert window.model.alarms == 0 and len(heights) == 1 and not resume.isVisible()
     assert following.isVisible() == (name != list(LESSONS)[-1])
+    assert is_seen(window.logs) == (name != "split_vote")
 
 
 def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(qtbot):
     window = open_lesson("split_vote", qtbot)
-    lesson, player = window.guide.lesson, window.player
+    lesson, player = window.lesson.lesson, window.player
     first = lesson.text
     player.go(player.at_ms + 1)
     assert lesson.text != first and not lesson.asks
@@ -101,18 +96,18 @@ def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
 
 def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluster, qtbot):
     live = open_window(cluster.port, cluster.secret)
-    live.menus[LESSON].actions()[0].trigger()
+    live.lessons.actions()[0].trigger()
     first = Window.others[-1]
     qtbot.waitUntil(first.isVisible)
-    assert first.windowTitle() == "Two nodes ask for votes at once"
+    assert first.windowTitle() == "One write: set 1 to 34"
     first.player.go_live()
-    qtbot.waitUntil(lambda: first.focusWidget() is first.guide.buttons["&Yes"])
+    qtbot.waitUntil(lambda: first.focusWidget() is first.lesson.buttons["&Yes"])
     first.activateWindow()
     qtbot.waitUntil(first.isActiveWindow)
     for key in (Qt.Key.Key_Tab, Qt.Key.Key_Space):  # from Yes to No
         qtbot.keyClick(first.focusWidget(), key)
-    assert first.guide.lesson.guessed == "No" and first.player.playing
-    first.guide.buttons["Ne&xt lesson"].click()
+    assert first.lesson.lesson.guessed == "No" and first.player.playing
+    first.lesson.buttons["Ne&xt lesson"].click()
     second = Window.others[-1]
     assert second is not first and not first.isVisible() and second.isVisible()
     live.close()
@@ -135,4 +130,4 @@ def test_custom_scenario_plays_without_a_question(tmp_path, qtbot):
     window.show()
     window.player.change_speed(100)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
-    assert window.windowTitle() == "Mine" and not window.guide.buttons["&Yes"].isVisible()
+    assert window.windowTitle() == "Mine" and not window.lesson.buttons["&Yes"].isVisible()

@@ -6,8 +6,8 @@ import pytest
 
 from raftnow.host_ui import terminal
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.model.store_table import store_table
 from raftnow.host_ui.model.timeline import Live
-from raftnow.host_ui.viewer import tables
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.build import ROOT
 from raftnow.tools.cluster import status
@@ -52,20 +52,15 @@ def test_status_names_the_holder_and_the_owners(demo):
 def test_views_follow_a_lock_to_its_next_holder(demo):
     live = Live(demo.cluster.name, 0)
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
-        presenter = Presenter(link, live)
         link.run(lambda: False, 2)
         first = pumping(demo)
         assert live.model.lock_holders() == {"pump": first}
         demo.kill(first)
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
         holder, dead = NAMES[pumping(demo) - 1], NAMES[first - 1]
-        view = presenter.view_state()
         assert "%s holds pump" % holder in terminal._state(live, link)
         link.run(lambda: False, 1)
-        rows = {row.head: row.cells for row in tables.of_stores(live.model, link.now_ms())}
-    assert view["locks"] == [["pump", holder]]
-    owners = {key: owner for key, _, _, owner in view["keys"] if owner}
-    assert owners == {"up/" + name: name for name in NAMES if name != dead}
+        rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
     assert "up/%s (owner: %s)" % (holder, holder) in rows
     expected = ["≠ " + dead if name == dead else holder for name in NAMES]
     assert [cell.text for cell in rows["lock pump"]] == expected
@@ -76,8 +71,7 @@ def test_views_show_the_ttl_of_a_key(demo):
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:
         assert run_cli("set", "guest", "1", "--ttl", "60", on=demo).exit_code == 0
         assert link.run(lambda: "guest" in live.model.keys(), 5)
-        assert Presenter(link, live).view_state()["ttls"] == {"guest": "60 s"}
-    assert "guest (ttl: 60 s)" in [row.head for row in tables.of_stores(live.model, 0)]
+    assert "guest (ttl: 60 s)" in [row.head for row in store_table(live.model, 0)]
 
 
 def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):

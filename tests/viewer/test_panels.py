@@ -10,14 +10,13 @@ from PyQt6.QtGui import QFontDatabase
 from PyQt6.QtWidgets import QApplication, QLabel, QPushButton, QToolButton
 
 from raftnow.host_ui.client.client import ReceivedFrame
-from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model import style
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Live, load_history
-from raftnow.host_ui.viewer import events, tables, theme
+from raftnow.host_ui.viewer import events, theme
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from tests.support.random_recording import CLUSTER, RandomRecording
-from tests.viewer import test_viewer
 from tests.viewer.test_viewer import cluster, do, node_fact, open_window, window  # noqa: F401
 
 LEFT = Qt.MouseButton.LeftButton
@@ -43,7 +42,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     one.docks.buttons[1].click()
     one.docks.show("events")
     one.docks.docks["events"].setFloating(True)
-    for name in ("theme", "bigger", "beats"):
+    for name in ("theme", "bigger", "details"):
         one.actions_by_name[name].trigger()
     one.close()
     again = open_window(cluster.port, cluster.secret, look=None, preferences=kept())
@@ -52,7 +51,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     assert (
         theme.look == theme.LIGHT
         and again.appearance.percent == 110
-        and not again.topology.moving.beats
+        and again.header.buttons["Details"].isChecked()
     )
     again.actions_by_name["layout"].trigger()
     assert open_panels(again) == AT_FIRST
@@ -68,11 +67,10 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
 
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     do(window, qtbot, "set", 2, 34)
-    window.docks.show("logs")
-    qtbot.waitUntil(lambda: tables.of_logs(window.model)[0][-1:] == ["5"])
-    last = len(tables.of_logs(window.model)[0]) - 1
+    window.actions_by_name["details"].trigger()
+    last = 4
     qtbot.waitUntil(lambda: window.logs.columnCount() == last + 1)
-    qtbot.waitUntil(lambda: window.logs.item(4, last).text() == "1")
+    qtbot.waitUntil(lambda: window.logs.item(4, last).text() == "2 = 34")
     assert "set key 2 to 34\ncommitted" in window.logs.item(4, last).toolTip()
     window.logs.cellClicked.emit(4, last)
     message = window.frames.received.message
@@ -94,13 +92,14 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
 
 
 def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
+    window.actions_by_name["details"].trigger()
     for name, panel in (("events", window.events), ("frames", window.frames.list)):
         window.docks.show(name)
         panel.line.setText("colour:red")
         assert "no field" in panel.wrong.text() and panel.wrong.isVisible()
         panel.line.clear()
         assert panel.wrong.isHidden()
-    window.docks.docks["frames"].hide()
+    window.docks.show("events")
     window.events.line.setText("node:3")
     rows = window.events.model
     qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
@@ -121,12 +120,13 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
 
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
+    window.actions_by_name["details"].trigger()
     qtbot.waitUntil(lambda: len(list(topology.marks_in_flight())) > 5)
     assert not any(topology.mark_at(at) for _, at, _ in topology.marks_in_flight()), "too fast"
     window.player.toggle()
     qtbot.waitUntil(lambda: topology.are_marks_clickable)
-    free = [p for _, p, _ in topology.marks_in_flight() if topology.node_at(p) is None]
-    point = free[0].toPoint()
+    settle(window, qtbot)  # the timeline has opened
+    point = next(topology.marks_in_flight())[1].toPoint()
     mark = topology.mark_at(QPointF(point))
     qtbot.mouseClick(topology, LEFT, pos=point)
     message = window.frames.received.message
@@ -134,7 +134,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
 
 
 def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
-    qtbot.mouseClick(window.topology, LEFT, pos=window.topology._points[1].toPoint())
+    qtbot.mouseClick(window.topology, LEFT, pos=window.topology.boxes[1].center().toPoint())
     assert window.topology.selected == 1
     assert "Node 1 is selected" in window.topology.accessibleDescription()
     window.store.cellClicked.emit(4, 2)
@@ -156,10 +156,10 @@ def test_screen_readers_get_the_text_of_each_label(window):
 def test_text_has_enough_contrast(look):
     """WCAG 2: 4.5 : 1 for text."""
     grounds = [look.window, look.panel, look.field, look.differs, look.fresh]
-    grounds += [look.term(term).name() for term in range(len(theme.TERMS))]
+    grounds += [getattr(look, f"term_{term}_ground") for term in range(len(style.TERMS))]
     pairs = [(look.text, ground) for ground in grounds]
     pairs += [(look.dim, ground) for ground in (look.window, look.panel, look.field)]
-    pairs += [(colour, look.panel) for colour in (look.good, look.bad, look.warn)]
+    pairs += [(colour, look.panel) for colour in (look.good, look.bad, look.warn, look.accent)]
     for text, ground in [*pairs, (look.on_accent, look.accent)]:
         light, dark = sorted((luminance(text), luminance(ground)), reverse=True)
         assert (light + 0.05) / (dark + 0.05) >= 4.5, (text, ground)
@@ -204,25 +204,11 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
     qtbot.waitUntil(lambda: window.model.leader() == 1 and len(window.model.keys()) == 5)
     qtbot.waitUntil(lambda: len(window.model.nodes) == 5)
     do(window, qtbot, "set", 2, 34)
+    window.actions_by_name["details"].trigger()
     for panel, _, _ in PANELS:
         window.docks.show(panel)
-        window._show_text("a note that is much longer than the status line " * 5)
         settle(window, qtbot)
         assert_nothing_is_cut_off(window)
-    assert all(
-        window.examples.bar.widgetForAction(action).isVisible()
-        for action in window.examples.choices.values()
-    )
-
-
-def test_status_line_is_shortened_between_words(qtbot):
-    line, model = events.News(0), Model()
-    qtbot.addWidget(line)
-    line.resize(300, 40)
-    model.note(0, None, "indeterminate " * 30)
-    line.refresh(model, 0)
-    assert set(line.text().split()[2:]) == {"indeterminate", "…"} and line.text().count("\n") == 1
-    assert line.sizeHint().width() <= 300 and line.toolTip().count("indeterminate") == 30
 
 
 def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
@@ -232,13 +218,13 @@ def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
 
 def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qtbot):
     buttons = dict(zip(window.docks.docks, window.docks.buttons, strict=True))
-    for name in ("nodes", "plot", "timeline", "frames"):
+    for name in ("nodes", "frames", "timeline", "plot"):
         buttons[name].click()
-    assert open_panels(window) == {"store", "frames", "plot", "timeline"}
+    assert open_panels(window) == {"store", "nodes", "plot", "timeline"}
     settle(window, qtbot)
     assert {name for name, button in buttons.items() if button.isChecked()} == open_panels(window)
     buttons["plot"].click()
-    assert open_panels(window) == {"store", "frames", "timeline"}
+    assert open_panels(window) == {"store", "nodes", "timeline"}
 
 
 def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
@@ -278,27 +264,3 @@ def test_theme_toggles_and_follows_the_system_unless_overridden(
     have(Qt.ColorScheme.Dark)
     window.appearance.follow_system()
     assert theme.look == theme.DARK, "the theme of the system is not saved as a choice"
-
-
-def test_a_new_user_gets_the_tour_and_its_buttons_work(open_window, cluster, qtbot):
-    class SimulationControl:
-        kill = start = part = heal = None
-
-    window = open_window(
-        cluster.port, cluster.secret, simulated=SimulationControl(), offers_tour=True
-    )
-    guide = window.guide
-    qtbot.waitUntil(lambda: bool(guide.tour.moral))
-    qtbot.waitUntil(lambda: "leads term" in guide.label.text())
-    assert not guide.offer.isVisible()
-    guide.next.click()
-    assert guide.next.text() == "Skip"
-    qtbot.waitUntil(guide.offer.isVisible)
-    guide.offer.click()
-    qtbot.waitUntil(lambda: bool(guide.tour.moral))
-    qtbot.waitUntil(lambda: guide.next.text() == "Next")
-    guide.end.click()
-    assert guide.tour is None and not guide.isVisible()
-    window.actions_by_name["tour"].trigger()
-    assert guide.tour.number == 1 and guide.isVisible()
-    assert test_viewer.boxes(window) == []

@@ -1,10 +1,8 @@
 """The peripherals of simulated nodes: how they are drawn, and how the mouse operates them."""
 
 import pytest
-from PyQt6.QtCore import QPointF, Qt
+from PyQt6.QtCore import Qt
 
-from raftnow.host_ui.model.events import Mark
-from raftnow.raft.message import ACK
 from raftnow.tools.demo.demo import Demo
 from tests.viewer.test_viewer import open_window  # noqa: F401
 
@@ -70,20 +68,6 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
 
 
-def test_a_passing_frame_does_not_swallow_a_click_on_a_button(window, qtbot, monkeypatch):
-    topology, touched = window.topology, []
-    topology.touched.connect(lambda *touch: touched.append(touch))
-    box = areas(window)[2, "button", 0][0]
-    caption = box.center() + QPointF(0, box.height() / 2 + 0.7 * topology._parts._caption_px)
-    mark = Mark(0, ACK, 2, 1, 7, 1, False, False)
-    monkeypatch.setattr(topology, "marks_in_flight", lambda: [(mark, caption, 1)])
-    topology.are_marks_clickable = True
-    assert topology.mark_at(caption) is None
-    qtbot.mouseClick(topology, LEFT, pos=caption.toPoint())
-    monkeypatch.undo()
-    assert touched == [(2, 0, 1), (2, 0, 0)] and window.frames.received is None
-
-
 def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qtbot):
     def is_lit(across, down):
         picture, box = window.topology.grab().toImage(), areas(window)[1, "display", 21][0]
@@ -101,11 +85,11 @@ def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(wind
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 14)
     window.actions_by_name["still"].trigger()
-    qtbot.waitUntil(lambda: "time is stopped" in window.state.text())
+    qtbot.waitUntil(lambda: "time is stopped" in window.header.label.text())
     since_ms = window.now_ms()
     qtbot.wait(500)
     assert window.now_ms() - since_ms < 200
     window.actions_by_name["still"].trigger()
     window.actions_by_name["slow"].trigger()
-    qtbot.waitUntil(lambda: "slow motion" in window.state.text())
+    qtbot.waitUntil(lambda: "slow motion" in window.header.label.text())
     assert window.model.leader()

@@ -48,10 +48,11 @@ def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
     assert recorded.player.at_ms == at_ms and state(recorded.model) == before
-    assert "node 1 leads" in recorded.state.text() and not recorded.form.isEnabled()
+    assert "Node 1 leads" in recorded.header.label.text() and not recorded.form.isEnabled()
     qtbot.keyClick(recorded, Key.Key_End)
-    qtbot.waitUntil(lambda: "node 2 leads" in recorded.state.text())
+    qtbot.waitUntil(lambda: "Node 2 leads" in recorded.header.label.text())
     assert recorded.player.live and recorded.form.isEnabled() and recorded.topology.past is None
+    assert not recorded.timeline.isVisible()
 
 
 def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
@@ -78,7 +79,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
 
 
 def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
-    recorded.docks.show("events")
+    recorded.actions_by_name["details"].trigger()
     rows = recorded.events.model
     qtbot.waitUntil(lambda: len(rows.rows) > 3)
     row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
@@ -104,7 +105,7 @@ def test_saved_recording_replays_the_same_state(recorded, qtbot, tmp_path, monke
     one.player.change_speed(100)
     qtbot.waitUntil(lambda: not one.player.playing)
     assert one.player.at_ms == one.history.last_ms
-    qtbot.waitUntil(lambda: "node 1 leads" in one.state.text())
+    qtbot.waitUntil(lambda: "Node 1 leads" in one.header.label.text())
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """The viewer against a DemoCluster: the form, the tables, error reporting and shutdown."""
 
+import re
 import signal
 import socket
 import subprocess
@@ -110,7 +111,7 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
     qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.result.text())
     do(window, qtbot, "set", 2, 35)
     said = "set key 2 to 35: committed"
-    qtbot.waitUntil(lambda: said in window.news.toolTip())
+    qtbot.waitUntil(lambda: any(said in event.text for event in window.events.model.rows))
 
 
 def test_form_supports_add_and_compare_and_set(window, qtbot):
@@ -177,7 +178,7 @@ def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster,
 
 def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     cluster.kill(1)
-    qtbot.waitUntil(lambda: "node 2 leads term 2  ·  4 of 5" in window.state.text())
+    qtbot.waitUntil(lambda: re.search("Node 2 leads.*4 of 5 nodes", window.header.label.text()))
     qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
     assert node_fact(window, 2, "role") == "♛ leader" and node_fact(window, 3, "term") == "2"
     do(window, qtbot, "set", 0, 9)
@@ -190,7 +191,7 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
 
 
 def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster):
-    at = window.topology._points[1].toPoint()
+    at = window.topology.boxes[1].center().toPoint()
     qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
     QApplication.activePopupWidget().close()
     cluster.kill(1)

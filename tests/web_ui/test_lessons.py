@@ -8,7 +8,6 @@ from collections.abc import Iterator
 import pytest
 
 from raftnow.host_ui.model.lessons import LESSONS
-from raftnow.host_ui.model.log_table import COMMITTED
 from raftnow.tools.demo.browser_demo import REFRESH_S, BrowserDemo
 from raftnow.tools.sim.scenario.scenario import Scenario, found
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
@@ -43,11 +42,12 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
             continue
         nodes = {}
         for node, (_, cells) in zip(state["nodes"], state["logs"]["rows"], strict=True):
-            log = [Entry(cell[0], cell[1] == COMMITTED, cell[3]) for cell in cells if cell]
-            nodes[node["node_id"]] = Node(node["word"], node["term"], node["vote"], log)
+            log = [Entry(one["term"], one["is_committed"], one["tip"]) for one in cells if one]
+            nodes[node["node_id"]] = Node.on_card(node["lines"], log)
         in_flight = {tuple(frame[:3]) for frame in lesson["in_flight"]}
+        stores = {head: [cell[0] for cell in cells] for head, _, cells in state["store"][1]}
         assert not state["marks"], "the page would animate these after the lesson has paused"
-        yield lesson["text"], Picture(nodes, in_flight, state["groups"])
+        yield lesson["text"], Picture(nodes, in_flight, state["groups"], stores)
         if lesson["is_over"]:
             return
         demo.execute(json.dumps(["guess", "No"] if lesson["asks"] else ["continue"]))
@@ -64,7 +64,8 @@ def test_terminal_shows_what_each_step_says(name):
 @pytest.mark.parametrize("name", LESSONS)
 def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, simulated_time):
     def facts(picture):
-        return [(*node[:3], [entry[:2] for entry in node.log]) for node in picture.nodes.values()]
+        count = 3 if "votes" in Scenario(found(name)).shows else 2
+        return [(*one[:count], [entry[:2] for entry in one.log]) for one in picture.nodes.values()]
 
     for (text, shown), (printed, true) in zip(web_steps(name), printed_steps(name), strict=True):
         assert text.endswith(printed) and disagreements(text, shown) == [], text

@@ -29,6 +29,17 @@ def address(folder):
         yield address
 
 
+def choose(page, example):
+    page.click("#to-examples")
+    page.get_by_role("button", name=example).click()
+
+
+def open_editor(page, address):
+    page.goto(address)
+    leader(page)
+    page.click("#edit")
+
+
 def write_and_run(page, source):
     page.fill(EDITOR, source)
     page.click("#run")
@@ -43,20 +54,19 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     assert size < MB_MAX * 1e6 and "%.1f MB" % (size / 1e6) in page.text_content("#size")
     lit = page.get_by_role("button", name="lamp on")
     lit.nth(4).wait_for()
-    page.locator("#log-table tr:has(.committed)").nth(4).wait_for()
-    page.get_by_text("Click a node").wait_for()
+    page.locator("#log-table .committed", has_text="lamp = true").nth(4).wait_for()
+    page.get_by_text("then switch a node off").wait_for()
     assert page.locator("figcaption:not(:empty)").count() == 2 * 5
-    page.get_by_role("button", name="Node %d, leader" % first).click()
-    page.get_by_role("button", name="Kill").click()
+    page.get_by_role("switch", name="Power of node %d" % first).click()
     leader(page, first)
     assert lit.count() == 4
-    page.get_by_role("button", name="Start again").click()
+    page.get_by_role("switch", name="Power of node %d" % first).click()
     lit.nth(4).wait_for()
     page.get_by_role("button", name="Button of node 3, pin 0").evaluate(PRESS)
     page.get_by_role("button", name="lamp off").nth(4).wait_for()
-    page.get_by_role("button", name="Pump").click()
-    page.get_by_text("holds the lock pump").wait_for()
-    page.get_by_role("button", name="Five integers").click()
+    choose(page, "Pump")
+    page.get_by_role("rowheader", name="lock pump").wait_for()
+    choose(page, "Five integers")
     page.get_by_role("button", name="4: 0. Change it").wait_for()
     page.locator(".lamp").first.wait_for(state="detached")
     assert all(url.startswith((address, "blob:" + address)) for url in asked), asked
@@ -68,14 +78,15 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
     page.goto(address)
     page.locator("#log-table tr:has(.committed)").nth(4).wait_for()
     page.get_by_role("button", name="lamp: true").wait_for()
-    for part in ("html", ".cm-scroller", "#log-scroll", "#store"):
+    for part in ("html", "#log-scroll", "#store", ".cm-scroller"):
+        if part == ".cm-scroller":
+            page.click("#edit")
         assert page.locator(part).evaluate("one => one.scrollHeight <= one.clientHeight"), part
 
 
 def test_app_from_a_link_runs_only_after_a_click(page, address):
-    page.goto(address)
+    open_editor(page, address)
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
-    leader(page)
     page.fill(EDITOR, "async def main(cluster):\n    print('täglich', cluster.node.id)\n")
     page.click("#share")
     page.get_by_text("Copied").wait_for()
@@ -84,7 +95,7 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     page.goto(link)
     leader(page)
     assert "täglich" in page.inner_text(EDITOR) and page.is_visible("#untrusted-app")
-    assert page.inner_text(".edited") == "Lamps", "the user's own text is still there"
+    assert page.text_content(".edited") == "Lamps", "the user's own text is still there"
     page.get_by_role("button", name="lamp on").nth(4).wait_for()  # the first example runs instead
     assert page.text_content("#printed") == ""
     page.click("#run")
@@ -93,20 +104,18 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
 
 
 def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
-    page.goto(address + "#lesson=minority_heals")
-    for _ in range(5):
-        page.get_by_role("button", name="Faster").click()
-    page.get_by_role("button", name="Continue").click()
-    page.locator("#lesson-text", has_text="Can it commit the write?").wait_for()
-    page.get_by_role("button", name="No", exact=True).click()
-    page.get_by_text("✓ Right.").wait_for()
-    row = page.locator("#log-table tr:has(.committed.term-2)").first
-    assert row.inner_text().split() == "♛ node 3 leader 2 3 1 1 1 2".split()
+    page.goto(address + "#lesson=one_write")
+    for number, button in enumerate(["continue", "continue", "no", "continue", "continue"], 1):
+        page.get_by_text("step %d of 6" % number).wait_for()
+        assert page.get_by_text("✓ Right.").count() == (number == 4)
+        page.click("#" + button)
+    page.get_by_role("button", name="Next lesson").wait_for()
+    assert page.locator("#keys tr").nth(2).inner_text().split() == ["1", *["34"] * 5]
+    assert page.locator("#log-table .committed", has_text="1 = 34").count() == 5
     page.click("#leave")
     page.wait_for_selector("#lesson", state="hidden")
     first = leader(page)
-    page.get_by_role("button", name="Node %d, leader" % first).click()
-    page.get_by_role("button", name="Kill").click()
+    page.get_by_role("switch", name="Power of node %d" % first).click()
     second = leader(page, first)
     event = page.locator("#events li", has_text="node %d leads term 1" % first)
     event.get_by_role("button").click()
@@ -116,8 +125,7 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
 
 
 def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
-    page.goto(address)
-    leader(page)
+    open_editor(page, address)
     # Blocks within one line.
     write_and_run(page, "async def main(cluster):\n    sum(range(10**15))\n")
     page.get_by_text("The nodes are restarting").wait_for()
@@ -127,8 +135,7 @@ def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
 
 
 def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
-    page.goto(address)
-    leader(page)
+    open_editor(page, address)
     # Only CPython compiles this.
     write_and_run(page, "async def main(c):\n    print('ran', [await c.get(k) for k in 'ab'])\n")
     page.locator(".failing", has_text="c.get(k)").wait_for()
@@ -136,9 +143,9 @@ def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
     write_and_run(page, "async def main(c):\n    print('ran')\n    1 / 0\n")
     page.locator(".failing", has_text="1 / 0").wait_for()
     assert "all nodes: ran" in page.text_content("#printed")
-    page.get_by_role("button", name="Pump").click()
+    choose(page, "Pump")
     assert "1 / 0" not in page.inner_text(EDITOR)
-    page.get_by_role("button", name="Lamps (edited)").click()
+    choose(page, "Lamps (edited)")
     page.click("#restore")
     assert "Pin" in page.inner_text(EDITOR)
     page.keyboard.press("ControlOrMeta+z")

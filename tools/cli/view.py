@@ -158,6 +158,7 @@ def demo(
         running.world.row()
     for link in links:
         running.world.cut_link(*link)
+    running.live.awaits_client = viewer is not None
     with running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))
@@ -175,7 +176,6 @@ def demo(
         code = viewer.run(
             cluster,
             title="raftnow demo",
-            offers_tour=True,
             seconds=seconds,
             offers_examples=True,
             recordings=str(RECORDINGS),

@@ -314,8 +314,9 @@ def build_summary(  # noqa: C901
             (what, "wait: after a minute, two more nodes become voters if they may vote")
         )
     if leader and len(led) == majority and len(led) < len(voters):
-        what = "only %d of %d voters work: one more failure loses the quorum"
-        problems.append((what % (len(led), len(voters)), "switch the others on"))
+        what = "only %d of %d voters follow the leader: one more failure loses the quorum"
+        do = "switch the others on" if led == reachable else "bring the others into its range"
+        problems.append((what % (len(led), len(voters)), do))
     if model.alarms and not diverged:
         texts = [event.text for event in model.events if event.kind == "alarm"]
         advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
@@ -346,6 +347,7 @@ def build_summary(  # noqa: C901
         "commit_index": model.commit_index,
         "voters": len(voters),
         "voters_reachable": len(reachable),
+        "voters_following": len(led) if leader else 0,
         "may_fail": max(0, len(led) - majority) if leader else 0,
         "nodes": nodes,
         "locks": model.lock_holders(),
@@ -484,6 +486,8 @@ def lines(status: dict) -> Iterator[str]:
         status["voters_reachable"],
         status["voters"],
     )
+    if leader and status["voters_following"] < status["voters_reachable"]:
+        text += " but only %d follow it" % status["voters_following"]
     yield text if leader is None else "%s, %d more may fail" % (text, status["may_fail"])
     gateway = status.get("gateway")
     if gateway and not gateway["what"]:

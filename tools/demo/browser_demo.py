@@ -11,7 +11,7 @@ from typing import cast
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link
-from raftnow.host_ui.model.examples import EXAMPLES, FIRST
+from raftnow.host_ui.model.examples import ABOUT, EXAMPLES, FIRST
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.host_ui.model.timeline import History, Live
 from raftnow.host_ui.web_ui.presenter import Presenter
@@ -59,6 +59,7 @@ class BrowserDemo:
     def __init__(self) -> None:
         self.cluster = ClusterConfig.create("demo", range(1, NODES + 1), faults=True)
         self._nodes = LiveCluster(self.cluster, SEED)
+        self._nodes.awaits_client = True
         self.world = self._nodes.world
         cable: list[End] = []
         self._collector = SimulatedCollector(self.cluster, self._nodes, End(cable))
@@ -67,7 +68,6 @@ class BrowserDemo:
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
         self._refresh_s = 0.0
-        self._is_new_app = False  # True if the app was replaced since the last view state
 
     def about(self) -> str:
         """Return the web UI's static information (lessons and example apps) as JSON."""
@@ -76,7 +76,8 @@ class BrowserDemo:
             | {"source": example_app(name).get(name, b"").decode()}
             for name, (title, hint, _) in EXAMPLES.items()
         ]
-        return json.dumps({"name": "", "lessons": LESSONS, "examples": examples, "first": FIRST})
+        facts = {"name": "", "purpose": ABOUT, "lessons": LESSONS}
+        return json.dumps(facts | {"examples": examples, "first": FIRST})
 
     def step(self) -> str:
         """Advance the simulation. Return the view state as JSON, or "" if none is due yet."""
@@ -88,8 +89,7 @@ class BrowserDemo:
         if now_s < self._refresh_s:
             return ""
         self._refresh_s = now_s + REFRESH_S
-        is_new_app, self._is_new_app = self._is_new_app, False
-        return json.dumps(self._presenter.view_state() | {"is_new_app": is_new_app})
+        return json.dumps(self._presenter.view_state())
 
     def execute(self, command: str) -> None:
         """Execute a JSON-encoded command from the web UI."""
@@ -105,7 +105,6 @@ class BrowserDemo:
         self.world.run(2 * STEP_MS)  # lets the app stop, so that an unchanged app restarts
         # An error of the old app, if it arrived later, would mark a line of the new one.
         self._live.output.clear({node.id: node.console.end for node in self.world.alive()})
-        self._is_new_app = True
         app = self.world.own_app = {"app": source.encode()} if source.strip() else {}
         if name in EXAMPLES:
             self._nodes.run_example(name, app)

@@ -36,7 +36,7 @@ class SimulatedCollector(Collector):
         names = [cluster_hash(cluster.network_name)]
         super().__init__(live.radio, udp, cluster.discovery_key, names, os.urandom)
         self._live = live
-        self._shown: tuple | None = None  # (speed, peripherals, example) as last sent
+        self._shown: tuple | None = None  # the SimulationState as last sent, without its time
         self._show_at_s = 0.0
 
     def advance(self, now_s: float) -> None:
@@ -46,7 +46,8 @@ class SimulatedCollector(Collector):
             now_s: The caller's clock, needed because simulated time may be stopped.
         """
         self.step(int(self._live.world.now_ms))
-        shown = self._live.speed, self._live.parts(), self._live.example
+        live = self._live
+        shown = live.speed, live.parts(), live.example, live.heals, live.app_start
         if now_s >= self._show_at_s or shown != self._shown:
             self._shown = shown
             self._show_at_s = now_s + EVERY_MS / 1000

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from random import Random
 
+from raftnow.firmware.frame_types import POLL
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -19,6 +20,7 @@ from raftnow.host_ui.client.node_settings import digests
 from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
+from raftnow.raft.wire import DST_AT, TYPE_AT
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.node import DemoNode
 from raftnow.tools.sim.board.apps import STEP_MS
@@ -67,6 +69,8 @@ class LiveCluster(Observer[DemoNode]):
     Attributes:
         radio: The collector's radio.
         speed: Simulated seconds per real second. 0 stops time.
+        awaits_client: Set it to hold the first values back until a client can see them written.
+        heals, app_start: As in host_ui.client.simulated.SimulationState.
     """
 
     def __init__(
@@ -107,6 +111,9 @@ class LiveCluster(Observer[DemoNode]):
             world.nodes[node_id].random_range = random_range
         self.radio = CollectorRadio(world)
         self.speed = 1.0
+        self.awaits_client = False
+        self.heals = 0
+        self.app_start: dict[int, int] = {}
         self._followed_s: float | None = None  # the caller's clock at the last call of advance()
         self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last one chosen
         world.at(0, self._write_first_values, NO_APP)
@@ -114,6 +121,11 @@ class LiveCluster(Observer[DemoNode]):
 
     def hardware_failed(self, node: DemoNode, error: Exception) -> None:
         node.announce("its simulated inputs are disconnected: one raised %r" % error)
+
+    def transmitted(self, node_id: int, frame: bytes) -> None:
+        # A client polls a node only after their handshake, from which on it trusts its frames.
+        if self.awaits_client and (frame[TYPE_AT], frame[DST_AT]) == (POLL, self.world.leader()):
+            self.awaits_client = False
 
     # Time
 
@@ -153,6 +165,7 @@ class LiveCluster(Observer[DemoNode]):
         self.world.air.partition([[OUTSIDER, *group] for group in stations])
 
     def heal(self) -> None:
+        self.heals += 1
         self.world.heal()
 
     # Examples
@@ -174,6 +187,7 @@ class LiveCluster(Observer[DemoNode]):
         if name not in EXAMPLES:
             raise KeyError(name)
         original = example_app(name)
+        self.app_start = {node.id: node.console.end for node in self.world.alive()}
         self.world.own_app = original if app is None else app
         is_edit = name == self._example[0] and [*self.world.own_app.values()] != [
             *original.values()
@@ -204,7 +218,7 @@ class LiveCluster(Observer[DemoNode]):
         if name != self._example[0] or self.world.own_app != self._example[1]:
             return
         wait_ms, codes = STEP_MS, []
-        if leader is not None:
+        if leader is not None and not self.awaits_client:
             codes = self._propose(leader, update_command(values, expect=dict.fromkeys(values)))
             wait_ms = _RETRY_MS
         self.world.after(1000 * wait_ms, self._write_first_values, name, codes)

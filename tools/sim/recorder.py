@@ -6,7 +6,7 @@ from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.model.report import Report
 from raftnow.host_ui.model.timeline import Live
-from raftnow.raft.message import FOLLOWER
+from raftnow.raft.message import FOLLOWER, VOTER
 from raftnow.tools.sim.environment import codec_of
 from raftnow.tools.sim.forms import spelled
 from raftnow.tools.sim.node import SimulatedNode
@@ -64,23 +64,30 @@ class Recorder(Observer[SimulatedNode]):
     def report(self) -> None:
         """Record the true state of each node of which the frames have given a different picture."""
         for node in self._world.nodes.values():
-            self.live.report(_report(node, self._world.now_us // 1000))
+            self.live.report(report_of(self._world, node))
 
     def note(self, text: str) -> None:
         """Add a line of text to the event list."""
         self.live.note(self._world.now_us // 1000, None, text)
 
 
-def _report(node: SimulatedNode, now_ms: int) -> Report:
-    durable = node.durable
+def report_of(world: World, node: SimulatedNode) -> Report:
+    """Return the true state of `node`."""
+    durable, now_ms = node.durable, world.now_us // 1000
+    rafts = [one.raft for one in world.alive() if one.raft.configuration.voters]
+    newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index), default=None)
+    member = newest.configuration.find(node.id)[1] if newest else VOTER
     if node.alive:
         state, log = node.raft, node.raft.log
-        first, volatile = log.base_index, (state.commit_index, state.role)
+        first, store = log.base_index, node.running.state_machine.snapshot()
+        timeout_at_ms = now_ms + state.election_at_ms - node.clock.local_ms(world.now_us)
         terms = [log.base_term, *(log.entry(at + 1)[0] for at in range(first, log.last_index))]
+        indexes = state.commit_index, state.applied_index
+        volatile = (state.role, *indexes, store, state.leader, timeout_at_ms)
     else:
         state, volatile = durable, ()
         first, terms = durable.base + 1, list(durable.terms)  # the view lacks a snapshot's term
         if not durable.base or not terms:
             first, terms = 0, [0, *terms]
-    vote = state.vote & 0xFF
-    return Report(now_ms, node.id, state.term, vote, first, terms, durable.last_index, *volatile)
+    persistent = state.term, state.vote & 0xFF, first, terms, durable.last_index, member
+    return Report(now_ms, node.id, *persistent, *volatile)

@@ -314,7 +314,7 @@ def test_view_that_starts_during_a_sleep_shows_the_sleeper(tmp_path, simulated_t
             live.follow(link, link.now_ms())
             parts = link.client.subscription.state.nodes
             seen = SceneBuilder().show(live.model, link.now_ms(), parts).nodes[2]
-            assert (seen.name, seen.word, seen.parts) == ("battery", "asleep", [])
+            assert (seen.title, seen.word, seen.parts) == ("battery (2)", "asleep", [])
 
 
 def test_status_counts_a_sleeper_as_healthy_unless_it_is_switched_off(tmp_path, simulated_time):

@@ -8,7 +8,7 @@ from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.host_ui.client.names import ROLE_NAMES, TYPE_NAMES
 from raftnow.host_ui.client.store_text import natural_order
 from raftnow.host_ui.model import frames
-from raftnow.host_ui.model.node_state import CRASHED
+from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.trace_checker import format_identity
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (
@@ -28,6 +28,7 @@ from raftnow.tools.sim.forms import CommandError, form
 from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Proposal
+from raftnow.tools.sim.recorder import report_of
 from raftnow.tools.sim.world import World
 
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}
@@ -112,7 +113,7 @@ class ScenarioOutput(ABC):
         lines = ["  role           term  vote  log, [committed]"]
         committed = [entry[0] for entry in self.world.checks.committed]
         for node in self.world.nodes.values():
-            role = ROLE_NAMES[node.raft.role] if node.alive else CRASHED
+            role = NodeState(node.id, 0, **report_of(self.world, node).facts).role_name
             state = node.raft if node.alive else node.durable
             terms, _ = _terms(node)
             count = sum(term in ("s", known) for term, known in zip(terms, committed, strict=False))

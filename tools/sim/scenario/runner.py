@@ -7,14 +7,23 @@ nodes or the radio are in tools.sim.world; output commands are in tools.sim.scen
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from random import Random
 from typing import Any
 
 from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.store.kvstore import add_command, cas_command, set_command
+from raftnow.firmware.store.kvstore import add_command, cas_command, set_command, update_command
 from raftnow.host_ui.client.cluster_config import check_size
-from raftnow.raft.message import CANDIDATE, COMMAND, FOLLOWER, LEADER, VOTER, identity
+from raftnow.raft.message import (
+    CANDIDATE,
+    COMMAND,
+    FIRST_CLIENT_ID,
+    FOLLOWER,
+    LEADER,
+    VOTER,
+    identity,
+)
 from raftnow.tools.sim.air import Frame, Station
-from raftnow.tools.sim.client import start_client
+from raftnow.tools.sim.client import SimulatedClient, start_client
 from raftnow.tools.sim.forms import ALL, LAST, CommandError, find, form, read_settings
 from raftnow.tools.sim.holders import start_holder
 from raftnow.tools.sim.liveness import settle
@@ -161,6 +170,7 @@ class ScenarioRunner(ScenarioOutput):
         self._held = []  # (SentFrame, receiver), the oldest first
         self._rules = []
         self._proposed = []  # ("node, command", a Proposal for each value)
+        self._client: SimulatedClient | None = None  # the one for `write`
 
     @property
     def world(self) -> World:
@@ -303,6 +313,17 @@ class ScenarioRunner(ScenarioOutput):
         self._proposed.append(
             (text, [self.world.propose(node_id, command) for command in commands])
         )
+
+    @form("write A WORDS")
+    def write(self, node_id: int, words: Sequence[str]) -> None:
+        """`write A 1=34 lamp=true`: set these keys in one write, from a client through node A."""
+        if self._client is None:
+            client_id = FIRST_CLIENT_ID + len(self.world.clients)
+            self._client = SimulatedClient(self.world, client_id, Random(client_id), LIMIT_MS)
+            self._client.keeps_running, self._client.loss = False, 0
+            self.world.clients.append(self._client)
+        proposal = self._client.write(node_id, update_command(read_settings(words)))
+        self._proposed.append(("client, " + " ".join(words), [proposal]))
 
     # The radio.
 

@@ -15,7 +15,8 @@ import re
 from collections.abc import Callable, Sequence
 
 from raftnow.host_ui.client.files import read_text
-from raftnow.host_ui.model.recording import ANSWER, QUESTION, STEP
+from raftnow.host_ui.model.lessons import TOPICS
+from raftnow.host_ui.model.recording import ANSWER, QUESTION, SHOWS, STEP
 from raftnow.host_ui.model.timeline import Live
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.environment import Violation
@@ -46,7 +47,8 @@ def run_scenario(name: str) -> Live:
 class Scenario:
     """A scenario file.
 
-    `title`, `question` (lessons only), `moral` and `source` are parsed from its header comment.
+    `title`, `question` (lessons only), `moral` and `source` are parsed from its header comment,
+    and so is `shows`, a list of keys of host_ui.model.lessons.TOPICS.
     """
 
     def __init__(self, path: pathlib.Path | str) -> None:
@@ -56,6 +58,7 @@ class Scenario:
         self.question, self.moral, self.source = map(
             self._header_field, ("Question", "Moral", "Source")
         )
+        self.shows = re.findall(r"\w+", self._header_field("Shows")) or ["log", "votes"]
 
     def _header_field(self, head: str) -> str:
         """Return the header field `head`, joined with its indented continuation lines."""
@@ -115,6 +118,9 @@ class Scenario:
         Raises:
             ScenarioError: A line is invalid, a property is violated, or there are no nodes.
         """
+        if unknown := set(self.shows) - set(TOPICS):
+            text = "%s: a lesson cannot show '%s', only %s"
+            raise ScenarioError(text % (self.path, min(unknown), ", ".join(TOPICS)))
         recorder = None
         comment = []  # the words of the comment above the line
 
@@ -123,6 +129,7 @@ class Scenario:
             if recorder is None and runner.given is not None and not line.startswith("flash"):
                 recorder = Recorder(runner.world)
                 recorder.note(self.title)
+                recorder.note(SHOWS + " ".join(self.shows))
                 runner.events.on_change = recorder.report
             if recorder is None or not line:
                 return
@@ -150,7 +157,7 @@ class Scenario:
         elif command == "answer":
             answer = runner.answer(words)[0].capitalize()
             recorder.note("%s%s. %s" % (ANSWER, answer, self.moral))
-        elif command == "propose":
+        elif command in ("propose", "write"):
             recorder.note(" ".join((command, *words)))
 
     def _run_line(self, runner: ScenarioRunner, number: int, line: str) -> list[str]:
@@ -172,4 +179,5 @@ def manual() -> str:
     paths = sorted(LESSONS_FOLDER.glob("*.txt"))
     ours = ["%s: %s" % (path.stem, Scenario(path).title) for path in paths]
     commands = ["%s: %s" % (", ".join(m.forms), " ".join(m.__doc__.split())) for m in METHODS]
-    return "\n".join(["Lessons", "", *ours, "", "Commands", "", *commands])
+    topics = ["", "Words for a lesson's 'Shows:'", "", *map(": ".join, TOPICS.items())]
+    return "\n".join(["Lessons", "", *ours, *topics, "", "Commands", "", *commands])

@@ -1,0 +1,111 @@
+"""The nodes' stores side by side, as plain data."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from raftnow.firmware.store.text import format_text
+from raftnow.host_ui.client.printing import printable
+from raftnow.host_ui.client.store_text import Key, key_text, shortened, value_text
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_state import NodeState, Store
+
+FRESH_MS = 1500  # how long a changed value is highlighted
+WORDS_MAX = 6  # with more nodes, columns are narrow and show symbols instead of words
+UNKNOWN = "·"  # not known
+NOTHING = "–"  # known to be empty
+LETTERS_MAX = 9  # longer strings are truncated; the tooltip shows them in full
+
+
+class Cell(NamedTuple):
+    """A table cell. `colour` and `ground` are names of colours in style.THEMES."""
+
+    text: str
+    tip: str = ""
+    colour: str = "text"
+    ground: str = "panel"
+
+
+class Line(NamedTuple):
+    """A table row: its header, the header's tooltip, and its cells."""
+
+    head: str
+    tip: str
+    cells: Sequence[Cell]
+
+
+def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
+    """Return a table header for each node. With `is_narrow`, many nodes lose the word "node"."""
+    nodes, leader = model.node_ids(), model.leader()
+    if is_narrow and len(nodes) > WORDS_MAX:
+        return [model.label(node).removeprefix("node ") for node in nodes]
+    return [f"{'♛ ' if node == leader else ''}{model.label(node)}" for node in nodes]
+
+
+_NO_STORE = Cell(UNKNOWN, "this node has not sent its store yet", "dim", "field")
+
+
+def store_table(model: Model, now_ms: float) -> list[Line]:
+    """Return the rows: one for each of `model.keys()`, then one per lock; a column per node.
+
+    A value that differs from the most up-to-date store is marked by a symbol and a colour.
+    """
+    newest = model.newest_store()
+    keys, owners, ttls = model.keys(), model.ephemeral_owners(), model.ttls()
+    stores = [node.store for node in model.nodes.values() if node.store]
+    locks = sorted({name for store in stores for name in store.lock_holders})
+    if newest is None or not keys and not locks:
+        why = "The store is empty." if newest else "No node has sent its store yet."
+        return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
+    lines = []
+    for key in keys:
+        cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
+        name, tip = shortened(printable(str(key))), f"{key_text(key)}; click a value to change it"
+        if key in owners:
+            owner = model.label(owners[key])
+            name += f" (owner: {owner})"
+            tip = f"{key_text(key)} is ephemeral: it disappears when {owner} or its app stops"
+        if key in ttls:
+            name += f" (ttl: {ttls[key]})"
+            tip = f"{key_text(key)} is deleted {ttls[key]} after it was last written"
+        lines.append(Line(name, tip, cells))
+    for lock in locks:
+        cells = [_holder(model, model.nodes[node], lock) for node in model.node_ids()]
+        tip = "The holder of this lock, according to each node."
+        lines.append(Line(f"lock {shortened(printable(lock))}", tip, cells))
+    return lines
+
+
+def _holder(model: Model, node: NodeState, lock: str) -> Cell:
+    if node.store is None:
+        return _NO_STORE
+    holder = node.store.lock_holders.get(lock)
+    text, tip = NOTHING, "free"
+    if holder is not None:
+        tip = f"held by {model.label(holder)}"
+        is_wide = len(model.nodes) <= WORDS_MAX
+        text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
+    tip, ground = f"{tip}, after entry {node.store.index}", "field"
+    if not node.outdated and holder != model.lock_holders().get(lock):
+        text, ground = f"≠ {text}", "differs"
+    return _cell(node, text, tip, ground)
+
+
+def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float) -> Cell:
+    if node.store is None:
+        return _NO_STORE
+    value = node.store.values.get(key)
+    text = NOTHING if value is None else printable(format_text(value))
+    tip = f"{value_text(value)}, after entry {node.store.index}"
+    if not isinstance(value, int):
+        text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
+    ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
+    if model.differs(node.node_id, key, newest):
+        text, ground = f"≠ {text}", "differs"
+        latest = value_text(newest.values.get(key))
+        tip += f"; the newest store, after {newest.index}, has {latest}"
+    return _cell(node, text, tip, ground)
+
+
+def _cell(node: NodeState, text: str, tip: str, ground: str) -> Cell:
+    is_dim = (node.silent or node.outdated) and ground == "field"  # else it lacks contrast
+    return Cell(text, tip, "dim" if is_dim else "text", ground)

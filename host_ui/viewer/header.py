@@ -1,0 +1,64 @@
+"""The top of the window: the headline, a few buttons, and the bar that Details opens."""
+
+from collections.abc import Iterable
+from html import escape
+
+from PyQt6.QtCore import Qt
+from PyQt6.QtGui import QAction
+from PyQt6.QtWidgets import (
+    QFrame,
+    QHBoxLayout,
+    QLabel,
+    QMenu,
+    QMenuBar,
+    QPushButton,
+    QSizePolicy,
+    QWidget,
+)
+
+from raftnow.host_ui.model.scene import Scene
+from raftnow.host_ui.viewer import theme
+
+
+class Header(QFrame):
+    """The headline, a button for each of `menus` that is not empty, and one for `details`."""
+
+    def __init__(self, menus: Iterable[QMenu], details: QAction) -> None:
+        super().__init__()
+        self.setObjectName("head")
+        self.label = QLabel()
+        self.label.setObjectName("big")
+        self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+        self.buttons = {}
+        for menu in (menu for menu in menus if not menu.isEmpty()):
+            self.buttons[menu.title()] = QPushButton(menu.title() + " ▾")
+            self.buttons[menu.title()].setMenu(menu)
+        button = self.buttons["Details"] = QPushButton("Details")
+        button.setToolTip("Show or hide the menus, the other panels, and all frames and events (D)")
+        button.setCheckable(True)
+        button.clicked.connect(details.setChecked)
+        details.toggled.connect(button.setChecked)
+        row = QHBoxLayout(self)
+        row.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
+        row.addWidget(self.label, 1)
+        for button in self.buttons.values():
+            row.addWidget(button)
+
+    def refresh(self, scene: Scene, speed: float) -> None:
+        """Show the headline of `scene`, and the `speed` of simulated time unless that is 1."""
+        pace = {1.0: "", 0.0: " · time is stopped"}.get(speed, " · slow motion")
+        summary = theme.dimmed(escape(scene.summary) + pace)
+        self.label.setText(f"<b>{escape(scene.headline)}</b> &nbsp; {summary}")
+
+
+def details_bar(menus: Iterable[QMenu], buttons: Iterable[QWidget]) -> QFrame:
+    """Return a bar with `menus` on the left and `buttons` on the right."""
+    bar, menu_bar = QFrame(), QMenuBar()
+    for menu in menus:
+        menu_bar.addMenu(menu)
+    row = QHBoxLayout(bar)
+    row.setContentsMargins(2, 4, theme.MARGIN, 4)
+    row.addWidget(menu_bar, 1, Qt.AlignmentFlag.AlignVCenter)
+    for button in buttons:
+        row.addWidget(button)
+    return bar
