@@ -183,6 +183,9 @@ class Relay:
             if is_stuck and raft.identity != raft.id:
                 self.relays.pop(raft.id, None)
             self._stuck_ms = 0
+            if self.is_copy and now_ms >= self._nearby_until_ms:  # relayed unasked
+                self._nearby_until_ms = now_ms + _HOLD_BEATS * raft.settings.heartbeat_ms
+                self.ack_flags = codes.OUT_OF_RANGE  # until the census has ended
             if self._unheard < _REPORTS and not self._is_ignored(message, now_ms):
                 self._choose_ms = None
             self._score = max(0, self._score - 1 + (_COPY_SCORE + 1) * self.is_copy)
@@ -348,7 +351,7 @@ class Relay:
         self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
         self._need_until_ms = now_ms + _HOLD_BEATS * settings.heartbeat_ms
         self._unheard = 0
-        self.via = ack.src
+        self.via, self.ack_flags = ack.src, codes.OUT_OF_RANGE  # until the census has ended
         self._ask(now_ms)
 
     def _ask(self, now_ms: int) -> None:

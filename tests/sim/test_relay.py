@@ -207,6 +207,21 @@ def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
     assert world.leader() in (3, 4)
 
 
+def test_leader_that_needed_relayed_votes_keeps_the_leadership():
+    """A gateway passes it on at once. That left the row without a leader, again and again."""
+    world = in_a_row(2, 3)
+    world.change(LEARNER, 2)
+    world.run(5000)
+    for node in world.alive():
+        world.reset(node.id)
+    leader = world.run_until_true(world.leader, 10_000)
+    assert world.run_until_true(world.nodes[leader].raft.is_current, 5000)
+    for _ in range(60):
+        world.touch(leader, lambda raft: raft.transfer_to_successor())
+        world.run(50)
+        assert world.leader() == leader
+
+
 def test_far_learner_is_not_promoted():
     world = led_by(1, 4, voters=2, settings={"promote_ms": 4000, "planned_voters": 3})
     world.cut_link(1, 3)
