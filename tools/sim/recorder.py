@@ -1,5 +1,7 @@
 """Recording of a simulated cluster: its frames for the viewer, or its actions for a scenario."""
 
+from functools import partial
+
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.host_ui.model.node_state import NodeState
@@ -77,17 +79,20 @@ def report_of(world: World, node: SimulatedNode) -> Report:
     rafts = [one.raft for one in world.alive() if one.raft.configuration.voters]
     newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index), default=None)
     member = newest.configuration.find(node.id)[1] if newest else VOTER
-    if node.alive:
-        state, log = node.raft, node.raft.log
-        first, store = log.base_index, node.running.state_machine.snapshot()
-        timeout_at_ms = now_ms + state.election_at_ms - node.clock.local_ms(world.now_us)
-        terms = [log.base_term, *(log.entry(at + 1)[0] for at in range(first, log.last_index))]
-        indexes = state.commit_index, state.applied_index
-        volatile = (state.role, *indexes, store, state.leader, timeout_at_ms)
-    else:
-        state, volatile = durable, ()
+    state = node.raft if node.alive else durable
+    known = partial(Report, now_ms, node.id, state.term, state.vote & 0xFF)
+    if not node.alive:
         first, terms = durable.base + 1, list(durable.terms)  # the view lacks a snapshot's term
         if not durable.base or not terms:
             first, terms = 0, [0, *terms]
-    persistent = state.term, state.vote & 0xFF, first, terms, durable.last_index, member
-    return Report(now_ms, node.id, *persistent, *volatile)
+        return known(first, terms, durable.last_index, member)
+    raft, log = node.raft, node.raft.log
+    terms = [log.base_term, *(log.entry(at + 1)[0] for at in range(log.base_index, log.last_index))]
+    return partial(known, log.base_index, terms, durable.last_index, member)(
+        role=raft.role,
+        commit_index=raft.commit_index,
+        applied_index=raft.applied_index,
+        store=node.running.state_machine.snapshot(),
+        leader=raft.leader,
+        election_at_ms=now_ms + raft.election_at_ms - node.clock.local_ms(world.now_us),
+    )
