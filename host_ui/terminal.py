@@ -237,7 +237,7 @@ def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) 
         if node.store is None:
             yield Text("·", "dim")
         elif model.differs(node_id, key):
-            yield Text("≠" + _shown(node.store.values.get(key)), "bold red")
+            yield Text(_shown(node.store.values.get(key)) + " (old)", "bold red")
         else:
             old = node.silent or node.outdated
             yield Text(_shown(node.store.values.get(key)), "dim" if old else "")

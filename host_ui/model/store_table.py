@@ -86,7 +86,7 @@ def _holder(model: Model, node: NodeState, lock: str) -> Cell:
         text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
     tip, ground = f"{tip}, after entry {node.store.index}", "field"
     if not node.outdated and holder != model.lock_holders().get(lock):
-        text, ground = f"≠ {text}", "differs"
+        text, ground = f"{text} (old)", "differs"
     return _cell(node, text, tip, ground)
 
 
@@ -100,7 +100,7 @@ def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float)
         text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
     ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
     if model.differs(node.node_id, key, newest):
-        text, ground = f"≠ {text}", "differs"
+        text, ground = f"{text} (old)", "differs"
         latest = value_text(newest.values.get(key))
         tip += f"; the newest store, after {newest.index}, has {latest}"
     return _cell(node, text, tip, ground)

@@ -62,7 +62,7 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         link.run(lambda: False, 1)
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
     assert "up/%s (owner: %s)" % (holder, holder) in rows
-    expected = ["≠ " + dead if name == dead else holder for name in NAMES]
+    expected = [dead + " (old)" if name == dead else holder for name in NAMES]
     assert [cell.text for cell in rows["lock pump"]] == expected
 
 

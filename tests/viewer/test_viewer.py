@@ -182,7 +182,7 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
     assert node_fact(window, 2, "role") == "♛ leader" and node_fact(window, 3, "term") == "2"
     do(window, qtbot, "set", 0, 9)
-    qtbot.waitUntil(lambda: column(window, 0)["0"] == "≠ 0")
+    qtbot.waitUntil(lambda: column(window, 0)["0"] == "0 (old)")
     cell = window.store.item(0, 0)
     assert cell.background().color().name() == theme.DARK.differs
     assert "has 9" in cell.toolTip()
