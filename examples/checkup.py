@@ -1,7 +1,8 @@
 """The app for a first test of real boards: see docs/how-to/hardware-checklist.md.
 
 The holder of a lock lights its LED, and counts. Its BOOT button makes it hang, so that the firmware
-has to switch the LED off before another board may light its own.
+has to switch the LED off before another board may light its own. It writes often enough to wear out
+the flash within two years, so replace it after the test.
 """
 
 import asyncio

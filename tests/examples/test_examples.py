@@ -227,7 +227,8 @@ def test_leases_end_with_their_app_long_before_the_ttl(tmp_path, ending, timeout
 
 
 def test_checkup_shows_what_the_hardware_checklist_says():
-    with started("checkup", allow=BaseException) as sim:
+    wears_out = pytest.warns(UserWarning, match="wears out")
+    with wears_out, started("checkup", allow=BaseException) as sim:
         sim.always(lambda: sum(levels(sim)) <= 1)
 
         def lit():
