@@ -41,8 +41,15 @@ _V2 = bool(_chip.settings.get("espnow_v2"))
 MAX_DATA_LEN = 1470 if _V2 else 250
 ADDR_LEN = 6
 RATE_1M = 0
+RATE_2M = 1
+RATE_5M = 2
+RATE_11M = 3
+RATE_24M = 9
+RATE_12M = 10
 RATE_6M = 11
+RATE_54M = 12
 RATE_LORA_250K = 41
+RATE_LORA_500K = 42
 
 _MAGIC = const(0x99)
 _LAYOUT = "<BHIb" if _V2 else "<BBIb"  # magic, length, time ms, RSSI
