@@ -20,6 +20,7 @@ HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256
 # Moving code changes which parts of it share a line of the emulated flash cache.
 TIME_SLACK = 0.05
+LOAD_SLACK = 0.08  # the benchmark `placements` finds over 5 % between five orders of the same code
 
 
 def test_published_memory_figures_met_their_limits():
@@ -45,7 +46,7 @@ def test_idle_load_of_the_emulated_chip_is_that_of_the_cost_table():
     table = costs().observed
     found = Everyday(table["mhz"], lambda text: None).observed
     published = {name: table[name] for name in found}
-    assert found == pytest.approx(published, rel=TIME_SLACK), "run 'make costs'"
+    assert found == pytest.approx(published, rel=LOAD_SLACK), "run 'make costs'"
 
 
 def test_write_latency_is_as_published():
