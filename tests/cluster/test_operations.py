@@ -590,3 +590,18 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead():
         boards = [SimpleNamespace(node=n, install=partial(install, n)) for n in demo.nodes]
         update.rolling(link, boards, lambda text: None)
         assert [node.boots for node in demo.nodes.values()] == [2, 2, 2]
+
+
+def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up():
+    """Its log may list its earlier one. With that, the last node discarded its data."""
+    with DemoCluster(3) as demo:
+        time.sleep(2)
+        earlier = demo.nodes[3].raft.configuration
+        demo.world.wipe(3)
+        demo.revive(3)
+        time.sleep(10)
+        demo.kill(1)
+        demo.kill(2)
+        time.sleep(2)
+        demo.nodes[3].raft.configuration = earlier
+        assert recovery.examine(demo.cluster).seed[:2] == (3, 2)

@@ -68,12 +68,13 @@ def examine(cluster: ClusterConfig) -> Survivors:
 
 
 def _examine(cluster: ClusterConfig) -> Survivors | None:
-    logs = {}
+    logs, incarnations = {}, {}
 
     def take(received: ReceivedFrame) -> None:
         message = received.message
         if message is not None and message.type == STATUS and not received.ours:
             logs[message.src] = message.last_term, message.last_index
+            incarnations[message.src] = message.incarnation
 
     with Link.to(cluster, take) as link:
         link.run(lambda: link.leader() is not None, LISTEN_S)
@@ -95,8 +96,12 @@ def _examine(cluster: ClusterConfig) -> Survivors | None:
         raise BoardError(text % (len(reachable), len(voters)))
     if not logs[newest][1]:
         raise BoardError("the remaining nodes have no data: create a new cluster")
-    seed = next((m[0], m[1], m[3]) for m in members if m[0] == newest)
-    return Survivors(logs, seed, voters, diverged)
+    # A node that was still catching up may list its earlier incarnation, or not list itself.
+    chip = next((chip for member, _, _, chip in members if member == newest), None)
+    if chip is None:
+        text = "node %d had not finished joining: switch it off, and recover from another node"
+        raise BoardError(text % newest)
+    return Survivors(logs, (newest, incarnations[newest], chip), voters, diverged)
 
 
 def warnings(found: Survivors) -> Iterator[str]:
