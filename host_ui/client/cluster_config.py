@@ -332,7 +332,7 @@ class ClusterConfig:
         return bool(self.gateway) and node in self.gateway.get("nodes", [node])
 
     def needs_string(self, key: str) -> bool:
-        """Return True if an entity needs a string in `key`, even for a text like "off"."""
+        """Return True if an entity needs a string in `key`, even for a word like "off"."""
         entries = entities.expand(self.gateway.get("entities", {}))
         return entities.entry_of(key, entries).get("like") == ""
 

@@ -129,7 +129,7 @@ class Scene(NamedTuple):
 
     Attributes:
         groups: The sides of a partition; empty if there is none.
-        titles: A text for each of `groups`.
+        titles: A heading for each of `groups`.
         links: (a node, the leader that it follows or the relay node in between).
         has_client: Whether to draw a client in the middle.
         headline: Who leads.

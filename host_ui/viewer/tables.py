@@ -24,7 +24,7 @@ from raftnow.host_ui.viewer.theme import look
 from raftnow.raft.message import NOBODY
 
 ENTRIES_MAX = 60  # only the newest log entries are shown
-MARK = 10  # px: the side of the mark for an entry without a text
+MARK = 10  # px: the side of the mark for an entry without a label
 
 
 class Table(QTableWidget):

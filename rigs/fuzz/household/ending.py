@@ -114,8 +114,9 @@ class Ending:
 
     def _fail_what_is_proven(self) -> None:
         """Let all nodes report that the app and the settings fail. The trial rule must hold."""
+        metadata = self._world.checks.metadata
         for node in self._world.alive():
-            for number in filter(None, self._world.checks.metadata[APP : SETTINGS + 1 : 4]):
+            for number in filter(None, (metadata[APP], metadata[SETTINGS])):
                 node.call(lambda d, n=number: d.replica.send_admin(d.raft.leader, ADMIN_FAILS, n))
         self._world.run(300)
 

@@ -28,10 +28,8 @@ from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.house import House, HouseNode
 
-SERIAL, DAMAGED = (
-    "serial",
-    2,
-)  # a key that is always 1, except in a store that the owner must repair
+SERIAL = "serial"  # a key that is always 1, except in a store that the owner must repair
+DAMAGED = 2  # its value there
 _FIELDS = {ADMIN_RUN: APP, ADMIN_CONFIGURE: SETTINGS}
 
 
