@@ -39,7 +39,7 @@ async def connect(
     cluster_file: str | os.PathLike | None = None,
     *,
     demo: bool = False,
-    timeout_s: float = 10,
+    timeout: float = 10,
     node: int | str | None = None,
 ) -> AsyncIterator[Connection]:
     """Connect to the store of a cluster. This exists only on a host.
@@ -51,7 +51,7 @@ async def connect(
         cluster_file: The cluster file. By default cluster.toml in the current folder or its
             nearest ancestor, also while a demo is running.
         demo: Connect to the running demo instead.
-        timeout_s: How long connecting, and then each call, waits for the cluster.
+        timeout: How many seconds connecting, and then each call, waits for the cluster.
         node: The id or name of the only node to use. By default calls go to the leader, and
             fail over.
 
@@ -66,6 +66,6 @@ async def connect(
             node_id = None if node is None else link.node_id(node)
         except UserError as error:
             raise Unavailable(str(error)) from None
-        connection = stack.enter_context(contextlib.closing(Connection(link, timeout_s, node_id)))
+        connection = stack.enter_context(contextlib.closing(Connection(link, timeout, node_id)))
         await connection.open()
         yield connection

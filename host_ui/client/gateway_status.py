@@ -55,7 +55,7 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
         ),
         FAR_CHANNEL: (
             "the router is on channel %d, and the cluster on another one" % number,
-            "'raftnow cluster move %d' moves the cluster" % number,
+            "'raftnow cluster set-channel %d' moves the cluster" % number,
         ),
         NO_BROKER: (
             "the broker at %(broker)s does not answer" % details,

@@ -63,7 +63,7 @@ def test_no_arguments_prints_a_few_valid_examples():
         ("push app.py", "app push app.py"),
         ("deploy app.py", "app push app.py"),
         ("app app.py", "app push app.py"),
-        ("move 6", "cluster move 6"),
+        ("set-channel 6", "cluster set-channel 6"),
         ("remove 3", "cluster remove 3"),
         ("kill leader", "fault kill leader"),
         ("list", "get"),
@@ -258,7 +258,7 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
         "play scenario.txt",
         "play wrong.txt",
         "restore backup.json",
-        "replay --lines one.raftlog",
+        "replay --plain one.raftlog",
         "export one.raftlog",
         "status --cluster other.toml",
         "app",
@@ -335,7 +335,7 @@ def test_without_a_screen_a_lesson_can_be_played_as_text(monkeypatch):
 
 
 def test_unplugged_collector_gives_a_one_line_error(garden):
-    code, output = raftnow("bridge", "--serial", "/dev/ttyNONE")
+    code, output = raftnow("bridge", "--port", "/dev/ttyNONE")
     assert (code, output) == (1, "cannot open /dev/ttyNONE: No such file or directory")
 
 
@@ -400,7 +400,7 @@ def test_help_and_version_are_also_commands(monkeypatch, capsys):
         return capsys.readouterr().out
 
     assert "Read and write" in output("help")
-    assert "The new channel" in output("help cluster move")
+    assert "The new channel" in output("help cluster set-channel")
     assert "radio protocol" in output("version")
 
 
@@ -460,13 +460,13 @@ def test_command_never_uses_real_boards_because_the_demo_is_slow(garden, tmp_pat
 
 
 def test_cluster_option_is_not_ignored_before_a_subcommand(garden):
-    code, output = raftnow("app", "--cluster", "other.toml", "back")
-    assert code == 1 and "raftnow app back --cluster other.toml" in output
+    code, output = raftnow("app", "--cluster", "other.toml", "rollback")
+    assert code == 1 and "raftnow app rollback --cluster other.toml" in output
 
 
 def test_subcommand_that_names_its_cluster_ignores_the_demo(garden, monkeypatch):
     monkeypatch.setattr(commands, "is_running", lambda path: True)
-    assert "no previous app" in raftnow("app", "back", "--cluster", "cluster.toml")[1]
+    assert "no previous app" in raftnow("app", "rollback", "--cluster", "cluster.toml")[1]
 
 
 def test_interrupted_write_says_that_its_result_is_unknown(garden):

@@ -128,7 +128,7 @@ def test_without_a_quorum_only_a_stale_read_succeeds(demo):
         with pytest.raises(raftnow.Unavailable, match="nothing was changed"):
             await cluster.set(2, 1)
 
-    run(script, timeout_s=2)
+    run(script, timeout=2)
 
 
 def test_write_whose_result_is_lost_is_indeterminate(demo):
@@ -139,7 +139,7 @@ def test_write_whose_result_is_lost_is_indeterminate(demo):
         with pytest.raises(raftnow.Indeterminate):
             await cluster.set("lamp", 2)
 
-    run(script, timeout_s=2)
+    run(script, timeout=2)
 
 
 def test_calls_use_only_the_chosen_node(demo):
@@ -196,7 +196,7 @@ def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
     for node in demo.nodes:
         demo.kill(node)
     with pytest.raises(raftnow.Unavailable, match="no node answers: do they have power"):
-        run(None, timeout_s=3)
+        run(None, timeout=3)
 
 
 def test_csv_logger_example_logs_each_change(demo, capsys):

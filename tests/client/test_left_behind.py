@@ -63,7 +63,7 @@ def after(demo, seconds, action):
 @pytest.mark.parametrize("situation", LINKS)
 def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
     async def script():
-        async with raftnow.connect(demo.cluster.path, timeout_s=5) as cluster:
+        async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
             watcher = cluster.watch(0)
             assert await anext(watcher) == ("0", 0)
             cut(demo, situation)
@@ -87,7 +87,7 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
 
 def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
     async def script():
-        async with raftnow.connect(demo.cluster.path, timeout_s=5) as cluster:
+        async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
             watcher = cluster.watch(0)
             await anext(watcher)
             cut(demo, "healthy")

@@ -83,7 +83,7 @@ def test_row_contains_entries_and_timestamps(tmp_path):
 def test_export_and_replay_commands_print_every_item(tmp_path, items):
     path = recording(tmp_path / "a.raftlog", items)
     assert len(run_cli("export", path).stdout.splitlines()) == 1 + len(items)
-    lines = run_cli("replay", path, "--lines").stdout.splitlines()
+    lines = run_cli("replay", path, "--plain").stdout.splitlines()
     assert len(lines) == len(load_history(path).events)
 
 

@@ -141,7 +141,7 @@ def test_only_the_first_alarm_saves_a_recording(recorded, qtbot):
 def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     monkeypatch.setattr(view, "has_screen", lambda: False)
     ended = run_cli("replay", tmp_path / "x")
-    assert ended.exit_code == 1 and "--lines" in ended.stderr
+    assert ended.exit_code == 1 and "--plain" in ended.stderr
 
 
 def test_menu_sets_the_time_of_day(recorded, qtbot):

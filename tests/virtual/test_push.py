@@ -124,7 +124,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     assert re.search(r"rooms\.py line \d blocked this node for too long and was stopped", output)
     site.boards.restart(site.board(3))
     wait_until(lambda: site.consoles()[2].count("WARM") == 2)
-    code, output = site.run("app", "back")
+    code, output = site.run("app", "rollback")
     assert code == 0 and output.count("example.py  for") == 3, output
     assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
     (site.folder / "main.py").write_text(FIRST)

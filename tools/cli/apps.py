@@ -104,7 +104,7 @@ def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
 
 
 @commands.command()
-def back(cluster: ClusterFile = "") -> None:
+def rollback(cluster: ClusterFile = "") -> None:
     """Roll back to the previous app. Run it again to undo the rollback."""
     with connect(cluster) as link:
         members = link.present()

@@ -124,7 +124,7 @@ def repair(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
 
 
 @members.command()
-def move(
+def set_channel(
     channel: Annotated[int, typer.Argument(min=1, max=13, help="The new channel, 1 to 13.")],
     cluster: ClusterFile = "",
 ) -> None:
@@ -197,8 +197,8 @@ def rotate_secret(
 @members.command()
 def destroy(
     port: Ports = None,
-    lost: Annotated[
-        bool, typer.Option("--lost", help="Delete the cluster file even if boards are missing.")
+    force: Annotated[
+        bool, typer.Option("--force", help="Delete the cluster file even if boards are missing.")
     ] = False,
     yes: Yes = False,
     cluster: ClusterFile = "",
@@ -208,15 +208,15 @@ def destroy(
     from raftnow.tools.boards import ports
 
     name = ClusterConfig.load(cluster).name
-    chosen = [] if lost and not port else ports.choose(port, want_all=True)
+    chosen = [] if force and not port else ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
         reporter.confirm("Delete cluster %s, and all its data on %d boards?" % (name, len(chosen)))
         left = module.destroy(cluster, reporter, chosen)
-    if left and lost:
+    if left and force:
         pathlib.Path(cluster).unlink()
     elif left:
         nodes = ", ".join(str(board.id or "the collector") for board in left)
-        fail("nodes %s still hold its data: plug them in and run this again, or add --lost" % nodes)
+        fail("nodes %s still hold its data: plug them in and try again, or add --force" % nodes)
 
 
 group.add_typer(clock, name="time", help="Set the cluster's time of day.")

@@ -56,7 +56,7 @@ def run(cluster: str, node: str | None, action: Callable[[Connection], Awaitable
     """Connect, and return the result of `action`. Exit with a message if it fails."""
 
     async def connected() -> T:
-        async with raftnow.connect(cluster, timeout_s=ANSWER_S, node=node) as store:
+        async with raftnow.connect(cluster, timeout=ANSWER_S, node=node) as store:
             return await action(store)
 
     try:

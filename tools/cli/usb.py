@@ -135,13 +135,13 @@ def measure(port: Ports = None) -> None:
 
 @group.command()
 def bridge(
-    serial: Annotated[
+    port: Annotated[
         str, typer.Option(help="The serial port of the collector, for example /dev/ttyUSB0.")
     ],
     host: Annotated[
         str, typer.Option(help="The address to listen on; 0.0.0.0 admits other hosts.")
     ] = "127.0.0.1",
-    port: Annotated[int, typer.Option(help="The UDP port for the other commands.")] = PORT,
+    udp_port: Annotated[int, typer.Option(help="The UDP port for the other commands.")] = PORT,
 ) -> None:
     """Bridge a collector on USB to the viewer and the other commands.
 
@@ -150,4 +150,4 @@ def bridge(
     from raftnow.host_ui.client import bridge as bridges
 
     with quietly():
-        bridges.run(serial, host, port, progress)
+        bridges.run(port, host, udp_port, progress)

@@ -277,13 +277,11 @@ def watch(
 @group.command()
 def replay(
     file: Recording,
-    lines: Annotated[
-        bool, typer.Option("--lines", help="Print one line for each event instead.")
-    ] = False,
+    plain: Plain = False,
 ) -> None:
     """Replay a recording in the viewer, where you can pause and seek."""
-    if not lines:
-        raise typer.Exit(_window("replay --lines").replay(file, run_scenario=run_scenario))
+    if not plain:
+        raise typer.Exit(_window("replay --plain").replay(file, run_scenario=run_scenario))
     from raftnow.host_ui.model.timeline import load_history
 
     history = load_history(file)

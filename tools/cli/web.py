@@ -16,8 +16,8 @@ PASSWORD_MIN = 8  # at one guess per second, a PIN of four digits falls within t
 @group.command()
 def web(
     port: Annotated[int, typer.Option(min=1, max=65535, help="The HTTP port.")] = 8000,
-    others: Annotated[
-        bool, typer.Option("--others", help="Allow access from other devices, with a password.")
+    lan: Annotated[
+        bool, typer.Option("--lan", help="Allow access from other devices, with a password.")
     ] = False,
     password: Annotated[
         str,
@@ -32,12 +32,12 @@ def web(
     """Serve a web UI to view and change the cluster, also on a phone."""
     web_server = import_extra("raftnow.host_ui.web_server", "web")
     password = password or secrets.token_hex(PASSWORD_MIN // 2)
-    if others and len(password) < PASSWORD_MIN:
+    if lan and len(password) < PASSWORD_MIN:
         fail("the password is easy to guess: use at least %d characters" % PASSWORD_MIN)
-    server = web_server.Server(ClusterConfig.load(cluster), password if others else "")
+    server = web_server.Server(ClusterConfig.load(cluster), password if lan else "")
 
     def ready() -> None:
-        if others:
+        if lan:
             text = "open http://%s:%d with any user name, and the password %s"
             progress(text % (_address(), port, password))
             progress("the password is not encrypted: do this only in a network that you trust")
@@ -45,7 +45,7 @@ def web(
             progress("open http://localhost:%d on this computer; press Ctrl-C to stop" % port)
 
     try:
-        server.run("0.0.0.0" if others else "127.0.0.1", port, ready)
+        server.run("0.0.0.0" if lan else "127.0.0.1", port, ready)
     except OSError as error:
         fail("cannot use port %d (%s): choose another with --port" % (port, error.strerror))
 

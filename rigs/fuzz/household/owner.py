@@ -118,7 +118,7 @@ class Owner:
     def do_go_back(self) -> bool:
         if not self._versions and self.random.random() < 0.7:
             self.do_push_app()
-        return self.command("app back", partial(app_commands.back, self.file))
+        return self.command("app rollback", partial(app_commands.rollback, self.file))
 
     def _push_settings(self, what: str = "") -> bool:
         self._settings = None
