@@ -131,19 +131,23 @@ def test_failure_of_one_node_is_reported(garden):
 
 
 @pytest.mark.slow
-def test_node_that_fails_after_the_trial_is_named_at_once(garden, monkeypatch):
+def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(garden, monkeypatch):
     world, merged = garden.world, settings_files._merged
 
     def merged_badly(flashed, files, number):
-        is_bad = number and flashed["id"] == 3
-        return merged(flashed, files, number) | ({"txpower": 99} if is_bad else {})
+        values = merged(flashed, files, number)
+        return values | ({"txpower": 99} if (values["id"], values.get("led")) == (3, 4) else {})
 
     monkeypatch.setattr(settings_files, "_merged", merged_badly)
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
-    garden.edit(lambda cluster: cluster.settings.update(led=4))
+    garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
     code, output = garden.push()
     assert code == 1 and "failed on node 3, so only the others have them" in output
     assert world.now_ms < 60_000
+    garden.edit(lambda cluster: setattr(cluster.boards[2], "led", None))
+    code, output = garden.push()
+    assert code == 0 and "withdraw the last push  (node 3)" in output
+    assert len(set(garden.each("pushed"))) == 1
 
 
 def test_single_node_keeps_new_settings_only_if_the_host_reaches_it():

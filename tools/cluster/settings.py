@@ -135,6 +135,8 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
     for node, report in found.reports.items():
         config = cluster.node_config(node)
         if (report.digest, report.usb_digest) == (config["digest"], config["usb_digest"]):
+            if report.running != report.desired:  # it would try those settings, or has failed to
+                found.changes.setdefault("withdraw the last push", []).append(node)
             continue
         new = _flat(comparable(config))
         old = _read_values(link, cluster, node) or new
