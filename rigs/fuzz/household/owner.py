@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+from raftnow.firmware.node.corruption import CHECK_ENTRIES
 from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
@@ -40,6 +41,8 @@ _REJECTED = re.compile(
 _SILENT_MS = 1000  # until then, the leader may rely on a lost node in a change of the members
 _ELECTION_MS = 3000
 _STEP_DOWN_MS = 10_000
+# At about one write a second, the nodes may share only the checkpoints at fixed indexes.
+_DETECTION_MS = 2 * CHECK_ENTRIES * 1000
 
 
 class Owner:
@@ -350,7 +353,11 @@ class Owner:
         damaged.add(node.id)
         KeyValueStore.apply(node.running.state_machine, set_command(SERIAL, DAMAGED))
         boots, numbers = node.boots, node.identity.numbers
-        demand(world, lambda: numbers.get(nvs.DIVERGED) > 0 or node.boots > boots, "its detection")
+
+        def is_detected() -> bool:
+            return numbers.get(nvs.DIVERGED) > 0 or node.boots > boots
+
+        demand(world, is_detected, "its detection", _DETECTION_MS)
         return self.random.random() < 0.6 and self._repair(node.id)
 
     # The store
