@@ -168,11 +168,12 @@ def bench(
     ] = None,
     minutes: Annotated[
         float, typer.Option(min=0.1, help="Simulated minutes of each long run.")
-    ] = 60,
+    ] = 10,
 ):
-    """Measure latency, load, airtime and recovery in the simulator, and check the goals.
+    """Measure latency, load, airtime and recovery in the simulator.
 
-    Each benchmark prints a table, and writes build/bench/NAME.json.
+    Each benchmark prints a table, and writes build/bench/NAME.json. The command fails after a
+    needless election, a lost lock or a lost write.
     """
     from rigs.bench import report as benchmarks
 

@@ -17,7 +17,7 @@ def mass_return(repeats=3):
     not committed, and `write_p99` is their latency in ms. `seconds` is the time from power-on until
     all ten have caught up.
     """
-    return {"rows": [_mass_return(seed) for seed in range(1, repeats + 1)]}
+    return [_mass_return(seed) for seed in range(1, repeats + 1)]
 
 
 def _mass_return(seed: int) -> dict:
@@ -48,7 +48,7 @@ def loaded_catch_up(repeats=5, tasks=8):
     `seconds` is the time from power-on until it has caught up. `failed` and `write_p99` (ms) are of
     the writes in that time.
     """
-    return {"rows": [_loaded_catch_up(seed, tasks) for seed in range(1, repeats + 1)]}
+    return [_loaded_catch_up(seed, tasks) for seed in range(1, repeats + 1)]
 
 
 def _loaded_catch_up(seed: int, tasks: int = 8) -> dict:

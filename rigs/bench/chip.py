@@ -34,7 +34,7 @@ def latency(writes=60, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLASH_
         row = {"nodes": count} | spread("leader", at["leader"]) | spread("follower", at["follower"])
         row |= {where + "_idle": round(100 * fmean(loads), 1) for where, loads in idle.items()}
         rows.append(row)
-    return {"rows": rows}
+    return rows
 
 
 def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, flash_mhz=FLASH_MHZ):
@@ -58,7 +58,7 @@ def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, flash_mhz=FLASH_MHZ):
                 "elections": len(cluster.world.checks.leaders) - terms,
             }
         )
-    return {"most_committed": max(row["committed"] for row in rows), "rows": rows}
+    return rows
 
 
 def flash_speed():
@@ -67,13 +67,13 @@ def flash_speed():
     """
     rows = []
     for flash_mhz in FLASH_MHZ, FAST_FLASH_MHZ:
-        (times,) = latency(nodes=(5,), flash_mhz=flash_mhz)["rows"]
-        committed = throughput((8,), flash_mhz=flash_mhz)["most_committed"]
-        rows.append({"flash_mhz": flash_mhz} | times | {"committed": committed})
-    return {"rows": rows}
+        (times,) = latency(nodes=(5,), flash_mhz=flash_mhz)
+        (writes,) = throughput((8,), flash_mhz=flash_mhz)
+        rows.append({"flash_mhz": flash_mhz} | times | {"committed": writes["committed"]})
+    return rows
 
 
-def full_store(minutes=60, nodes=5):
+def full_store(minutes=10, nodes=5):
     """A full store, three apps that write without a pause, and a viewer.
 
     `longest_gap` is the longest time in ms between two heartbeats, of any leader. `elections`
@@ -95,7 +95,7 @@ def full_store(minutes=60, nodes=5):
         "longest_gap": round(max(b - a for a, b in pairwise([*beats_us, world.now_us])) / 1000),
         "elections": len(world.checks.leaders) - terms,
     }
-    return {"rows": [row]}
+    return [row]
 
 
 def power_up(starts=20, sizes=((7, 7), (NODES_MAX, 5), (NODES_MAX, 7))):
@@ -110,7 +110,7 @@ def power_up(starts=20, sizes=((7, 7), (NODES_MAX, 5), (NODES_MAX, 7))):
         runs = [_power_up(nodes, voters, seed) for seed in range(1, starts + 1)]
         worst = {column: max(run[column] for run in runs) for column in runs[0]}
         rows.append({"nodes": nodes, "voters": voters, "starts": starts} | worst)
-    return {"rows": rows}
+    return rows
 
 
 def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:

@@ -92,10 +92,10 @@ def file_writes(times=64, nodes=5):
         row = {"event": event, "times": times, "median_gap": round(median(gaps_ms))}
         elections = len(world.checks.leaders) - terms
         rows.append(row | {"longest_gap": max(gaps_ms), "elections": elections})
-    return {"rows": rows}
+    return rows
 
 
-def router_off(minutes=60.0, nodes=3):
+def router_off(minutes=10.0, nodes=3):
     """How often a node loses its lock in `minutes` without a router for the MQTT gateway. Every
     node holds a lock of its own, and has 8 tasks that read without a pause. An app is pushed at the
     start and every five minutes, and the locks are held through that.
@@ -133,7 +133,7 @@ def router_off(minutes=60.0, nodes=3):
         "locks_lost": world.checks.counts["locks lost"],
         "elections": len(world.checks.leaders) - terms,
     }
-    return {"rows": [row]}
+    return [row]
 
 
 def wake_up(wakes=30, voters=5):
@@ -162,4 +162,4 @@ def wake_up(wakes=30, voters=5):
             cluster.write(sleeper, set_command("temperature", number))
             times_ms.append(world.now_ms - began_ms)
         rows.append({"missed": missed, "moved": moved} | spread("commit", times_ms))
-    return {"rows": rows}
+    return rows

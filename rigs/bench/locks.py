@@ -78,16 +78,10 @@ def lock_failover(deaths=40, nodes: tuple[int, ...] = (3, 5), losses: tuple[floa
             times_ms = [cluster.kill_holder(role == "leader") for _ in range(deaths)]
             row[role] = round(median(times_ms))
         rows.append(row)
-    default = [row for row in rows if row["ttl_ms"] != _SHORT_TTL_MS]
-    short = [row for row in rows if row["ttl_ms"] == _SHORT_TTL_MS and row["loss"] == losses[0]]
-    return {
-        "beyond_ttl_ms": max(row[role] - row["ttl_ms"] for row in default for role in _ROLES),
-        "short_ttl_ms": max(row["leader"] for row in short),
-        "rows": rows,
-    }
+    return rows
 
 
-def lock_retention(minutes=60, deaths=100, nodes=3, losses=_LOSSES):
+def lock_retention(minutes=10, deaths=100, nodes=3, losses=_LOSSES):
     """How often a running holder loses a lock with the default TTL: in `minutes` without any node
     failure, and in `deaths` of a leader that does not hold it.
     """
@@ -99,4 +93,4 @@ def lock_retention(minutes=60, deaths=100, nodes=3, losses=_LOSSES):
         row = {"nodes": nodes, "loss": loss, "minutes": minutes, "lost_idle": cluster.losses()}
         lost = sum(cluster.kill_leader() for _ in range(deaths))
         rows.append(row | {"deaths": deaths, "lost_in_deaths": lost})
-    return {"rows": rows}
+    return rows

@@ -8,7 +8,6 @@ from rigs.bench.cluster import BenchCluster
 
 _START_MS = 5000  # from power-up until all nodes must be served
 _WRITES = 3  # timed, from each follower in each start
-_LOSS = 0.1
 _WEAK_LOSS = 0.5
 
 
@@ -26,23 +25,22 @@ class Topology(NamedTuple):
     has_weak_link: bool = False
 
 
-IN_RANGE, WEAK_LINK = "5, all in range", "8, one link loses 50 %"  # these need no relay node
 TOPOLOGIES = {
-    IN_RANGE: Topology(5, 2),
+    "5, all in range": Topology(5, 2),
     "3 in a row": Topology(3, 200),
     "5, two to each side": Topology(5, 110, has_spare=True),
     "5, the ends miss each other": Topology(5, 90, has_spare=True),
     "5 in a row": Topology(5, 200),
-    WEAK_LINK: Topology(8, 2, has_spare=True, has_weak_link=True),
+    "8, one link loses 50 %": Topology(8, 2, has_spare=True, has_weak_link=True),
 }
 
 
 class RowCluster(BenchCluster):
     """A cluster in the given `topology`, five seconds after power-up. It may have no leader."""
 
-    def __init__(self, topology: Topology, seed: int, relay: bool, loss: float = 0.0):
+    def __init__(self, topology: Topology, seed: int, relay: bool):
         self._topology = topology
-        super().__init__(topology.nodes, loss, seed, relay=relay)
+        super().__init__(topology.nodes, seed=seed, relay=relay)
 
     def _place_nodes(self, nodes):
         for node_id in self.world.nodes:
@@ -99,14 +97,7 @@ def relaying(starts=20, topologies=tuple(TOPOLOGIES)):
     `direct` follower, through `one_relay` node and through `two_relays`, and the time from the
     death of a relay node until its far nodes have written again, where there is another.
     """
-    rows = [_measure(name, range(1, starts + 1)) for name in topologies]
-    relayed = [row for row in rows if row["relayed"]]
-    return {
-        "unserved": max(starts - row["served"] for row in rows),
-        "slowdown": max(round(row["one_relay"] / row["direct"], 2) for row in relayed),
-        "recovery_ms": max(row["relay_dies"] for row in relayed if row["relay_dies"]),
-        "rows": rows,
-    }
+    return [_measure(name, range(1, starts + 1)) for name in topologies]
 
 
 def _measure(name: str, seeds: range) -> dict:
@@ -138,36 +129,3 @@ def _measure(name: str, seeds: range) -> dict:
 
 def _median(times_ms: list[float]) -> int | str:
     return round(median(times_ms)) if times_ms else ""
-
-
-def relay_elections(minutes=60, starts=10, topologies=tuple(TOPOLOGIES)):
-    """Elections of an idle cluster at 10 % loss, with relaying `off` and `on`.
-
-    The `minutes` are divided among ten power-ups, because the position of the first leader matters.
-    The first five seconds of each do not count. It takes hours to compare such low rates.
-    """
-    rows = []
-    for name in topologies:
-        off, on = (_elections(TOPOLOGIES[name], relay, minutes, starts) for relay in (False, True))
-        rows.append(
-            {
-                "topology": name,
-                "minutes": minutes,
-                "off": off,
-                "on": on,
-                "added": on - off,
-                "off_an_hour": round(60 * off / minutes, 1),
-                "on_an_hour": round(60 * on / minutes, 1),
-            }
-        )
-    return {"rows": rows}
-
-
-def _elections(topology: Topology, relay: bool, minutes: float, starts: int) -> int:
-    count = 0
-    for seed in range(1, starts + 1):
-        world = RowCluster(topology, seed, relay, _LOSS).world
-        before = len(world.checks.leaders)
-        world.run(60_000 * minutes / starts)
-        count += len(world.checks.leaders) - before
-    return count

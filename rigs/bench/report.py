@@ -8,42 +8,25 @@ from rich.console import Console
 from rich.table import Table
 
 from raftnow.host_ui.client.errors import UserError
-from rigs.bench import (
-    benchmarks,
-    catching_up,
-    chip,
-    housekeeping,
-    layouts,
-    locks,
-    placements,
-    plots,
-    relay,
-    sleeping,
-)
-from rigs.bench.goals import check_goals
+from rigs.bench import benchmarks, catching_up, chip, housekeeping, locks, plots, relay, sleeping
 from rigs.docs import markup, tables
 
-# To add a benchmark, list its function here. It returns {"rows": [{column: value}]} and may take
-# the options of `bench`. Its docstring and its table then appear in docs/reference/benchmarks.md.
+# To add a benchmark, list its function here. It may take the options of `bench`.
 BENCHMARKS = {
     function.__name__: function
     for function in (
         chip.latency,
         chip.throughput,
         chip.flash_speed,
-        placements.placements,
         chip.full_store,
         chip.power_up,
         benchmarks.airtime,
         benchmarks.failover,
         benchmarks.hand_over,
         benchmarks.jam,
-        benchmarks.catch_up,
         catching_up.mass_return,
         catching_up.loaded_catch_up,
-        layouts.layouts,
         relay.relaying,
-        relay.relay_elections,
         locks.lock_failover,
         locks.lock_retention,
         housekeeping.router_off,
@@ -53,6 +36,8 @@ BENCHMARKS = {
     )
 }
 FOLDER = pathlib.Path("build/bench")
+# The docs say that none of what these columns count ever happens in the benchmarks.
+_MUST_BE_ZERO = "elections", "failed", "lost", "locks_lost", "lost_idle", "lost_in_deaths"
 
 
 def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.README):
@@ -60,7 +45,7 @@ def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.REA
     paths = {name: folder / (name + ".json") for name in BENCHMARKS}
     if not all(path.exists() for path in paths.values()):
         return
-    rows = {name: json.loads(path.read_text())["rows"] for name, path in paths.items()}
+    rows = {name: json.loads(path.read_text()) for name, path in paths.items()}
     sections = []
     for name, function in BENCHMARKS.items():
         sections.append("### %s\n\n%s\n" % (name, inspect.getdoc(function)))
@@ -70,7 +55,7 @@ def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.REA
             (document.parent / image).write_text(plots.draw(plot, rows[name]), encoding="utf-8")
             sections.append("![%s: a plot of the table below](%s)\n" % (plot.title, image))
         sections.append(_markdown(rows[name]))
-    made = {"goals": _markdown(check_goals(folder)), "results": "\n".join(sections)}
+    made = {"results": "\n".join(sections)}
     for path, parts in (document, made), (readme, {"figures": _key_figures(rows)}):
         path.write_text(markup.with_parts(path, path.read_text(), parts))
 
@@ -100,7 +85,7 @@ def bench(names=(), folder=FOLDER, **options):
     Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
 
     Returns:
-        {"ok": True, name: its summary}.
+        `ok`, and under `not_zero` each count of elections or losses that should have been zero.
 
     Raises:
         UserError: There is no benchmark of such a name.
@@ -109,21 +94,17 @@ def bench(names=(), folder=FOLDER, **options):
     if unknown:
         text = "there is no benchmark '%s': choose from %s"
         raise UserError(text % (unknown[0], ", ".join(BENCHMARKS)))
-    console = Console(stderr=True)
-    result: dict[str, object] = {"ok": True}
+    console, not_zero = Console(stderr=True), []
+    folder.mkdir(parents=True, exist_ok=True)
     for name in names or BENCHMARKS:
         parameters = inspect.signature(BENCHMARKS[name]).parameters
-        numbers = BENCHMARKS[name](**{key: options[key] for key in options.keys() & parameters})
-        folder.mkdir(parents=True, exist_ok=True)
-        (folder / (name + ".json")).write_text(json.dumps({"name": name, **numbers}, indent=1))
+        rows = BENCHMARKS[name](**{key: options[key] for key in options.keys() & parameters})
+        (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
         console.print("[bold]%s[/]: %s" % (name, inspect.getdoc(BENCHMARKS[name])))
-        console.print(_table(numbers["rows"]))
-        result[name] = {key: value for key, value in numbers.items() if key != "rows"}
-    lines = check_goals(folder)
-    if lines:
-        console.print("[bold]goals[/], and the last results:")
-        console.print(_table(lines))
-    return result
+        console.print(_table(rows))
+        columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]
+        not_zero += ["%s: %s" % (name, column) for column in columns]
+    return {"ok": not not_zero, "not_zero": not_zero}
 
 
 def _table(lines):

@@ -48,10 +48,10 @@ def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
     return row
 
 
-def sleeping_apps(seconds=600):
+def sleeping_apps(minutes=10):
     """Three nodes hold a lock each, while their apps call `time.sleep_ms` in an endless loop.
 
     `longest_gap` is the longest time in ms between two heartbeats, and `most_late` the most by
     which a sleep has ended late. A simulated app resumes only every 10 ms, which adds to that.
     """
-    return {"rows": [measure(sleep_ms, seconds) for sleep_ms in SLEEPS]}
+    return [measure(sleep_ms, 60 * minutes) for sleep_ms in SLEEPS]

@@ -340,19 +340,13 @@ class OfficialInterpreter:
         return there.update(bytes(self._cpu.mem_read(data, size)))
 
 
-def with_firmware(
-    sources: dict[str, bytes], compiled: dict[str, bytes] | None = None, placement: int = 0
-) -> bytes:
+def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None = None) -> bytes:
     """Return the official ESP32-C3 application with our firmware, `sources` ({name: source}) and
-    `compiled` ({name: .mpy data}) frozen in. A `placement` other than 0 is the seed of a random
-    order for the firmware's modules.
+    `compiled` ({name: .mpy data}) frozen in.
     """
-    modules = list(build.modules().items())
-    if placement:
-        random.Random(placement).shuffle(modules)
     more = {name: build.compiled(name, source) for name, source in sources.items()}
     official = images.get(images.KINDS["ESP32-C3"]).application[1]
-    return freeze(official, dict(modules) | more | (compiled or {}))
+    return freeze(official, build.modules() | more | (compiled or {}))
 
 
 def _jump(distance: int) -> bytes:

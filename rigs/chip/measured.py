@@ -79,7 +79,6 @@ class MeasuredChip(OfficialInterpreter):
         heap_bytes: The size of the heap, which cannot grow.
         on_time: `on_time(now_us)` is called whenever the firmware could notice that time passed.
         on_send: `on_send(frame)` is called for each frame that it sends.
-        placement: As for `with_firmware`.
 
     Attributes:
         samples: {name in the cost table: [(size, instructions, misses, allocated bytes)]}.
@@ -95,12 +94,10 @@ class MeasuredChip(OfficialInterpreter):
         heap_bytes: int,
         on_time: Callable[[int], object],
         on_send: Callable[[bytes], object],
-        placement: int = 0,
     ) -> None:
         self.samples: dict[str, list[tuple]] = defaultdict(list)
         self.busy_us = 0.0
         self._mhz, self._on_time, self._on_send = mhz, on_time, on_send
-        self._placement = placement
         self._frames: deque[bytes] = deque()
         self._stack = [_Work(None)]
         self._counted = (0, 0, 0)
@@ -131,7 +128,7 @@ class MeasuredChip(OfficialInterpreter):
         return {path.name: path.read_bytes() for path in paths}
 
     def _application(self) -> bytes:
-        return _with_sources(tuple(self.sources().items()), self._placement)
+        return _with_sources(tuple(self.sources().items()))
 
     def boot(self) -> None:
         """Run the firmware until `on_time` raises Finished. Raises ProgramError if it fails."""
@@ -317,8 +314,8 @@ def _size(argument: int) -> int:
 
 
 @functools.cache
-def _with_sources(sources: tuple[tuple[str, bytes], ...], placement: int) -> bytes:
-    return with_firmware(dict(sources), placement=placement)
+def _with_sources(sources: tuple[tuple[str, bytes], ...]) -> bytes:
+    return with_firmware(dict(sources))
 
 
 def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:

@@ -10,24 +10,20 @@ from rigs.costs.staleness import python_calls
 from rigs.costs.workload import Everyday, LocksAndRelaying, Snapshots
 
 
-def generate(
-    mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print, placement: int = 0
-) -> dict:
+def generate(mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print) -> dict:
     """Measure the firmware on a chip at `mhz`, and write the cost table.
-
-    A `placement` other than 0 moves its code in flash (rigs.chip.interpreter.with_firmware).
 
     Returns:
         The JSON report: what the emulated node showed as a whole, and the policies that it
         followed. If a kind of work never occurred, `ok` is False, `missing` names it, and the table
         is not written: tools.sim.probes must then be adapted to the firmware.
     """
-    workload = Everyday(mhz, on_progress, placement)
+    workload = Everyday(mhz, on_progress)
     samples = workload.chip.samples
-    for name, more in Snapshots(mhz, on_progress, placement).chip.samples.items():
+    for name, more in Snapshots(mhz, on_progress).chip.samples.items():
         if name in timing.SNAPSHOT_KINDS or name not in samples:
             samples[name] += more
-    for name, more in LocksAndRelaying(mhz, on_progress, placement).chip.samples.items():
+    for name, more in LocksAndRelaying(mhz, on_progress).chip.samples.items():
         if name == "relay" or name not in samples:
             samples[name] += more
     missing = sorted(set(probes.KINDS) - {name.split()[0] for name in samples})

@@ -33,13 +33,12 @@ def peers(nodes: int, **options) -> World:
 
 
 class Workload:
-    """A run of the script `_play` on a MeasuredChip, `chip`, with this `mhz` and `placement`."""
+    """A run of the script `_play` on a MeasuredChip, `chip`, with this `mhz`."""
 
     heap_bytes: int
 
-    def __init__(self, mhz: int, on_progress: Callable[[str], object], placement: int = 0) -> None:
+    def __init__(self, mhz: int, on_progress: Callable[[str], object]) -> None:
         self._on_progress = on_progress
-        self._placement = placement
         self._world = world = self._new_world()
         self._is_connected = True
         self._written = 0
@@ -55,9 +54,7 @@ class Workload:
 
     def _new_chip(self, mhz: int) -> MeasuredChip:
         node = self._world.nodes[CHIP]
-        return MeasuredChip(
-            node, mhz, self.heap_bytes, self._advance, self._from_chip, self._placement
-        )
+        return MeasuredChip(node, mhz, self.heap_bytes, self._advance, self._from_chip)
 
     def _to_chip(self, frame: bytes) -> None:
         if self._is_connected:

@@ -13,29 +13,17 @@ from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
 from raftnow.raft.wire import SNAPSHOT_DATA_MAX
-from rigs.bench import (
-    benchmarks,
-    chip,
-    housekeeping,
-    locks,
-    plots,
-    relay,
-    report,
-)
+from rigs.bench import benchmarks, chip, housekeeping, locks, plots, relay, report
 from rigs.bench.cluster import BenchCluster
-from rigs.bench.goals import GOALS, check_goals
 from rigs.docs import tables
 from tests.portable.testbed import Testbed
 
 # The smallest runs of the benchmarks that no test below uses.
 SMALL_RUNS = {
     "airtime": {"writes": 2, "nodes": (3,), "losses": (0.2,)},
-    "catch_up": {"distances": ((3, 1),), "nodes": 3, "repeats": 1, "absent": (1,)},
     "failover": {"deaths": 2, "nodes": 3, "losses": (0.05,)},
     "full_store": {"minutes": 0.02, "nodes": 3},
-    "layouts": {"minutes": 0.02},
     "lock_failover": {"deaths": 1, "nodes": (3,), "losses": (0.0,)},
-    "relay_elections": {"minutes": 0.02, "starts": 1, "topologies": (relay.IN_RANGE,)},
 }
 
 
@@ -43,24 +31,24 @@ SMALL_RUNS = {
 @pytest.mark.parametrize("name", SMALL_RUNS)
 def test_benchmark_runs_and_saves_its_rows(name, tmp_path):
     assert report.bench([name], tmp_path, **SMALL_RUNS[name])["ok"]
-    assert json.loads((tmp_path / (name + ".json")).read_text())["rows"]
+    assert json.loads((tmp_path / (name + ".json")).read_text())
 
 
 @pytest.mark.slow
 def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
-    for row in housekeeping.file_writes(4, 3)["rows"]:
+    for row in housekeeping.file_writes(4, 3):
         assert 50 < row["longest_gap"] <= 130 and not row["elections"], row
 
 
 @pytest.mark.slow
 def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
-    (row,) = housekeeping.router_off(0.25)["rows"]
+    (row,) = housekeeping.router_off(0.25)
     assert row["scans"] > 2 and row["reads"] > 500, row
     assert (row["locks_lost"], row["elections"]) == (0, 0)
 
 
 def test_sleeping_node_commits_soon_even_if_the_cluster_has_moved():
-    quiet, behind, moved = housekeeping.wake_up(2, 3)["rows"]
+    quiet, behind, moved = housekeeping.wake_up(2, 3)
     assert quiet["commit_median"] < behind["commit_median"] < moved["commit_median"] < 2000
 
 
@@ -78,7 +66,7 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
 
 
 def test_concurrent_tasks_commit_more_writes():
-    few, many = chip.throughput((1, 8), 1, 3)["rows"]
+    few, many = chip.throughput((1, 8), 1, 3)
     assert 0 < few["committed"] < many["committed"]
     assert many["airtime_share"] <= 1 and 0 <= few["fairness"] <= 1
 
@@ -86,7 +74,7 @@ def test_concurrent_tasks_commit_more_writes():
 @pytest.mark.slow
 def test_largest_cluster_powers_up_with_one_election():
     """Regression: votes, HELLOs and acks kept all processors busy, and so caused more of them."""
-    (row,) = chip.power_up(1, [(NODES_MAX, VOTERS_MAX)])["rows"]
+    (row,) = chip.power_up(1, [(NODES_MAX, VOTERS_MAX)])
     assert row["elections"] == 0 and row["first_leader"] < 2000 and row["gathered"] < 15
 
 
@@ -112,7 +100,7 @@ def test_largest_cluster_settles_after_each_failover():
 
 
 def test_writes_continue_during_a_leadership_transfer():
-    row = benchmarks.hand_over(10, 5, (0.0,))["rows"][0]
+    (row,) = benchmarks.hand_over(10, 5, (0.0,))
     assert row["stays_median"] < row["leaves_median"] < row["stays_median"] + 150, (
         "no election timeout"
     )
@@ -167,16 +155,15 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 
 @pytest.mark.slow
 def test_only_relaying_serves_five_in_a_row_and_a_dead_relay_node_is_replaced():
-    result = relay.relaying(2, ("5 in a row", "5, two to each side"))
-    row, dense = result["rows"]
-    assert result["unserved"] == row["unrelayed"] == 0
+    row, dense = relay.relaying(2, ("5 in a row", "5, two to each side"))
+    assert row["served"] == dense["served"] == 2 and row["unrelayed"] == 0
     assert 0 < row["one_relay"] and 0 < row["direct"]
-    assert result["recovery_ms"] == dense["relay_dies"] > dense["one_relay"]
+    assert dense["relay_dies"] > dense["one_relay"]
 
 
 @pytest.mark.slow
 def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
-    (row,) = locks.lock_retention(0.05, 2, losses=(0.0,))["rows"]
+    (row,) = locks.lock_retention(0.05, 2, losses=(0.0,))
     assert row["lost_idle"] == row["lost_in_deaths"] == 0
     cluster = locks.Contest(3, 0.0)
     cluster.wait(cluster.holder)
@@ -188,10 +175,8 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
 def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     columns = [column for plot in plots.PLOTS.values() for column in plot.columns]
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
-    row |= {"figure": "", "spread": 0}
     for name in report.BENCHMARKS:
-        goals = {goal.column: 0 for goal in GOALS if goal.benchmark == name}
-        (tmp_path / (name + ".json")).write_text(json.dumps(goals | {"rows": [goals | row]}))
+        (tmp_path / (name + ".json")).write_text(json.dumps([row]))
     page = Path(shutil.copy(tables.BENCHMARKS, tmp_path))
     readme = Path(shutil.copy(tables.README, tmp_path))
     report.write_documents(tmp_path, page, readme)
@@ -202,9 +187,8 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
 
 
 def test_a_jammed_channel_loses_no_committed_writes():
-    result = benchmarks.jam(2, 3, 1)
-    assert result["lost"] == 0 and 0 <= result["leader_most_ms"] < 2000
-    assert result["rows"][0]["committed"] > 0
+    (row,) = benchmarks.jam(2, 3, 1)
+    assert row["lost"] == 0 < row["committed"] and row["leader_p99"] < 2000
 
 
 @pytest.mark.slow
@@ -212,7 +196,7 @@ def test_writes_stay_within_the_airtime_limit():
     """The limit holds at any offered load. In these two seconds, a burst may use one more second's
     share.
     """
-    (narrow,) = chip.throughput((32,), 4, 5)["rows"]
+    (narrow,) = chip.throughput((32,), 4, 5)
     assert narrow["airtime_share"] < 0.30 * 5 / 4 + 0.02
     assert narrow["elections"] == 0
     # At 1 Mbit/s; and among ESP32-C6 boards, which always send at that rate, with one node that
@@ -240,11 +224,7 @@ def test_reads_stay_within_the_airtime_limit():
     assert (cluster.busy_us() - before_us) / 6e6 < 0.33
 
 
-@pytest.mark.parametrize(
-    "writes, result", [(150, "reached"), (141, "within the spread"), (140, "MISSED")]
-)
-def test_result_is_compared_with_its_goal_and_the_spread_of_placements(tmp_path, writes, result):
-    (tmp_path / "throughput.json").write_text(json.dumps({"most_committed": writes}))
-    rows = [{"figure": "writes per second", "spread": 10}]
-    (tmp_path / "placements.json").write_text(json.dumps({"rows": rows}))
-    assert [line["result"] for line in check_goals(tmp_path)] == [result]
+@pytest.mark.parametrize("lost, not_zero", [(0, []), (1, ["jam: lost"])])
+def test_lost_write_fails_the_benchmarks(tmp_path, monkeypatch, lost, not_zero):
+    monkeypatch.setitem(report.BENCHMARKS, "jam", lambda: [{"committed": 9, "lost": lost}])
+    assert report.bench(["jam"], tmp_path) == {"ok": not lost, "not_zero": not_zero}

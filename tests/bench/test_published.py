@@ -20,7 +20,7 @@ HEAP = json.loads(measure.RESULTS.read_text())
 HEAP_SLACK_BYTES = 256
 # Moving code changes which parts of it share a line of the emulated flash cache.
 TIME_SLACK = 0.05
-LOAD_SLACK = 0.08  # the benchmark `placements` finds over 5 % between five orders of the same code
+LOAD_SLACK = 0.08  # five orders of the same modules differed by over 5 %
 
 
 def test_published_memory_figures_met_their_limits():
@@ -55,6 +55,6 @@ def test_write_latency_is_as_published():
         line.strip("| ").split(" | ") for line in section.split("\n") if line[:1] == "|"
     )
     published = next(dict(zip(head, map(float, row), strict=True)) for row in rows if row[0] == "5")
-    (found,) = chip.latency(nodes=(5,))["rows"]
+    (found,) = chip.latency(nodes=(5,))
     for name in "leader_median", "follower_median", "leader_idle", "follower_idle":
         assert found[name] == pytest.approx(published[name], rel=0.03), "run 'make bench'"

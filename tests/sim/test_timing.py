@@ -41,7 +41,7 @@ def write_ms(built):
 
 def test_simulated_idle_load_is_that_of_the_emulated_chip():
     observed = costs().observed
-    (row,) = chip.latency(16, (5,), observed["mhz"])["rows"]
+    (row,) = chip.latency(16, (5,), observed["mhz"])
     for role in ("leader", "follower"):
         assert row[role + "_idle"] == pytest.approx(observed[role + "_idle_percent"], rel=0.25)
 
