@@ -64,7 +64,7 @@ class Replica:
             for a read index. If it returns False, the request is dropped.
         hello_handlers: Functions that are called with the time for each HELLO of another node.
         on_demand: Functions that add a service if the store's contents need it. Each is called
-            with this replica whenever entries have been applied, until it returns True.
+            with this replica whenever entries have been applied, until it returns the service.
     """
 
     generation = 1
@@ -90,7 +90,7 @@ class Replica:
         self.started_ms = 0
         self.names: dict[int, str] = {}
         self.hello_handlers: list[Callable[[int], object]] = []
-        self.on_demand: list[Callable[[Replica], bool]] = []
+        self.on_demand: list[Callable[[Replica], Service | None]] = []
         # The rest is for firmware.node.
         self.proposals = Proposals(raft, nonce)
         self.reads = ReadQueue(raft)
@@ -181,8 +181,9 @@ class Replica:
     def _notice_applied(self) -> int:
         raft = self._core
         self._applied_index = raft.applied_index
-        for add in self.on_demand[:]:
+        for add in self.on_demand:
             if add(self):
+                self.on_demand = self.on_demand[:]  # not the list that the loop is reading
                 self.on_demand.remove(add)
         if raft.sessions.metadata is self._metadata and self._applied_term == raft.term:
             return APPLIED

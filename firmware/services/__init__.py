@@ -7,26 +7,26 @@ changes. firmware.assemble adds it to a node.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
-
-
-def add_leases(replica: "Replica") -> bool:
-    """Every node follows the leases, because it must expire them if it becomes the leader."""
-    if not replica.state_machine.has_leases():
-        return False
+    from raftnow.firmware.services.expiry import Expiry
     from raftnow.firmware.services.leases import Leases
 
-    replica.find_or_add(Leases)
-    return True
+
+def add_leases(replica: "Replica") -> "Leases | None":
+    """Every node follows the leases, because it must expire them if it becomes the leader."""
+    if not replica.state_machine.has_leases():
+        return None
+    from raftnow.firmware.services.leases import Leases
+
+    return replica.find_or_add(Leases)
 
 
-def add_expiry(replica: "Replica") -> bool:
+def add_expiry(replica: "Replica") -> "Expiry | None":
     """Every node runs the timers of the keys that expire, so that an election restarts none."""
     if not replica.state_machine.deadlines:
-        return False
+        return None
     from raftnow.firmware.services.expiry import Expiry
 
-    replica.find_or_add(Expiry)
-    return True
+    return replica.find_or_add(Expiry)
 
 
 def check_seconds(name: str, seconds: object) -> None:

@@ -14,6 +14,7 @@ but only to a voter that does not wait too. So a router that is off causes no el
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.metadata import EXTENSION, GATEWAY
 from raftnow.firmware.node.replica import IDLE_MS, LEADER_CHANGE, METADATA
+from raftnow.firmware.services import add_leases
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
@@ -112,11 +113,9 @@ class Turns:
     def _grant(self, node: int, may_move: bool, now_ms: int) -> None:
         """Begin a turn, unless a lock must fail over first. May raise Busy."""
         replica = self.replica
-        if replica.state_machine.has_leases():
-            from raftnow.firmware.services.leases import Leases  # only such clusters load it
-
-            if replica.find_or_add(Leases).is_failover_due():
-                return
+        leases = add_leases(replica)
+        if leases and leases.is_failover_due():
+            return
         serial = replica.metadata()[EXTENSION] // SERIAL % _SERIALS + 1
         replica.set_metadata({EXTENSION: 1 + 2 * node + MAY_MOVE * may_move + SERIAL * serial})
         replica.postpone_step_down(now_ms + TURN_MS)  # the quorum may need that node

@@ -20,6 +20,7 @@ from raftnow.firmware.auth import SecretRing, network_name
 from raftnow.firmware.config import ROLES, Config, ConfigError
 from raftnow.firmware.config.collector import LINKS
 from raftnow.firmware.config.values import FAST, check_node_name
+from raftnow.firmware.services.gateway.entities import entry_of
 from raftnow.firmware.store import kvstore
 from raftnow.host_ui.client import cluster_schema, entities
 from raftnow.host_ui.client.errors import UserError
@@ -334,7 +335,7 @@ class ClusterConfig:
     def needs_string(self, key: str) -> bool:
         """Return True if an entity needs a string in `key`, even for a word like "off"."""
         entries = entities.expand(self.gateway.get("entities", {}))
-        return entities.entry_of(key, entries).get("like") == ""
+        return entry_of(key, entries).get("like") == ""
 
     def _gateway_config(self, node: int) -> dict:
         """Return the gateway's part of a config. Only a possible gateway needs the passwords."""

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from raftnow.firmware.config import ConfigError
 from raftnow.firmware.services.expiry import with_ttl
+from raftnow.firmware.services.gateway.entities import entry_of
 from raftnow.firmware.services.gateway.mqtt import level
 from raftnow.firmware.store.encoding import encode_key, is_decimal
 
@@ -182,12 +183,6 @@ def readable(entry: dict) -> dict:
     options = json.loads("{" + entry.get("options", "}").removeprefix(","))
     named = {names.get(name, name): value for name, value in options.items()}
     return _pick(entry, "component", "exclude", "ttl") | named
-
-
-def entry_of(key: str, entries: dict[str, dict]) -> dict:
-    """Return the entry of `expand` that applies to `key`: its own, or its longest prefix's."""
-    prefixes = [name for name in entries if name.endswith("*") and key.startswith(name[:-1])]
-    return entries.get(key, entries.get(max(prefixes, key=len, default=""), {}))
 
 
 def state_class(given: dict[str, Any]) -> str | None:

@@ -174,17 +174,9 @@ class BrokerConnection:
 
     # What the store and the settings mean.
 
-    def _entry(self, key: str) -> dict:
-        """Return the settings of `key`: its own entry, or else that of its longest prefix."""
-        best = ""
-        for name in self._entities:
-            if len(name) > len(best) and name[-1] == "*" and key.startswith(name[:-1]):
-                best = name
-        return self._entities.get(key, self._entities.get(best, {}))
-
     def _components(self, key: str) -> set:
         """Return the components that the settings allow for `key`. An excluded key has none."""
-        entry = self._entry(key)
+        entry = entry_of(key, self._entities)
         if "exclude" in entry or entry.get("component") == "":
             return set()
         return {entry["component"]} if "component" in entry else set(_DEFAULTS.values())
@@ -195,7 +187,7 @@ class BrokerConnection:
         A key that the settings name has an entity before it exists. If that entity is a sensor, it
         is unavailable, like that of an ephemeral key that is gone.
         """
-        store, entry = self._replica.state_machine, self._entry(key)
+        store, entry = self._replica.state_machine, entry_of(key, self._entities)
         value, component = store.get(key), entry.get("component", "")
         is_named = component and key in self._entities and key[-1] != "*"
         if "exclude" in entry or value is None and not is_named:
@@ -242,7 +234,7 @@ class BrokerConnection:
         if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
             encoded_key = encoded_key[1:]
         key = str(encoded_key, "utf-8") if encoded_key < RESERVED else None
-        return key if key and "exclude" not in self._entry(key) else None
+        return key if key and "exclude" not in entry_of(key, self._entities) else None
 
     def _publish_everything(self) -> None:
         """Resync: ask for the retained values, and begin a pass that also creates the entities."""
@@ -368,7 +360,7 @@ class BrokerConnection:
         config["name"] = "key " + key if is_decimal(key) else "/".join(words) or None
         self._mark(key, component, part)
         name, state = "store_" + identifier(key), part + "/" + level(key)
-        self._describe(component, name, state, config, node, self._entry(key))
+        self._describe(component, name, state, config, node, entry_of(key, self._entities))
 
     def _withdraw(self, key: str, component: str) -> None:
         """Remove the entity that `key` may have as a `component`."""
@@ -532,7 +524,7 @@ class BrokerConnection:
                 template = "a key has at most %d bytes, and a value %d, in UTF-8"
                 raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
             key = key_of(name)
-            entry, current = self._entry(key), self._replica.state_machine.get(key)
+            entry, current = entry_of(key, self._entities), self._replica.state_machine.get(key)
             if current is None:
                 current = entry.get("like")
             if "exclude" in entry:
@@ -557,6 +549,15 @@ class BrokerConnection:
         self._client.publish(self._base + "result", result[:_STATE_MAX], False)
         if number:  # the broker waits for an acknowledgement
             self._client.acknowledge(number)
+
+
+def entry_of(key: str, entities: dict[str, dict]) -> dict:
+    """Return the settings of `key`: its own entry, or else that of its longest prefix."""
+    best = ""
+    for name in entities:
+        if len(name) > len(best) and name[-1] == "*" and key.startswith(name[:-1]):
+            best = name
+    return entities.get(key, entities.get(best, {}))
 
 
 def _payload(value: "Value | None") -> str:
