@@ -147,4 +147,3 @@ def test_writing_the_largest_files_causes_no_election():
     world, lines = with_an_app(3, timing=Timing())
     world.push(app("b", 50_000))
     assert world.run_until_true(lambda: len(lines) == 3, 20_000) and len(world.checks.leaders) == 1
-    world.close()

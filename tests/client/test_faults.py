@@ -91,21 +91,11 @@ class RecordingClient:
 
 
 def test_in_a_partition_each_node_ignores_the_other_groups():
+    """That includes node 5, which the client has never received."""
     client = RecordingClient()
-    FaultInjector(client).do(parse("partition 1 2 | 3 4"), 0)
-    what = KINDS["deafen"][1]
-    assert client.faults == [
-        (1, what, 100, (3, 4)),
-        (2, what, 100, (3, 4)),
-        (3, what, 100, (1, 2)),
-        (4, what, 100, (1, 2)),
-    ]
-
-
-def test_partition_also_separates_a_named_node_that_is_silent():
-    client = RecordingClient()
-    FaultInjector(client).do(parse("partition 1 2 / 3 4 5"), 0)
-    assert client.faults[0] == (1, KINDS["deafen"][1], 100, (3, 4, 5))
+    FaultInjector(client).do(parse("partition 1 2 | 3 4 5"), 0)
+    ignored = {1: (3, 4, 5), 2: (3, 4, 5), 3: (1, 2), 4: (1, 2), 5: (1, 2)}
+    assert client.faults == [(node, KINDS["deafen"][1], 100, ignored[node]) for node in ignored]
 
 
 @pytest.mark.parametrize("text", ["partition 1 2 / 3 4", "cut 1 to 2", "deafen 2 30%"])

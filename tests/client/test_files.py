@@ -96,13 +96,6 @@ def test_a_router_may_have_no_password(file):
     assert Config(cluster.collector_config()).collector.password == ""
 
 
-def test_txpower_applies_to_nodes_and_collector(file):
-    file.write_text(NOTED.replace("{led = 2}", "{txpower = 8}"))
-    cluster = ClusterConfig.load(file)
-    assert Config(cluster.node_config(1)).txpower == 8
-    assert Config(cluster.collector_config()).txpower == 8
-
-
 def test_settings_of_one_board_overrule_those_for_all(file):
     text = NOTED.replace("{led = 2}", "{led = 2, led_low = true, txpower = 19}")
     own = '[boards.c3]\nrole = "node"\nid = 2\ntxpower = 8\nled = 8\nled_low = false\nbutton = -1\n'
@@ -113,7 +106,8 @@ def test_settings_of_one_board_overrule_those_for_all(file):
     names = "txpower", "led", "led_low", "button"
     assert [cluster.node_config(1).get(name) for name in names] == [19, 2, True, None]
     assert [cluster.node_config(2)[name] for name in names] == [8, 8, False, -1]
-    assert [cluster.collector_config(chip)["txpower"] for chip in ("c6", "other")] == [11, 19]
+    assert Config(cluster.node_config(1)).txpower == 19
+    assert [Config(cluster.collector_config(chip)).txpower for chip in ("c6", "other")] == [11, 19]
     file.write_text(file.read_text().replace("txpower = 11", "txpower = 21"))
     with pytest.raises(ClusterError, match="txpower must be an integer from 2 to 20"):
         ClusterConfig.load(file)

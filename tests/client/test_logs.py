@@ -12,6 +12,7 @@ from raftnow.host_ui.client import logs
 from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.world import World
 from rigs.bench.viewer import POLL_US, Viewer
+from tests.harness.marks import slow_except
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
@@ -91,9 +92,7 @@ def stop(world: World) -> None:
     world.run(3000)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))]
-)
+@pytest.mark.parametrize("seed", slow_except([0], range(4)))
 def test_no_line_is_lost_at_five_lines_a_second(seed):
     world, follower, printed = followed(seed, nodes=5)
     world.lose(Random(seed).choice((0.05, 0.1)))
@@ -106,9 +105,7 @@ def test_no_line_is_lost_at_five_lines_a_second(seed):
         assert len(texts_of(follower, node)) >= 55
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))]
-)
+@pytest.mark.parametrize("seed", slow_except([0], range(8)))
 def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
     world, follower, printed = followed(seed)
     random = Random(seed)
@@ -129,9 +126,7 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
     assert {logs.GAP, logs.RESTARTED} <= {line.text for line in follower.lines}
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 3))]
-)
+@pytest.mark.parametrize("seed", slow_except([0], range(3)))
 def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_write(seed):
     world, follower, printed = followed(seed)
     world.own_app = {"app": FLOODS.encode()}

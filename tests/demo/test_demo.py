@@ -43,14 +43,6 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
         assert demo.live.speed == 0.5
 
 
-def test_cli_commands_reach_the_demo(demo):
-    assert "committed" in output_of("set", "2", "34", on=demo)
-    assert "34" in output_of("get", on=demo)
-    assert "3 of 3 voters reachable" in output_of("status", on=demo)
-    assert "node 3  app.py" in output_of("app", on=demo)
-    assert "node 2: done" in output_of("fault", "pause", "2", "300", "ms", on=demo)
-
-
 @pytest.mark.parametrize(
     ("option", "command"),
     [

@@ -10,6 +10,7 @@ from raftnow.host_ui.model.recording import Note, pack
 from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import ACK, APPEND, VOTE
 from raftnow.raft.wire import FIELDS
+from tests.model.test_recording import play
 from tests.portable.network import make_message
 from tests.support.random_recording import CLUSTER, RandomRecording
 
@@ -55,8 +56,7 @@ def test_invalid_filter_is_explained(text, words):
 @pytest.fixture(scope="module")
 def history():
     live = Live(CLUSTER, 5000)
-    for item in RandomRecording(3).items(1800):
-        live.note(item.at_ms, item.node, item.text) if isinstance(item, Note) else live.take([item])
+    play(live, RandomRecording(3).items(1800))
     return live
 
 

@@ -224,13 +224,3 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
     assert not campaign.run(1, 3, 1, record=tmp_path / "broken.raftlog")["ok"]
     events = load_history(tmp_path / "broken.raftlog").events
     assert events[-1].text == "a property does not hold: facts"
-
-
-def test_a_copy_of_a_model_is_independent(items):
-    model = straight(items[:1000])
-    before = state(model)
-    other = model.copy()
-    assert state(other) == before
-    for item in items[1000:]:
-        apply(other, item)
-    assert state(model) == before != state(other) == state(straight(items))

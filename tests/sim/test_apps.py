@@ -140,8 +140,7 @@ def test_board_that_joins_later_can_go_back_as_leader():
 
 
 def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
-    world = World(1, 3)
-    assert world.run_until_true(world.leader, 5000)
+    world = led(1, 3)
     world.app(1)
     world.run(2000)
     apps = world.nodes[world.leader()].apps

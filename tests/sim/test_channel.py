@@ -8,12 +8,12 @@ from raftnow.collector.finder import ChannelFinder
 from raftnow.firmware.auth import SecretRing, cluster_hash, network_name
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.neighbours import Neighbours
-from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 from tests.sim.test_apps import led
+from tests.sim.test_sim import write
 
 SECRET = bytes.fromhex(SECRET_HEX)
 
@@ -78,13 +78,6 @@ def move(world, channel):
     world.touch(leader.id, lambda raft: leader.channels.propose_move(channel))
 
 
-def write(world):
-    proposal = world.propose(1, set_command(0, world.events % 1000))
-    assert (
-        world.run_until_true(lambda: proposal.code is not None, 4000) and proposal.code == COMMITTED
-    )
-
-
 def test_admin_request_moves_all_nodes_without_an_election():
     for seed in range(5):
         world = led(seed)
@@ -93,7 +86,7 @@ def test_admin_request_moves_all_nodes_without_an_election():
         assert all_on(world, 6, 1000) < 700
         world.run(1000)
         assert world.nodes[world.leader()].raft.term == term, "no node may campaign"
-        write(world)
+        assert write(world, 1, 0, 1) == COMMITTED
 
 
 @pytest.mark.parametrize("is_free", [False, True])
@@ -118,7 +111,7 @@ def test_a_node_that_was_off_finds_the_others():
         world.restart(3)
         assert world.nodes[3].radio.channel == 1
         assert all_on(world, 11, 8000) < 8000
-        write(world)
+        assert write(world, 1, 0, 1) == COMMITTED
 
 
 def test_after_a_power_cut_nodes_start_on_the_same_channel():
@@ -148,7 +141,7 @@ def test_nodes_on_different_channels_find_each_other():
     world.run_until_true(lambda: False, 12000)
     assert len(channels(world)) == 1 or world.run_until_true(lambda: len(channels(world)) == 1, 500)
     assert world.run_until_true(lambda: world.leader() is not None, 3000)
-    write(world)
+    assert write(world, 1, 0, 1) == COMMITTED
 
 
 @pytest.mark.slow
@@ -160,7 +153,7 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
         world.run(5000)
         collector.move(2 + seed)
         times.append(all_on(world, 2 + seed, 30000))
-        write(world)
+        assert write(world, 1, 0, 1) == COMMITTED
     times.sort()
     assert times[5] < 7000 and times[-1] < 12000, times
 

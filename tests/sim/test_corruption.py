@@ -13,6 +13,7 @@ from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.world import World
+from tests.harness.marks import slow_except
 
 FOUND_MS = 10_000
 PUMP_PIN = 5
@@ -31,9 +32,7 @@ def diverged(world: World[AppNode]) -> list[int]:
     return [node.id for node in world.alive() if node.running.replica.is_diverged]
 
 
-@pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 13))]
-)
+@pytest.mark.parametrize("seed", slow_except([1], range(1, 13)))
 def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     random = Random(seed)
     world = unchecked_world(seed, random.choice((3, 4, 6)), voters=5)

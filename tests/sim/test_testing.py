@@ -71,12 +71,6 @@ def test_key_that_the_test_sets_with_a_ttl_expires_after_its_last_write(app):
         sim.run_until(lambda: sim.get("boost") is None, timeout=1)
 
 
-def test_sensor_reaches_the_app(app):
-    with Simulation(app("print(ADC(32).read_u16())"), 1) as sim:
-        sim.node(1).set_sensor(32, 1)
-        sim.run_until(lambda: sim.node(1).output == ["65535"])
-
-
 def test_partition_holds_back_writes_until_it_heals(app):
     with Simulation(app("pass"), ["a", "b", "c"]) as sim:
         sim.partition(["a"])

@@ -118,31 +118,19 @@ def test_update_with_a_lock_commits_only_while_it_is_held():
     nodes = Nodes()
     cluster = nodes[nodes.follower()]
 
-    async def main():
+    async def main(expect):
         async with cluster.lock("pump") as lock:
             assert await cluster.update({"a": 1}, lock=lock)
             assert not await cluster.update({"a": 2}, expect={"a": 0}, lock=lock)
             await nodes.sleep(200)
             nodes.testbed.leader().leases.tick(nodes.testbed.now_ms + 2001)
-            await cluster.update({"a": 3}, lock=lock)  # it follows the expiry in the log
+            await cluster.update({"a": 3}, expect=expect, lock=lock)  # it follows the expiry
 
-    assert raises(raftnow.LockLost, nodes.do, main(), 1000)
+    for expect in (None, {"a": 0}):  # it raises even if an expectation fails too
+        assert raises(raftnow.LockLost, nodes.do, main(expect), 1000)
     assert raises(raftnow.LockLost, nodes.do, cluster.update({"a": 4}, lock=cluster.lock("x")))
     assert raises(TypeError, nodes.do, cluster.update({"a": 5}, lock="pump"))
     assert nodes.do(cluster.get("a")) == 1
-
-
-def test_update_with_a_lost_lock_raises_even_if_an_expectation_fails_too():
-    nodes = Nodes()
-    cluster = nodes[nodes.follower()]
-
-    async def main():
-        async with cluster.lock("pump") as lock:
-            await nodes.sleep(200)
-            nodes.testbed.leader().leases.tick(nodes.testbed.now_ms + 2001)
-            await cluster.update({"a": 2}, expect={"a": 1}, lock=lock)
-
-    assert raises(raftnow.LockLost, nodes.do, main(), 1000)
 
 
 def test_an_app_that_keeps_the_read_queue_full_does_not_lose_its_lock():

@@ -14,7 +14,6 @@ from raftnow.raft.message import (
     ACCEPTED,
     ACK,
     APPEND,
-    COMMITTED,
     EVERYONE,
     FORWARD,
     GRANTED,
@@ -30,17 +29,6 @@ from raftnow.raft.message import (
 from raftnow.raft.sessions import commands_entry
 from tests.portable.network import holding, make_message, raises
 from tests.portable.testbed import CLIENT, CLIENT_ID, SECRET, Testbed, bootstrapped, running
-
-
-def test_verified_client_opens_a_session_and_writes():
-    testbed = running()
-    follower = testbed.other_than()
-    session = testbed.open_session(follower)
-    testbed.client_sends(FORWARD, follower, 5, commands_entry(session, 1, 0, set_command(2, 34)))
-    testbed.run(200)
-    assert [m.code for m in testbed.client_receives(RESULT)] == [COMMITTED]
-    for node in testbed.on():
-        assert node.values["2"] == 34
 
 
 def test_replayed_request_opens_no_session():

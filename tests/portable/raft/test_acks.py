@@ -316,18 +316,21 @@ def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
 # Retransmission.
 
 
+def gap_report(leader, node_id, index, acked_seq=None):
+    gap = make_message(ACK, node_id, leader.term, flags=0, index=index, dst_epoch=1)
+    gap.entry_term = leader.log.term_at(index)
+    gap.acked_seq = leader.append_seq if acked_seq is None else acked_seq
+    return gap
+
+
 def test_one_retransmission_serves_all_followers_with_the_same_gap():
     network = with_leader()
     network.cut = {(1, 4), (1, 5)}
     network[1].propose(set_command(0, 1))
     beat(network)
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
-    gap = make_message(ACK, 4, network[1].term, flags=0, index=1, entry_term=1, dst_epoch=1)
-    gap.acked_seq = network[1].append_seq
-    network[1].step(gap, network.now_ms)
-    gap = make_message(ACK, 5, network[1].term, flags=0, index=1, entry_term=1, dst_epoch=1)
-    gap.acked_seq = network[1].append_seq
-    network[1].step(gap, network.now_ms)
+    for node_id in (4, 5):
+        network[1].step(gap_report(network[1], node_id, 1), network.now_ms)
     network.cut = set()
     network.flush(1)
     (frame,) = sent_to(network, 4)
@@ -362,12 +365,9 @@ def report_gap(network, node_id, index, acked_seq=None):
     Returns the resulting retransmissions as (dst, first index, last index, ack requested).
     """
     leader = network[1]
-    gap = make_message(ACK, node_id, leader.term, flags=0, index=index, dst_epoch=1)
-    gap.entry_term = leader.log.term_at(index)
-    gap.acked_seq = leader.append_seq if acked_seq is None else acked_seq
     network.cut = set()
     del network.frames[:]
-    leader.step(gap, network.now_ms)
+    leader.step(gap_report(leader, node_id, index, acked_seq), network.now_ms)
     network.flush(1)
     return [
         (m.dst, m.prev_index + 1, m.prev_index + len(m.entries), m.ack_mask > 0)
@@ -414,9 +414,7 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
         beat(network)
         network.cut = set()
         leader.propose(set_command(0, 2))
-        gap = make_message(ACK, 4, leader.term, flags=0, index=1, entry_term=1, dst_epoch=1)
-        gap.acked_seq = leader.append_seq
-        leader.step(gap, network.now_ms)
+        leader.step(gap_report(leader, 4, 1), network.now_ms)
         if deposed:
             beat_of_3 = make_message(APPEND, 3, leader.term + 1, seq=1, entries=[(2, NOOP, b"")])
             beat_of_3.prev_index, beat_of_3.prev_term, beat_of_3.ack_mask = 1, 1, 0

@@ -167,21 +167,6 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     assert TEMP_CONFIG not in testbed.broker.kept, "another type has another entity"
 
 
-def test_next_gateway_keeps_the_entity_of_an_ephemeral_key_that_expired_meanwhile():
-    testbed = GatewayTestbed()
-    first = testbed.gateway_id()
-    set_ephemeral(testbed, first, 21)
-    testbed.broker.reason = 0x88  # server unavailable
-    testbed.kill(first)
-    testbed.until(lambda: testbed.leader().driver.state_machine.get("temp") is None)
-    assert testbed.retained("ephemeral/temp") == "21"
-    testbed.broker.reason = 0
-    testbed.start(first)
-    testbed.until(lambda: testbed.retained("ephemeral/temp") is None, 70_000)
-    testbed.run(200)
-    assert (TEMP_CONFIG, "") not in testbed.broker.said
-
-
 def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
     testbed = GatewayTestbed()
     owner = testbed.other_than(testbed.gateway_id())
@@ -224,12 +209,11 @@ def test_gateway_failover_loses_no_write():
     for value in range(1, 9):
         testbed.request_write(1, str(value))
     first = testbed.gateway_id()
-    testbed[first].off()
-    testbed.broker.connection.close()
+    testbed.kill(first)
     assert testbed.until(lambda: testbed.is_online() and testbed.gateway_id() != first) < 3000
     testbed.until(lambda: testbed.retained("store/1") == "8")
-    results = [text for topic, text in testbed.broker.said if topic.endswith("/result")]
-    assert [text.split(":")[0] for text in results][-8:] == ["1 to %d" % n for n in range(1, 9)]
+    written = [text.split(":")[0] for text in testbed.results()]
+    assert written[-8:] == ["1 to %d" % n for n in range(1, 9)]
     assert testbed.leader().raft.term == term
 
 

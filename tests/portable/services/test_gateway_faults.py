@@ -239,20 +239,14 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
     return testbed
 
 
-def test_flood_of_values_for_unknown_keys_is_bounded():
-    def attack(testbed, connection, n):
-        for part in range(4):
-            connection.deliver(0, 0, BASE + "store/%029d-%d" % (n, part), "x" * 120)
+def test_flood_of_states_for_unknown_keys_or_nodes_is_bounded():
+    for topic, text in (("store/%031d", "x" * 120), ("node/%d", "{}")):
 
-    check_bounded(attack, 3000)
+        def attack(testbed, connection, n, topic=topic, text=text):
+            for number in range(4 * n, 4 * n + 4):
+                connection.deliver(0, 0, BASE + topic % number, text)
 
-
-def test_flood_of_states_for_unknown_nodes_is_bounded():
-    def attack(testbed, connection, n):
-        for part in range(4):
-            connection.deliver(0, 0, BASE + "node/%d" % (4 * n + part), "{}")
-
-    check_bounded(attack, 3000)
+        check_bounded(attack, 3000)
 
 
 def test_backlog_of_long_writes_is_bounded():

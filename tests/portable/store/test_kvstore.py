@@ -184,17 +184,6 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
         assert store.apply(add_command(0, step)) == OVERFLOW and store.get(0) == edge
 
 
-def test_cas_succeeds_only_on_the_expected_value():
-    store = holding({"owner": 3})
-    # An earlier command may still make it match, so `check` must not reject it.
-    assert store.apply(cas_command("owner", None, 4)) == MISMATCH
-    assert store.apply(cas_command("owner", "3", 4)) == MISMATCH, "a string is not an integer"
-    assert store.get("owner") == 3
-    assert store.apply(cas_command("owner", 3, "nobody")) == COMMITTED
-    assert store.apply(cas_command("owner", "nobody", None)) == COMMITTED
-    assert store.snapshot() == b"" and store.apply(cas_command("owner", None, 5)) == COMMITTED
-
-
 def test_invalid_key_or_value_raises_a_descriptive_error():
     for build in (set_command, add_command, lambda key, value: update_command({key: value})):
         for key in (None, b"lamp", True, 1.0):

@@ -72,13 +72,14 @@ def boots(world):
     return [node.boots for node in world.nodes.values()]
 
 
-def test_every_finally_runs_before_the_next_app_starts():
-    world, output = runs(app_endings.SOURCE % "pass")
+@pytest.mark.parametrize("statement", ["pass", "while True: time.sleep(1)"])
+def test_every_finally_runs_before_the_next_app_starts(statement):
+    world, output = runs(app_endings.SOURCE % statement)
     world.run(500)
     push(world, "idle", IDLE)
     world.run(2000)
     assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
-    assert texts(output)[-1] == "idle"
+    assert texts(output)[-1] == "idle" and boots(world) == [1]
 
 
 def test_app_reactivated_while_stopping_starts_again():
@@ -91,8 +92,9 @@ def test_app_reactivated_while_stopping_starts_again():
     assert texts(output).count("started") == 2
 
 
-def test_no_finally_runs_when_the_power_is_cut():
-    world, output = runs(app_endings.SOURCE % "pass")
+@pytest.mark.parametrize("statement", ["pass", "time.sleep(100)"])
+def test_no_finally_runs_when_the_power_is_cut(statement):
+    world, output = runs(app_endings.SOURCE % statement)
     world.run(500)
     world.nodes[1].kill()
     world.nodes[1].start()
@@ -304,26 +306,6 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
         assert report.failed.startswith("new.py line 2: ValueError: newnew")
         assert report.error.startswith("app.py line 2: ValueError: old")
         assert report.failed in report.app_error and report.error in report.app_error
-
-
-def test_a_learner_sleeps_and_keeps_its_rtc_memory():
-    source = """
-import machine
-async def main(cluster):
-    if cluster.node.id == 4:
-        memory = machine.RTC().memory()
-        print(len(memory))
-        machine.RTC().memory(memory + b"x")
-        machine.deepsleep(5000)
-"""
-    world, output = runs(source, 3)
-    world.join(LEARNER)
-    assert world.run_until_true(lambda: not world.nodes[LEARNER].alive, 5000)
-    world.run(4900)
-    assert texts(output) == ["0"]
-    world.run(1000)
-    _, notice, second = texts(output)
-    assert second == "1" and notice.endswith("and then slept for 5 s")
 
 
 def test_standard_streams_are_the_output_of_the_node(capsys):

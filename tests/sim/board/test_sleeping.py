@@ -14,7 +14,7 @@ from rigs.bench.sleeping import SLEEPS, measure
 from tests.sim.board.test_app_life_cycle import IDLE, boots, push, reports, texts
 from tests.sim.board.test_apps import runs
 from tests.sim.board.test_leaving import Pumps
-from tests.support import app_endings, sleeping_apps
+from tests.support import sleeping_apps
 from tests.support.demo_cluster import DemoCluster
 
 ADVICE = "look for a slow call, or a loop without await"
@@ -71,15 +71,6 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
     assert leaves_after_ms("time.sleep(100)") <= leaves_after_ms("await forever()") + apps.STEP_MS
 
 
-def test_every_finally_runs_when_an_app_is_replaced_during_a_sleep():
-    world, output = runs(app_endings.SOURCE % "while True: time.sleep(1)")
-    world.run(500)
-    push(world, "idle", IDLE)
-    world.run(2000)
-    assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
-    assert texts(output)[-1] == "idle" and boots(world) == [1]
-
-
 def test_app_that_never_yields_is_replaced(slow_chip):
     world, output = runs("async def main(cluster):\n    while True: pass", 3)
     assert world.run_until_true(lambda: len(output) == 6, 10_000)
@@ -125,13 +116,6 @@ def test_finally_block_may_sleep_after_machine_reset():
         lock_apps.source("resets").replace("  pump.off()", "  time.sleep(0.3); pump.off()")
     )
     pumps.await_next_holder()
-
-
-def test_power_cut_during_a_sleep_runs_no_finally():
-    world, output = runs(app_endings.SOURCE % "time.sleep(100)")
-    world.run(500)
-    world.nodes[1].kill()
-    assert output == []
 
 
 def test_without_threads_a_sleep_blocks_the_node(monkeypatch):

@@ -79,7 +79,6 @@ def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
     wifi.set_router(6)
     assert world.run_until_true(lambda: len(connected(world)) == 5, 60_000)
     assert {text for _, text in lines} == {"joined"} and len(world.checks.leaders) == 2
-    world.close()
 
 
 @pytest.mark.parametrize("way", ["waits", "pauses"])
@@ -94,7 +93,6 @@ def test_all_nodes_join_one_at_a_time_and_the_cluster_follows_the_router(way):
     assert world.run_until_true(lambda: len({*lines}) == nodes, 60_000)
     assert {text for _, text in lines} == {"joined"} and len(world.checks.leaders) <= 2
     assert {node.channels.home for node in world.alive()} == {world.network.channel}
-    world.close()
 
 
 def test_app_leaves_the_connection_of_the_active_gateway_alone():
@@ -105,7 +103,6 @@ def test_app_leaves_the_connection_of_the_active_gateway_alone():
     world.own_app = {"app": (HOLDS % (way + "; await asyncio.sleep(1)")).encode()}
     world.run(5000)
     assert not connected(world) and (wifi.broker.connection, wifi.scans()) == (connection, scans)
-    world.close()
 
 
 def test_cluster_stays_with_the_router_that_a_node_has_joined(capsys):
@@ -119,7 +116,6 @@ def test_cluster_stays_with_the_router_that_a_node_has_joined(capsys):
     world.run(12_000)
     assert far.channels.home == 1 and len(connected(world)) == 2
     assert "the cluster cannot move to the router's channel 6" in capsys.readouterr().out
-    world.close()
 
 
 @pytest.mark.slow
@@ -134,7 +130,6 @@ def test_node_without_a_quorum_joins_and_still_finds_its_cluster_on_another_chan
     world.heal()
     assert world.nodes[2].channels.home == 3
     assert world.run_until_true(lambda: world.nodes[1].channels.home == 3, 70_000)
-    world.close()
 
 
 def test_node_that_loses_its_cluster_as_its_turn_begins_still_joins():
@@ -145,7 +140,6 @@ def test_node_that_loses_its_cluster_as_its_turn_begins_still_joins():
     for other in {*world.nodes} - {node.id}:
         world.crash(other)
     assert world.run_until_true(lambda: connected(world), 30_000)
-    world.close()
 
 
 USES = """
