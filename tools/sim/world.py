@@ -388,12 +388,12 @@ class World(Environment, Generic[Node]):
         for node in self.alive():
             node.call(lambda _, node=node: node.time_of_day.set(FIRST_CLIENT_ID, unix_s - FIRST_S))
 
-    @action("admin transfer A", "order transfer A")
+    @action("admin transfer A")
     def transfer(self, target: int) -> bool:
         """Ask the leader to transfer leadership to A. Prints `rejected` if it cannot."""
         return self._on_leader(lambda raft: raft.transfer(target))
 
-    @action("admin ROLE A", "order ROLE A")
+    @action("admin ROLE A")
     def change(self, role: int, member: int) -> bool:
         """Ask the leader to `remove`, `promote` or `demote` A."""
         return self._on_leader(lambda raft: membership.change_role(raft, member, role))

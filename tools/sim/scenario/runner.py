@@ -189,7 +189,7 @@ class ScenarioRunner(ScenarioOutput):
 
     # The nodes.
 
-    @form("nodes N", "nodes N WORDS", "boards N", "boards N WORDS")
+    @form("nodes N", "nodes N WORDS")
     def nodes(self, count: int, words: Sequence[str] = ()) -> None:
         """Create N nodes, which boot at the first command other than `flash`. They are members with
         empty logs; with `blank`, they are new nodes that have never booted. Further `name=value`
