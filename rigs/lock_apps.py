@@ -1,6 +1,6 @@
 """Apps that switch an output inside a lock, some of them carelessly.
 
-None of them falls under an exception in docs/how-to/one-active-controller.md, so two outputs are
+None of them falls under an exception in docs/reference/locks.md, so two outputs are
 never on together. The fuzzer and the tests, on simulated nodes and virtual boards, run them.
 """
 

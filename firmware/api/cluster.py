@@ -234,7 +234,7 @@ class Cluster(StoreApi):
         If this node loses contact with the leader, the body is cancelled half a second before
         another node can enter, and `async with` raises LockLost. If the body has not left a quarter
         of a second later, the board restarts, to release its pins. The lock is neither fair nor
-        reentrant. docs/how-to/one-active-controller.md says what is guaranteed.
+        reentrant. docs/reference/locks.md says what is guaranteed.
 
         Args:
             name: 1 to 32 bytes. Locks have their own namespace, so a key may have the same name.

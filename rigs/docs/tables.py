@@ -26,7 +26,7 @@ WIRE_PROTOCOL = _DOCS / "reference" / "wire-protocol.md"
 BENCHMARKS = _DOCS / "reference" / "benchmarks.md"
 FIRST_BOARDS = _DOCS / "tutorial" / "first-boards.md"
 SPECIFICATION = _DOCS / "design" / "specification.md"
-TEACHING = _DOCS / "how-to" / "teaching.md"
+ANSWERS = _DOCS / "how-to" / "lesson-answers.md"
 APP_ENVIRONMENT = _DOCS / "reference" / "app-environment.md"
 _DECISIONS = _DOCS / "design" / "decisions" / "README.md"
 
@@ -99,8 +99,8 @@ def specification_parts():
     }
 
 
-def teaching_tables():
-    """Return {name: Markdown} for the generated parts of docs/how-to/teaching.md."""
+def answers_tables():
+    """Return {name: Markdown} for the generated parts of docs/how-to/lesson-answers.md."""
     lessons = [Scenario(found(name)) for name in LESSONS]
     rows = [(lesson.question, "**%s.** %s" % (lesson.answer, lesson.moral)) for lesson in lessons]
     return {"lessons": table(("question", "what happens, and why"), rows)}
@@ -263,7 +263,7 @@ DOCUMENTS = {
     _DOCS / "design" / "internals.md": lambda: internals_tables() | fuzz_tables(),
     FIRST_BOARDS: first_boards_tables,
     SPECIFICATION: specification_parts,
-    TEACHING: teaching_tables,
+    ANSWERS: answers_tables,
     APP_ENVIRONMENT: lambda: app_environment_parts() | differences_parts(),
     _DOCS / "how-to" / "simulate-hardware.md": hardware_parts,
     _DOCS / "how-to" / "home-assistant.md": home_assistant_parts,

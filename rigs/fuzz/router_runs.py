@@ -31,7 +31,7 @@ _ROUTER_S = (2, 15)  # the range of the time between two changes of the router
 _FAULT_S = (1, 8)  # and of a node's fault, and of the pause after it
 _WRITE_MS = (50, 1000)  # and of the mean time between two writes
 _CONTENDERS = 3
-# The shortest TTLs that docs/how-to/one-active-controller.md advises.
+# The shortest TTLs that docs/reference/locks.md advises.
 _TTL_PER_MEMBER_MS = 80  # a leader of 20 nodes can take 250 ms to answer
 _TTL_PER_HOLDER_MS = 300  # and it cannot serve 50 renewals per second
 _SEARCH_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s

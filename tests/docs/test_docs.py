@@ -33,8 +33,8 @@ def test_the_generated_parts_are_up_to_date(path):
 
 
 def test_document_without_a_generated_section_is_rejected():
-    with pytest.raises(ValueError, match="teaching.md has no part 'lessons'"):
-        tables.rewritten(tables.TEACHING, "")
+    with pytest.raises(ValueError, match="lesson-answers.md has no part 'lessons'"):
+        tables.rewritten(tables.ANSWERS, "")
 
 
 def test_rules_table_is_parsed():
