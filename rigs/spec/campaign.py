@@ -49,14 +49,17 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
     """
     tlc.jar()  # fail early
     began_s = time.perf_counter()
-    results, failed = {}, []
+    results, failed, states = {}, [], []
 
     def search(
         part: str, name: str, bounds: searches.Bounds, guard: str = "", must_violate: bool = False
     ) -> None:
         row = searches.search(bounds, {guard} - {""}, _GUARD_SEED if guard else seed)
         counterexample = row.pop("counterexample")
-        results.setdefault(part, {})[name] = row | {"without": guard}
+        states.append(row["states"])
+        if counterexample:  # the docs give the states and time only of a search that finds none
+            row = {"bounds": row["bounds"], "violated": row["violated"]}
+        results.setdefault(part, {})[name] = row | {"without": guard} if part == "controls" else row
         label = "%s: %s" % (part, name) + (", without " + guard) * (guard not in ("", name))
         progress("%s: %s" % (label, _verdict(row)))
         if bool(counterexample) != must_violate:
@@ -80,9 +83,7 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
     if save and not failed:
         RESULTS.write_text(json.dumps(json.loads(RESULTS.read_text()) | results, indent=1) + "\n")
     report = {"ok": not failed, "failed": failed, "seconds": round(time.perf_counter() - began_s)}
-    report["states"] = sum(
-        row["states"] for part in PARTS[:-2] for row in results.get(part, {}).values()
-    )
+    report["states"] = sum(states)
     return report | {part: results[part] for part in PARTS[-2:] if part in results}
 
 

@@ -21,15 +21,15 @@ def test_published_results_are_for_the_current_bounds_and_controls():
     saved = json.loads(campaign.RESULTS.read_text())
 
     def published(part):
-        return {name: (row["bounds"], row["without"]) for name, row in saved[part].items()}
+        return {name: (row["bounds"], row.get("without")) for name, row in saved[part].items()}
 
     controls = {}
     for part, group in campaign.SEARCHES.items():
-        assert published(part) == {name: (str(each.bounds), "") for name, each in group.items()}
+        assert published(part) == {name: (str(each.bounds), None) for name, each in group.items()}
         controls |= {name: (str(each.bounds), each.control) for name, each in group.items()}
     assert published("controls") == controls
     guards = searches.NECESSARY | searches.NOT_SHOWN
-    assert published("guards") == {guard: (str(bounds), guard) for guard, bounds in guards.items()}
+    assert published("guards") == {guard: (str(bounds), None) for guard, bounds in guards.items()}
 
 
 def _is_taken(action, bounds):
