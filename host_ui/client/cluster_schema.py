@@ -35,7 +35,7 @@ TOP = Section(
         "name": (str, "The cluster's name, of at most 32 characters."),
         "secret": (str, "The cluster secret: 16 to 64 bytes, as hexadecimal digits."),
         "nodes": (list, "The ids of the nodes that formed the cluster." + _AUTOMATIC),
-        "channel": (int, "The initial radio channel. `raftnow cluster set-channel` changes it."),
+        "channel": (int, "The initial radio channel. `raftnow cluster set-channel 6` changes it."),
         "rate": (str, "The radio's data rate. A slower one has a longer range."),
         "timezone": (str, 'An IANA name, like `"Europe/Berlin"`. Default: the host\'s zone.'),
         "faults": (bool, "Whether a host may inject faults into the nodes."),
