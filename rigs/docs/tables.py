@@ -34,9 +34,8 @@ _DECISIONS = _DOCS / "design" / "decisions" / "README.md"
 def readme_parts():
     """Return {name: Markdown} for the generated parts of README.md."""
     app = (ROOT / "examples" / "lamp.py").read_text()
-    sizes = "**Memory is tight.** In an ordinary cluster, an app may hold [%d KB of heap on an"
-    sizes += " ESP32](%s), %d KB beside\nthe MQTT gateway, and %d KB on an S3. With a full store,"
-    sizes += " locks and many writers, that falls to %d, %d and %d KB.\n"
+    sizes = "**Memory is tight.** An app ordinarily gets [%d KB on an ESP32](%s), %d KB beside\n"
+    sizes += "the MQTT gateway, and %d KB on an S3 (at worst %d, %d and %d).\n"
     sizes += "The store holds %s bytes, for at most %d nodes.\n"
     esp32, s3 = chips.MODELS[chips.ESP32], chips.MODELS["ESP32-S3"]
     ordinary, worst = zip(esp32.app_kb(), esp32.app_kb(True), s3.app_kb(), strict=True)

@@ -1,4 +1,4 @@
-"""The command that shows the cluster in a browser: docs/how-to/home-assistant.md."""
+"""The command that shows the cluster in a browser: docs/how-to/manage-a-cluster.md."""
 
 import secrets
 import socket
