@@ -40,7 +40,7 @@ continues the inner loop, and calls `confirm_stopped`.
 
 If a task calls time.sleep and `must_serve`, the platform ends the time slice. It alternates
 between node steps and `check_sleep` until the time is over, and then begins a new slice
-(docs/design/decisions/sleep-steps-the-node.md).
+(docs/design/decisions.md).
 """
 
 from raftnow.firmware import unload

@@ -6,7 +6,7 @@ other nodes are admitted as learners, with identities that have never been used.
 
 The lost nodes may come back after all, and would continue the old generation. So every node listens
 for later generations of its cluster. As soon as it has proof that one has a leader, it discards its
-own data and joins that generation (docs/design/decisions/cluster-generations.md).
+own data and joins that generation (docs/design/decisions.md).
 """
 
 from raftnow.firmware.auth import cluster_hash, network_name

@@ -5,7 +5,7 @@ The number is derived from the SHA-256 of the bundle of modules that `raftnow ap
     "lamp 1234:5e1f.. rooms 567:09c3.." newline | lamp.mpy, which has `main` | rooms.mpy | files
 
 Each module has a name, like "microdot/__init__" in a package, and a size. If a digest follows, a
-board that has frozen code with that digest runs it instead (docs/design/decisions/frozen-apps.md).
+board that has frozen code with that digest runs it instead (docs/design/decisions.md).
 Simulated nodes get source files. Each of the app's other files follows with a line of its own:
 
     "5 9c1185a5c5e9fc54 www/index.html" newline | its 5 bytes

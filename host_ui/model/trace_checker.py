@@ -103,7 +103,7 @@ class TraceChecker:
                 _bound(self.reads)
             return ()
         if message.incarnation == 0:
-            # Ignore a node that has no identity yet (docs/design/protocol.md, node identity).
+            # Ignore a node that has no identity yet (docs/design/protocol.md, joining).
             return ()
         self.frames += 1
         self._is_in(message.term, source)

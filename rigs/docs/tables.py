@@ -28,7 +28,6 @@ FIRST_BOARDS = _DOCS / "tutorial" / "first-boards.md"
 SPECIFICATION = _DOCS / "design" / "specification.md"
 ANSWERS = _DOCS / "how-to" / "lesson-answers.md"
 APP_ENVIRONMENT = _DOCS / "reference" / "app-environment.md"
-_DECISIONS = _DOCS / "design" / "decisions" / "README.md"
 
 
 def readme_parts():
@@ -54,12 +53,6 @@ def contents_parts():
             if isinstance(pages, list):
                 sections.append("## %s\n\n%s" % (title, _links([ROOT / p for p in pages], _DOCS)))
     return {"contents": "\n".join(sections)}
-
-
-def decisions_parts():
-    """Return {name: Markdown} for the index of the design decisions."""
-    pages = sorted(set(_DECISIONS.parent.glob("*.md")) - {_DECISIONS})
-    return {"decisions": _links(pages, _DECISIONS.parent)}
 
 
 def _links(pages, folder):
@@ -268,7 +261,6 @@ DOCUMENTS = {
     _DOCS / "how-to" / "home-assistant.md": home_assistant_parts,
     _DOCS / "how-to" / "raft-core.md": raft_core_parts,
     _DOCS / "README.md": contents_parts,
-    _DECISIONS: decisions_parts,
 }
 
 
