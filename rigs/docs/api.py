@@ -34,7 +34,6 @@ def host_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/reference/host-api.md."""
     return {
         "connect": "\n".join([_signature(raftnow.connect), _docstring(raftnow.connect)]),
-        "store": _members(StoreApi, _public_members(StoreApi), "cluster"),
         "nodes": _members(Connection, ("nodes", "holder"), "cluster"),
         "member": _class(Member),
     }

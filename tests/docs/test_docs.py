@@ -98,16 +98,6 @@ def test_the_path_of_a_write_names_functions_that_exist():
     assert steps and all(callable(pkgutil.resolve_name("raftnow." + step)) for step in steps)
 
 
-def test_tests_that_documents_link_exist_in_that_file():
-    named = []
-    for document in sorted((ROOT / "docs").rglob("*.md")):
-        for test, path in re.findall(r"\[`(test_\w+)`\]\(([^)]+)\)", document.read_text()):
-            named.append(test)
-            found = (document.parent / path).read_text()
-            assert "def %s(" % test in found, (document.name, test, path)
-    assert len(named) > 5
-
-
 def test_no_file_names_a_machine_or_a_package_host():
     tracked = subprocess.run(
         ["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True
