@@ -97,6 +97,10 @@ class VirtualCluster:
         """Return the board name of `node`."""
         return "node%d" % node
 
+    def console(self, node: int) -> str:
+        """Return all that the board of `node` has printed."""
+        return self.boards.log(self.board(node)).read_text(errors="replace")
+
     def kill(self, node: int):
         """Cut the power of `node` until start() is called."""
         self.boards.kill(self.board(node))

@@ -14,7 +14,6 @@ import pytest
 from esptool import ESPLoader, FatalError
 from esptool.targets import CHIP_DEFS
 from serial.tools.list_ports_common import ListPortInfo
-from typer.testing import CliRunner
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.node.admin import MEMBERS
@@ -30,7 +29,6 @@ from raftnow.tools.boards.chip import Chip
 from raftnow.tools.boards.ports import Port
 from raftnow.tools.boards.writer import ImageWriter
 from raftnow.tools.build import ROOT, modules
-from raftnow.tools.cli import main as cli
 from raftnow.tools.image import images, partitions
 from rigs.virtual import image as virtual_image
 from rigs.virtual.boards import VirtualBoards
@@ -38,6 +36,7 @@ from rigs.virtual.cluster import VirtualCluster, free_port
 from tests.boards import flash_bench
 from tests.boards.flash_bench import Bench
 from tests.harness.waiting import WAIT_S
+from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
@@ -190,12 +189,12 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
             assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["1"] == 7
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
-        done = CliRunner().invoke(cli.app, [*words, "--port", connected_ports[0].name])
+        done = run_cli(*words, "--port", connected_ports[0].name)
         assert (
             done.exit_code == 1 and "nodes 2, 3, the collector still hold its data" in done.output
         )
         monkeypatch.setattr(ports, "find", lambda: connected_ports[1:])
-        assert CliRunner().invoke(cli.app, words).exit_code == 0
+        assert run_cli(*words).exit_code == 0
         assert not file.exists()
         for name in names:
             demo.boards.wait_for(name, "there is no raftnow-config.json")

@@ -3,16 +3,15 @@
 import json
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.boards import measure
 from raftnow.tools.boards.serial import BoardError, SerialBoard
-from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.air import airtime_us
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
+from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -26,7 +25,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
         with Link.to(demo.cluster) as link:
             assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
             words = [word for name in boards for word in ("--port", demo.boards.port(name))]
-            done = CliRunner().invoke(cli.app, ["measure", *words])
+            done = run_cli("measure", *words)
             assert done.exit_code == 0, done.output
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
             assert reading.values["2"] == 34, "the journal is unchanged"

@@ -14,16 +14,9 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.running_demo import DemoError, is_running
 from raftnow.tools.sim.board.hardware import attach
 from tests.harness.waiting import WAIT_S, wait_until
-from tests.support.cli import run_cli
+from tests.support.cli import output_of, run_cli
 
 pytestmark = pytest.mark.usefixtures("simulated_time")
-
-
-def output_of(*words, on=None):
-    """Run a command, which must succeed, and return its output."""
-    done = run_cli(*words, on=on)
-    assert done.exit_code == 0, done.output + str(done.exception)
-    return done.output
 
 
 @pytest.fixture

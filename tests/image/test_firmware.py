@@ -5,18 +5,17 @@ import itertools
 import struct
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools import build
 from raftnow.tools.boards import measure, writer
-from raftnow.tools.cli import main as cli
 from raftnow.tools.image import ImageError, firmware, images, partitions
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.firmware import firmware_image
 from raftnow.tools.image.freeze import Interpreter, freeze
 from rigs.official_images import OTHERS, OTHERS_FOLDER
 from tests.harness.marks import slow_except
+from tests.support.cli import run_cli
 
 pytestmark = pytest.mark.needs("images")
 
@@ -134,7 +133,7 @@ def test_unrecognised_image_is_rejected(why, damage):
 @pytest.mark.slow
 def test_a_dry_run_needs_no_board(monkeypatch):
     monkeypatch.setattr(firmware, "KINDS", {"ESP32": images.KINDS["ESP32"]})
-    done = CliRunner().invoke(cli.app, ["flash", "--all", "--dry-run"])
+    done = run_cli("flash", "--all", "--dry-run")
     assert done.exit_code == 0
     assert "ESP32: MicroPython v1.27.0 with our firmware, 1" in done.stderr
 

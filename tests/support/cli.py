@@ -9,3 +9,10 @@ def run_cli(*words: object, on=None) -> Result:
     """Run `raftnow WORDS`, with the cluster file of `on`, which is a demo or a virtual cluster."""
     options = ["--cluster", on.cluster.path] if on else []
     return CliRunner().invoke(app, [str(word) for word in (*words, *options)])
+
+
+def output_of(*words: object, on=None) -> str:
+    """Like `run_cli`, for a command that must succeed. Return its output."""
+    done = run_cli(*words, on=on)
+    assert done.exit_code == 0, done.output + str(done.exception)
+    return done.output

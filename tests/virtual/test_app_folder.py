@@ -1,14 +1,13 @@
 """An app in a folder, with packages, .mpy files and a page, on a virtual board."""
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.tools.boards import provision
 from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
 from tests.support.app_folder import FILES, PRINTS, write
+from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -30,7 +29,5 @@ def test_folder_is_flashed_and_then_replaced_by_radio(tmp_path):
         write(
             tmp_path, {"lib/web/defaults.py": walks + "PORT = 8\n", "www/en/index.html": "pushed"}
         )
-        file = site.boards.directory / "cluster.toml"
-        done = CliRunner().invoke(app, ["app", "push", str(tmp_path), "--cluster", str(file)])
-        assert done.exit_code == 0 and "main.py" in done.output, done.output
+        assert "main.py" in output_of("app", "push", tmp_path, on=site)
         site.boards.wait_for(name, "RESULT 1 8 21 6 pushed")

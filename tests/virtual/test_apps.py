@@ -34,11 +34,11 @@ class ClusterWithApp(VirtualCluster):
         with self.link() as link:
             return link.wait_leader(WAIT_S)
 
-    def console(self, node):
-        return self.boards.log(self.board(node)).read_text(errors="replace")
-
     def wait_for(self, node, text, start=0):
         return self.boards.wait_for(self.board(node), text, WAIT_S, start)
+
+    def crash_log(self, node):
+        return logs(self.boards.port(self.board(node)))["/raftnow-logs/crash.log"]
 
     def boots(self):
         return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
@@ -73,46 +73,9 @@ def test_app_that_raises_is_restarted():
         assert re.search(r'File "raftnow/firmware/api/cluster.py", line \d+, in set', console)
         running.commits(1, 2, 34)
         assert running.boots() == [1]
-        log = logs(str(running.boards.directory / running.board(1) / "port"))[
-            "/raftnow-logs/crash.log"
-        ]
+        log = running.crash_log(1)
         assert "app.py: ValueError(" in log and 'File "app.py", line 2, in main' in log
         assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
-
-
-def test_all_tasks_are_cancelled_before_an_app_restarts():
-    """This holds wherever they are waiting. Otherwise they would run alongside the new tasks."""
-    source = """
-import asyncio, time
-
-async def waits(name, wait):
-    try:
-        while True:
-            await wait()
-            print("GOES ON", run)
-    finally:
-        print("ENDS", name)
-
-async def fails():
-    await asyncio.sleep(0.1)
-    raise ValueError
-
-async def main(cluster):
-    global run
-    run = time.ticks_ms()
-    asyncio.create_task(fails())
-    asyncio.create_task(waits("writer", lambda: cluster.add(0, 1)))
-    try:
-        await asyncio.create_task(waits("waiter", asyncio.Event().wait))
-    finally:
-        print("ENDS main")
-"""
-    with ClusterWithApp(source) as running:
-        console = running.wait_for(1, "restarts in 4 s")
-        printed = re.findall("ENDS (.*)", console)
-        assert sorted(printed) == sorted(3 * ["main", "waiter", "writer"]), printed
-        runs = re.findall("GOES ON (.*)", console)
-        assert runs == sorted(runs, key=runs.index), runs
 
 
 def test_ctrl_c_reaches_the_repl_while_the_app_blocks():
@@ -137,12 +100,7 @@ async def main(cluster):
         with running.link() as link:
             assert link.read(1, 10, STALE, WEAR).values  # this imports a module
         assert running.boots()[0] == 1
-        assert (
-            "lost"
-            in logs(str(running.boards.directory / running.board(1) / "port"))[
-                "/raftnow-logs/crash.log"
-            ]
-        )
+        assert "lost" in running.crash_log(1)
 
 
 EVADES_THE_GUARD = "from raftnow.firmware.board.espnow import network\n"
@@ -324,7 +282,7 @@ def test_examples_run_on_micropython(name):
         with Link.to(running.cluster) as link:
             link.wait_leader(WAIT_S)
             link.run(lambda: False, 2.5)
-        console = running.boards.log("node1").read_text()
+        console = running.console(1)
     assert ", up" in console and "Error" not in console
 
 
@@ -346,7 +304,7 @@ async def main(cluster):
             admin.set_time(link, WAIT_S)
             assert link.run(lambda: "error" in link.stores().get(1, (0, {}))[1], WAIT_S)
             assert "use cluster.localtime" in link.stores()[1][1]["error"]
-        assert "epochs 94668480" in running.boards.log("node1").read_text()
+        assert "epochs 94668480" in running.console(1)
 
 
 def test_slow_step_of_the_node_is_not_blamed_on_an_app_that_has_just_started():
@@ -367,6 +325,5 @@ async def main(cluster):
     print("VERDICT: still running")
 """
     with VirtualCluster("slow-step", nodes=1, app=source) as running:
-        log = running.boards.log(running.board(1))
-        wait_until(lambda: re.search("VERDICT|blocked", log.read_text()))
-        assert "VERDICT" in log.read_text()
+        wait_until(lambda: re.search("VERDICT|blocked", running.console(1)))
+        assert "VERDICT" in running.console(1)

@@ -126,13 +126,14 @@ def test_an_admin_request_moves_the_cluster_and_a_serial_collector_finds_it(
     demo.boards.kill("usb")
 
 
-class FakeAir:
-    """A fake for both the radio and the UDP socket of a collector."""
+class FakeNetwork:
+    """A collector with a fake radio and UDP socket, and clients on hosts that have the secret."""
 
     channel, ticks_ms = 1, 0
 
     def __init__(self):
         self.sent, self.incoming, self.replies = [], [], []
+        self.collector = Collector(self, self, DISCOVERY_KEY, (7,), os.urandom)
 
     def receive(self):
         return 0
@@ -149,26 +150,13 @@ class FakeAir:
     def sendto(self, datagram, address):
         self.replies.append((bytes(datagram), address))
 
-
-@pytest.fixture
-def air():
-    return FakeAir()
-
-
-class FakeUdp:
-    """A collector, and clients on hosts that have the secret."""
-
-    def __init__(self, air):
-        self.air = air
-        self.collector = Collector(air, air, DISCOVERY_KEY, (7,), os.urandom)
-
     def deliver(self, *datagrams, now_ms=0):
         """Deliver each (datagram, address) to the collector, and return its responses."""
-        self.air.incoming += datagrams
-        reply = len(self.air.replies)
-        while self.air.incoming:
+        self.incoming += datagrams
+        reply = len(self.replies)
+        while self.incoming:
             self.collector.step(now_ms)
-        return self.air.replies[reply:]
+        return self.replies[reply:]
 
     def subscribe(self, address, secret=SECRET):
         """Subscribe from `address`, and return (the Subscription, the collector's response)."""
@@ -178,8 +166,8 @@ class FakeUdp:
         return subscription, self.deliver((subscription.subscribe(), address))[-1][0]
 
 
-def test_clients_receive_frames_from_other_clients(air):
-    network = FakeUdp(air)
+def test_clients_receive_frames_from_other_clients():
+    network = FakeNetwork()
     at_member, at_other = ("10.0.0.2", 5), ("10.0.0.1", 5)
     heartbeat = bytes([0x10, APPEND, 0, 0, 3]) + bytes(30)
     member = network.subscribe(at_member)[0]
@@ -192,8 +180,8 @@ def test_clients_receive_frames_from_other_clients(air):
     )
 
 
-def test_client_beyond_the_limit_does_not_evict_a_subscriber(air):
-    network = FakeUdp(air)
+def test_client_beyond_the_limit_does_not_evict_a_subscriber():
+    network = FakeNetwork()
     addresses = [("10.0.0.1", port) for port in range(protocol.SUBSCRIBERS_MAX + 1)]
     subscriptions = [network.subscribe(address) for address in addresses]
     assert [reply[3] for _, reply in subscriptions[:-1]] == [
@@ -204,16 +192,16 @@ def test_client_beyond_the_limit_does_not_evict_a_subscriber(air):
     assert network.subscribe(addresses[-1])[1][3] == protocol.WELCOME
 
 
-def test_unauthenticated_clients_get_no_service_and_no_amplification(air):
+def test_unauthenticated_clients_get_no_service_and_no_amplification():
     """The attacker lacks the secret, but can replay the owner's datagrams and spoof its address."""
-    network = FakeUdp(air)
+    network = FakeNetwork()
     owner, at_owner, at_thief = Subscription(SECRET, b"mine"), ("10.0.0.1", 5), ("10.0.0.9", 5)
     [(asked, _)] = network.deliver((owner.subscribe(), at_owner))
     owner.challenged(asked)
     admin_request = bytes([0x10, ADMIN_REQUEST, 0, 0, 0xE5]) + bytes(30)
     recorded = [owner.subscribe(), owner.send(admin_request)]
     network.deliver(*[(datagram, at_owner) for datagram in recorded])
-    assert air.sent == [admin_request]
+    assert network.sent == [admin_request]
     assert network.deliver(*[(datagram, at_owner) for datagram in recorded]) == [], (
         "replays are ignored while the owner is subscribed"
     )
@@ -232,26 +220,26 @@ def test_unauthenticated_clients_get_no_service_and_no_amplification(air):
             answers = network.deliver((datagram, address), now_ms=100)
             assert sum(len(reply) for reply, _ in answers) <= len(datagram)
             assert all(reply[3] in (protocol.PROVE, protocol.REJECTED) for reply, _ in answers)
-    assert air.sent == [admin_request]
+    assert network.sent == [admin_request]
 
 
-def test_a_delayed_datagram_is_rejected(air):
-    network = FakeUdp(air)
+def test_a_delayed_datagram_is_rejected():
+    network = FakeNetwork()
     address = ("10.0.0.1", 5)
     subscription, _ = network.subscribe(address)
     held = subscription.send(bytes(35))
     [(answer, _)] = network.deliver((held, address), now_ms=8000)
-    assert answer[3] == protocol.PROVE and air.sent == []
+    assert answer[3] == protocol.PROVE and network.sent == []
     subscription.challenged(answer)
     network.deliver(
         (subscription.subscribe(), address), (subscription.send(bytes(36)), address), now_ms=8000
     )
-    assert air.sent == [bytes(36)]
+    assert network.sent == [bytes(36)]
 
 
-def test_a_stolen_signature_gives_no_second_subscription(air):
+def test_a_stolen_signature_gives_no_second_subscription():
     """An attacker gets the client to sign the collector's nonces for many addresses."""
-    network = FakeUdp(air)
+    network = FakeNetwork()
     client = Subscription(SECRET, b"mine")
     for port in range(protocol.SUBSCRIBERS_MAX + 1):
         address = ("10.0.0.9", port)

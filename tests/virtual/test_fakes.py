@@ -2,8 +2,6 @@
 
 import pytest
 
-from rigs.virtual.boards import VirtualBoards
-
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 HEAP_RATIO = 3  # as in rigs/virtual/fakes/_chip.py
@@ -13,12 +11,6 @@ RADIO = (
     "sta=network.WLAN(network.STA_IF); sta.active(True)",
     "e=espnow.ESPNow(); e.active(True); e.add_peer(BC)",
 )
-
-
-@pytest.fixture
-def boards(tmp_path):
-    with VirtualBoards(tmp_path, seed=1) as boards:
-        yield boards
 
 
 def start(boards, *names, **options):

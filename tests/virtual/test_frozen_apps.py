@@ -5,7 +5,6 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.host_ui.client import admin
@@ -14,12 +13,12 @@ from raftnow.raft.message import VOTER
 from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.boards import provision
-from raftnow.tools.cli.main import app as cli
 from raftnow.tools.cluster.push import send
 from raftnow.tools.image import firmware
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
 from tests.support.app_folder import MODULES, random_app, versioned, write
+from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -54,9 +53,6 @@ class Site(VirtualCluster):
         self.boards.write_files(name, files)
         self.boards.flash(name, build.modules() | firmware.app_modules(provision.modules_of(files)))
         self.start(node)
-
-    def console(self, node: int) -> str:
-        return self.boards.log(self.board(node)).read_text(errors="replace")
 
 
 def write_app(folder: Path, versions: dict[str, int]) -> Path:
@@ -104,9 +100,7 @@ def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
         site.boards.write_files(site.board(2), {"/main.py": HEAVY_CODE + start})
         site.start(2)
         write(tmp_path, {"main.py": main % 2})
-        done = CliRunner().invoke(
-            cli, ["app", "push", str(tmp_path), "--cluster", str(site.cluster.path)]
-        )
+        done = run_cli("app", "push", tmp_path, on=site)
         assert done.exit_code == 1 and "the code of main.py takes about" in done.output, done.output
         assert re.search(r"node 2: .* main.py needs USB \('raftnow flash --app'\)", done.output)
         assert "VERSION 2 5000" in site.console(1) and "VERSION" not in site.console(2)

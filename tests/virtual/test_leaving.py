@@ -3,14 +3,13 @@
 import os
 
 import pytest
-from typer.testing import CliRunner
 
-from raftnow.tools.cli.main import app
 from rigs import lock_apps
 from rigs.lock_apps import LEFT_ON, OUTPUT
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import wait_until
 from tests.support import app_endings
+from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -34,12 +33,6 @@ class Pumps(VirtualCluster):
     def on(self) -> list[str]:
         names = map(self.board, self.cluster.nodes)
         return [name for name in names if self.boards.level(name, OUTPUT)]
-
-    def command(self, *words: str) -> None:
-        """Run a `raftnow` command, which must succeed."""
-        words += "--cluster", str(self.boards.directory / "cluster.toml")
-        done = CliRunner().invoke(app, words)
-        assert done.exit_code == 0, done.output
 
     def console_after_restart(self, name: str = "node1") -> str:
         """Wait until the board has restarted and switched its output on again."""
@@ -108,7 +101,7 @@ def test_ctrl_c_ends_a_body_that_stays_by_force():
 
 def test_restart_by_radio_switches_the_output_off():
     with Pumps(with_work("await forever()")) as pumps:
-        pumps.command("fault", "reboot", "1")
+        output_of("fault", "reboot", "1", on=pumps)
         console = pumps.console_after_restart()
         assert LATE not in console and LEFT_ON not in console
 

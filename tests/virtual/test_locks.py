@@ -4,12 +4,11 @@ import re
 import time
 
 import pytest
-from typer.testing import CliRunner
 
-from raftnow.tools.cli.main import app
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import wait_until
+from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -66,9 +65,6 @@ class Pumps(VirtualCluster):
     def on(self) -> list[int]:
         return [node for node in self.cluster.nodes if self.boards.level(self.board(node), OUTPUT)]
 
-    def console(self, node: int) -> str:
-        return self.boards.log(self.board(node)).read_text(errors="replace")
-
     def holder(self, other_than: int = 0, version: str = "first") -> int:
         """Wait until a node that runs `version` has its output on, and return its id."""
 
@@ -78,12 +74,6 @@ class Pumps(VirtualCluster):
 
         wait_until(holds)
         return self.on()[0]
-
-    def command(self, *words: str) -> None:
-        """Run a `raftnow` command, which must succeed."""
-        words += "--cluster", str(self.boards.directory / "cluster.toml")
-        done = CliRunner().invoke(app, words)
-        assert done.exit_code == 0, done.output
 
 
 def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_replaced(tmp_path):
@@ -97,13 +87,13 @@ def test_never_two_outputs_on_when_the_holder_is_killed_cut_off_blocked_or_repla
         pumps.holder(other_than=cut_off)
         pumps.boards.air.heal()
 
-        pumps.command("set", "block", "1")
+        output_of("set", "block", "1", on=pumps)
         wait_until(lambda: sum(" blocks " in pumps.console(n) for n in pumps.cluster.nodes) > 1)
-        pumps.command("set", "block", "0")
+        output_of("set", "block", "0", on=pumps)
         pumps.holder()
 
         (tmp_path / "second.py").write_text(APP.format(version="second", output=OUTPUT))
-        pumps.command("app", "push", str(tmp_path / "second.py"))
+        output_of("app", "push", tmp_path / "second.py", on=pumps)
         pumps.holder(version="second")
 
     assert pumps.most_on == 1

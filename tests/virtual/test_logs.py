@@ -3,10 +3,9 @@
 import re
 
 import pytest
-from typer.testing import CliRunner
 
-from raftnow.tools.cli import main as cli
 from rigs.virtual.cluster import VirtualCluster
+from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -25,7 +24,7 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
     with VirtualCluster("test-logs", nodes=3, app=APP % "left") as running:
 
         def raftnow(*words: str, code: int = 0) -> str:
-            done = CliRunner().invoke(cli.app, [*words, "--cluster", str(running.cluster.path)])
+            done = run_cli(*words, on=running)
             assert done.exit_code == code, done.output + str(done.exception)
             return re.sub(r"(?m)^\d\d:\d\d:\d\d  ", "", done.stdout)
 

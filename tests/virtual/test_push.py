@@ -4,7 +4,6 @@ import re
 from hashlib import sha256
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK
 from raftnow.firmware.node.admin import ADMIN_RUN
@@ -14,11 +13,11 @@ from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.app.packing import PackedApp
 from raftnow.tools.cli import apps
-from raftnow.tools.cli.main import app
 from raftnow.tools.cluster.push import send
 from rigs.clock import call_later
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
+from tests.support.cli import run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -77,8 +76,7 @@ class PushSite(VirtualCluster):
 
     def run(self, *words):
         """Run `raftnow`, and return (exit code, output)."""
-        file = self.boards.directory / "cluster.toml"
-        done = CliRunner().invoke(app, [*map(str, words), "--cluster", str(file)])
+        done = run_cli(*words, on=self)
         return done.exit_code, done.output
 
     def push(self, files):
@@ -94,7 +92,7 @@ class PushSite(VirtualCluster):
         return self.run("app", "push", path)
 
     def consoles(self):
-        return [self.boards.log(self.board(node)).read_text() for node in self.cluster.nodes]
+        return [self.console(node) for node in self.cluster.nodes]
 
 
 @pytest.fixture

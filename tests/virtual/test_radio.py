@@ -17,20 +17,14 @@ from raftnow.tools.build import modules
 from raftnow.tools.sim.air import airtime_us
 from rigs.clock import Thread
 from rigs.virtual import airlink
-from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
+from tests.virtual.test_fakes import answer
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 FRAME = "f=memoryview(bytes(40))"
 LONG = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
-
-
-@pytest.fixture
-def boards(tmp_path):
-    with VirtualBoards(tmp_path, seed=1) as boards:
-        yield boards
 
 
 def start(boards, name, **options):
@@ -45,11 +39,6 @@ def start(boards, name, **options):
         FRAME,
     ):
         boards.ask(name, line)
-
-
-def answer(boards, name, line):
-    lines = boards.ask(name, line).strip().splitlines()
-    return lines[-1] if lines else ""
 
 
 def test_the_radio_uses_the_power_of_the_config(boards):

@@ -1,11 +1,10 @@
 """Three virtual boards in a row (docs/how-to/extend-the-range.md)."""
 
 import pytest
-from typer.testing import CliRunner
 
-from raftnow.tools.cli.main import app
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.harness.waiting import wait_until
+from tests.support.cli import output_of, run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -28,10 +27,6 @@ def test_far_board_joins_receives_an_app_and_writes(tmp_path):
     (tmp_path / "far.py").write_text(APP)
     groups = [[COLLECTOR, "node1", "node2"], ["node2", "node3"]]
     with VirtualCluster("test-relay", nodes=3, voters=1, groups=groups) as site:
-        boards = site.boards
-        words = ["--cluster", str(boards.directory / "cluster.toml")]
-        wait_until(lambda: "via node 2" in CliRunner().invoke(app, ["status", *words]).output)
-        push = ["app", "push", str(tmp_path / "far.py"), *words]
-        done = CliRunner().invoke(app, push)
-        assert done.exit_code == 0, done.output
-        boards.wait_for("node3", "WROTE")
+        wait_until(lambda: "via node 2" in run_cli("status", on=site).output)
+        output_of("app", "push", tmp_path / "far.py", on=site)
+        site.boards.wait_for("node3", "WROTE")

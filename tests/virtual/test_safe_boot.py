@@ -10,7 +10,7 @@ from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, OLD_LOG
 from raftnow.firmware.storage.settings_files import SETTINGS_FILE
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.build import ROOT, compiled, modules, start_files
-from rigs.virtual.boards import PROMPT, VirtualBoardError, VirtualBoards
+from rigs.virtual.boards import PROMPT, VirtualBoardError
 from rigs.virtual.cluster import free_port
 from tests.harness.waiting import WAIT_S, wait_until
 
@@ -27,12 +27,6 @@ for size in (65536, 4096, 100):
     except OSError as error:
         print("full", error)
 """
-
-
-@pytest.fixture
-def boards(tmp_path):
-    with VirtualBoards(tmp_path, seed=1) as boards:
-        yield boards
 
 
 def add(boards, planted=None, files=None, **settings):
@@ -114,19 +108,15 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     repair_and_restart(boards)
 
 
-def test_three_crashes_end_a_trial_instead_of_the_firmware(boards):
+@pytest.mark.parametrize(
+    "name, given_up, files",
+    [("trial", -7, {}), ("settings", 0, {"/" + SETTINGS_FILE % 7: '{"revision": 1}'})],
+)
+def test_three_crashes_end_pushed_settings_instead_of_the_firmware(boards, name, given_up, files):
+    """That holds during their trial, and after it."""
     text = "import esp32\nnvs = esp32.NVS('raftnow')\nif nvs.get_i32('starts') == 1:\n"
-    text += "    nvs.set_i32('trial', 7)\n    nvs.commit()\nassert nvs.get_i32('trial') == -7"
-    add(boards, raising(text))
-    boards.start("board")
-    boards.wait_for("board", "node 1, up", WAIT_S)
-    assert boards.boots("board") == CRASHES_MAX + 1 and "without the last change" in log(boards)
-
-
-def test_three_crashes_after_a_trial_end_the_pushed_settings_instead_of_the_firmware(boards):
-    text = "import esp32\nnvs = esp32.NVS('raftnow')\nif nvs.get_i32('starts') == 1:\n"
-    text += "    nvs.set_i32('settings', 7)\n    nvs.commit()\nassert not nvs.get_i32('settings')"
-    add(boards, raising(text), {"/" + SETTINGS_FILE % 7: '{"revision": 1}'})
+    text += "    nvs.set_i32(%r, 7)\n    nvs.commit()\nassert nvs.get_i32(%r) == %d"
+    add(boards, raising(text % (name, name, given_up)), files)
     boards.start("board")
     boards.wait_for("board", "node 1, up", WAIT_S)
     assert boards.boots("board") == CRASHES_MAX + 1 and "without the last change" in log(boards)

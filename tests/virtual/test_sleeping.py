@@ -3,15 +3,14 @@
 import re
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link, clock_ms
-from raftnow.tools.cli.main import app
 from rigs import lock_apps
 from rigs.bench import sleeping
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
 from tests.support import app_endings, sleeping_apps
+from tests.support.cli import output_of
 from tests.virtual.test_leaving import Pumps
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
@@ -100,11 +99,7 @@ def test_app_that_never_awaits_is_replaced_by_a_push(source, cleans_up, tmp_path
     (tmp_path / "next.py").write_text("async def main(cluster):\n    print('NEXT')\n")
     with VirtualCluster("sleeping", nodes=1, app=source) as running:
         running.boards.wait_for("node1", "BEGINS")
-        cluster = str(running.boards.directory / "cluster.toml")
-        done = CliRunner().invoke(
-            app, ["app", "push", str(tmp_path / "next.py"), "--cluster", cluster]
-        )
-        assert done.exit_code == 0, done.output
+        output_of("app", "push", tmp_path / "next.py", on=running)
         lines = running.boards.wait_for("node1", "NEXT").splitlines()
         assert not cleans_up or app_endings.cleaned_up(lines) == app_endings.TASKS
 
@@ -116,7 +111,7 @@ def test_holders_that_never_await_are_replaced_by_a_push(work, tmp_path):
     with Pumps(sleeping_apps.EACH_HOLDS_A_LOCK % work, nodes=3) as pumps:
         for node in pumps.cluster.nodes:
             pumps.boards.wait_for(pumps.board(node), "HOLDS")
-        pumps.command("app", "push", str(tmp_path / "next.py"))
+        output_of("app", "push", tmp_path / "next.py", on=pumps)
         for node in pumps.cluster.nodes:
             pumps.boards.wait_for(pumps.board(node), "NEXT")
         assert not pumps.on()

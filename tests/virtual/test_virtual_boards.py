@@ -22,10 +22,9 @@ from tests.virtual.test_fakes import HEAP_RATIO
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 
-@pytest.fixture
-def boards(tmp_path):
-    with VirtualBoards(tmp_path, seed=1) as boards:
-        yield boards
+def run_main(boards, source):
+    boards.add("board", files={"main.py": source})
+    boards.start("board")
 
 
 def alive(pid):
@@ -84,8 +83,7 @@ def test_boot_order(boards):
 
 def test_stdin_delivers_every_byte_except_ctrl_c(boards):
     """By default, a terminal would intercept Ctrl-Z and the quit character."""
-    boards.add("board", files={"main.py": "import sys; print(sys.stdin.buffer.read(3))"})
-    boards.start("board")
+    run_main(boards, "import sys; print(sys.stdin.buffer.read(3))")
     boards.type("board", "\x1a\x1c.")
     boards.wait_for("board", "b'\\x1a\\x1c.'")
 
@@ -121,10 +119,7 @@ def test_the_heap_is_as_small_as_a_chips(boards):
 
 def test_a_power_cut_loses_exactly_what_was_not_flushed(boards):
     """Flushed data survives, unflushed data does not, and the file system is intact."""
-    boards.add(
-        "board",
-        files={
-            "main.py": """
+    main = """
 import esp32
 with open("closed", "w") as f:
     f.write("closed" * 100)
@@ -139,9 +134,7 @@ print("ready")
 while True:
     pass
 """
-        },
-    )
-    boards.start("board")
+    run_main(boards, main)
     boards.wait_for("board", "ready")
     boards.kill("board")
     assert boards.state("board") == "off" and boards.pid("board") is None
@@ -153,8 +146,7 @@ while True:
 
 def test_a_board_that_starts_slowly_is_interrupted_when_it_sleeps(boards):
     main = "import time\nprint('begins')\nwhile time.ticks_ms() < 200: pass\ntime.sleep(99)\n"
-    boards.add("board", files={"main.py": main})
-    boards.start("board")
+    run_main(boards, main)
     boards.wait_for("board", "begins")
     boards.type("board", "\x03")
     assert '"main.py", line 4' in boards.wait_for("board", ">>> ")
@@ -172,8 +164,7 @@ async def main():
     print("ends")
 asyncio.run(main())
 """
-    boards.add("board", files={"main.py": main})
-    boards.start("board")
+    run_main(boards, main)
     boards.wait_for("board", "begins")
     began_s = time.monotonic()
     os.kill(boards.pid("board"), signal.SIGSTOP)
@@ -193,15 +184,13 @@ machine.WDT(timeout=300)
 machine.Timer(0, period=100, callback=spin)
 while True: pass
 """
-    boards.add("board", files={"main.py": main})
-    boards.start("board")
+    run_main(boards, main)
     boards.wait_for("board", "rings\nTask watchdog got triggered", 1)
 
 
 def test_an_interrupt_during_garbage_collection_leaves_the_heap_usable(boards):
     main = "import gc\nprint('begins')\nwhile True: gc.collect()\n"
-    boards.add("board", files={"main.py": main})
-    boards.start("board")
+    run_main(boards, main)
     boards.wait_for("board", "begins")
     boards.type("board", "\x03")
     assert "KeyboardInterrupt" in boards.wait_for("board", ">>> ")
@@ -216,8 +205,7 @@ if machine.reset_cause() == machine.PWRON_RESET:
     sys.exit()
 print("cause", machine.reset_cause())
 """
-    boards.add("board", files={"main.py": main})
-    boards.start("board")
+    run_main(boards, main)
     boards.wait_for("board", "cause 5")
     boards.wait_for("board", "cause 3")
 
@@ -231,8 +219,7 @@ print("cause", cause, "level", pin.value())
 pin.on()
 {1: machine.reset, 2: machine.soft_reset, 5: lambda: machine.deepsleep(1), 4: print}[cause]()
 """
-    boards.add("board", files={"main.py": main})
-    boards.start("board")
+    run_main(boards, main)
     console = boards.wait_for("board", "cause 4 level 0")
     assert "cause 2 level 1" in console and "cause 5 level 1" in console
 

@@ -6,7 +6,6 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.link import Link
@@ -16,13 +15,13 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.watch import Watch
 from raftnow.testing import Board, Simulation, SimulationFailure
 from raftnow.tools.app import chips
-from raftnow.tools.cli.main import app as cli
 from raftnow.tools.cluster import status
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.live import LiveCluster, example_app
 from raftnow.tools.sim.board.app_node import Output
 from raftnow.tools.sim.board.fakes._models import MODELS, TIMER_WAKE
 from tests.harness.waiting import wait_until
+from tests.support.cli import run_cli
 
 _HEAD = "import asyncio, esp32, machine, time\nfrom machine import Pin\nasync def main(cluster):\n"
 _WOKEN = """
@@ -387,5 +386,5 @@ def test_careless_hardware_is_an_error_that_says_what_to_do(output, attach, why)
 
 @pytest.mark.parametrize("learners", ["-1", "20", "hall"])
 def test_demo_rejects_invalid_learners(learners):
-    done = CliRunner().invoke(cli, ["demo", "--plain", "--nodes=hall", "--learners=" + learners])
+    done = run_cli("demo", "--plain", "--nodes=hall", "--learners=" + learners)
     assert "--learners: " in done.output + str(done.exception)

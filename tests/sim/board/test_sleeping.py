@@ -3,11 +3,9 @@
 import itertools
 
 import pytest
-from typer.testing import CliRunner
 
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.app.packing import pack
-from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.board import apps
 from rigs import lock_apps
 from rigs.bench.sleeping import SLEEPS, measure
@@ -15,6 +13,7 @@ from tests.sim.board.test_app_life_cycle import IDLE, boots, push, reports, text
 from tests.sim.board.test_apps import runs
 from tests.sim.board.test_leaving import Pumps
 from tests.support import sleeping_apps
+from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 
 ADVICE = "look for a slow call, or a loop without await"
@@ -99,9 +98,7 @@ def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, mo
     with DemoCluster(3) as cluster:
         cluster.world.own_app = {"app": source.encode()}
         cluster.sleep(wait_s)
-        words = ["app", "push", str(tmp_path / "idle.py"), "--cluster", str(cluster.cluster.path)]
-        done = CliRunner().invoke(cli.app, words)
-        assert done.exit_code == 0, done.exception
+        output_of("app", "push", tmp_path / "idle.py", on=cluster)
 
 
 def test_app_that_sleeps_in_a_bare_except_is_replaced():
