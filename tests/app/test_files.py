@@ -1,6 +1,12 @@
 """The files of an app: which are sent, and what simulated nodes do with them."""
 
+import textwrap
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError
@@ -46,20 +52,27 @@ def test_copy_of_a_board_is_never_sent_whatever_the_name_of_the_cluster_file(tmp
     names = "garden.toml", "saved/a0b1c2d3e4f5/2026-01-01-120000/wifi.dat", "saved/goal"
     write(tmp_path, dict.fromkeys(names, "x") | {"main.py": "print('saved')\n" + MAIN})
     assert sent(tmp_path) == {"saved/goal"}
-
-
-def test_secret_and_the_files_of_the_firmware_are_never_sent(tmp_path):
-    names = "boot.py app.py raftnow-config.json raftnow-pushed/1".split()
-    clusters = ["cluster.toml", "data/garden.toml"]
-    write(tmp_path, dict.fromkeys([*names, "data/a"], "x"))
-    write(tmp_path, {"main.py": "NAMES = %r\n" % [*names, *clusters, "main.py"] + MAIN})
-    for name in clusters:
-        ClusterConfig.create("garden", [1]).save(tmp_path / name)
-    assert sent(tmp_path) == {"data/a"}
-    report = "\n".join(Footprint(tmp_path).forecast())
-    assert (
-        "its files (0.1 KB): data/a\nleft out: cluster.toml, data/garden.toml, raftnow-" in report
+    assert "(0.1 KB): saved/goal\nleft out: garden.toml." in "\n".join(
+        Footprint(tmp_path).forecast()
     )
+
+
+FOLDERS = st.lists(st.sampled_from(["data/", "www/", "raftnow-logs/", "raftnow/"]), max_size=2)
+RESERVED = ["cluster.toml", "Cluster.TOML~", "boot.py", "app.py", "app.mpy", "raftnow-config.json"]
+
+
+@given(FOLDERS.map("".join), st.sampled_from(["", "/", "./"]), st.text(" \t", max_size=2))
+def test_secret_and_the_files_of_the_firmware_are_never_sent(folder, root, indent):
+    """The app names them and their folder. The cluster file also has an edited copy, and a link."""
+    names = [folder + name for name in (*RESERVED, "copy", "link", "page")]
+    code = "NAMES = %r\n" % [root + name for name in (*names, folder, "main.py")]
+    with TemporaryDirectory() as path:
+        app = write(Path(path), dict.fromkeys(names, "") | {"main.py": code + MAIN})
+        ClusterConfig.create("garden", [1]).save(app / "garden.toml")
+        write(app, {folder + "copy": textwrap.indent((app / "garden.toml").read_text(), indent)})
+        (app / folder / "link").unlink()
+        (app / folder / "link").symlink_to(app / "garden.toml")
+        assert sent(app) == (set() if "raftnow" in folder else {folder + "page"})
 
 
 def test_tools_explain_a_file_that_cannot_be_sent(tmp_path):

@@ -10,7 +10,7 @@ from raftnow.tools.app import modules, source
 
 _DATA, _LIB = "data/", "lib/"
 _CODE = (".py", ".mpy", ".pyc")  # also keeps an app from replacing boot.py, main.py or app.py
-_SECRET = re.compile(rb"""(?m)^secret *= *["'][0-9a-fA-F]{32}""")  # in a copy of a cluster file
+_SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")  # as in a cluster file
 _BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")  # where `raftnow flash` saves a board's files
 _LISTED = 8
 
