@@ -267,3 +267,20 @@ def test_what_is_not_simulated_says_how_to_supply_it(tmp_path, line, path, suppl
         sim.nodes[0].board.modules[supplied] = mock.Mock()
         sim.run(seconds=1)
     assert sim.nodes[0].output == ["ran"]
+
+
+def test_calls_that_only_inform_need_no_fake(tmp_path):
+    lines = """
+import esp, esp32, machine, micropython
+from esp32 import Partition
+machine.idle(), machine.enable_irq(machine.disable_irq()), micropython.mem_info()
+esp.osdebug(0, esp.LOG_ERROR), esp32.raw_temperature(), esp32.idf_heap_info(esp32.HEAP_DATA)
+print(esp.flash_size() >> 20, [one.info()[4] for one in Partition.find(Partition.TYPE_DATA)])
+try:
+    Partition(Partition.RUNNING).get_next_update()
+except OSError as error:
+    print(error)
+"""
+    with Simulation(write(tmp_path, {"a.py": lines + MAIN}), nodes=1) as sim:
+        sim.run(seconds=1)
+    assert sim.nodes[0].output == ["4 ['nvs', 'phy_init', 'raft', 'vfs']", "[Errno 2] ENOENT"]

@@ -83,7 +83,6 @@ def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
 
 @pytest.mark.parametrize("way", ["waits", "pauses"])
 def test_all_nodes_join_one_at_a_time_and_the_cluster_follows_the_router(way):
-
     channel, nodes = random.choice((1, 6, 13)), random.choice((1, 2, 3) if way == "waits" else (3,))
     world, _, lines = running(way, nodes, 0, random.randrange(1000))
     world.observers.append(OneScan())
@@ -175,13 +174,16 @@ async def main(cluster):
 """
 
 
-@pytest.mark.parametrize("status", ["1010 10.0.0.2 home", "201 0.0.0.0 home"])
-def test_no_server_answers_and_what_cannot_work_says_why(tmp_path, status):
+@pytest.mark.parametrize(
+    "status, refusal",
+    [("1010 10.0.0.2", "[Errno 104] ECONNRESET"), ("201 0.0.0.0", "[Errno 118] EHOSTUNREACH")],
+)
+def test_no_server_answers_and_what_cannot_work_says_why(tmp_path, status, refusal):
     with Simulation(write(tmp_path, {"app.py": USES}), nodes=1) as sim:
         if status.startswith("201"):
             sim.router_off()
         sim.run(7)
     first, accepted, *connections, ap, scan, last = sim.nodes[0].output
-    assert (first, last) == (status, "[] 0") and accepted.endswith("EAGAIN")
-    assert len(connections) == 3 and len(set(connections)) == 1
+    assert (first, last) == (status + " home", "[] 0") and accepted.endswith("EAGAIN")
+    assert connections == 3 * [refusal]
     assert "the cluster's channel, 1" in ap and "cut this node off" in scan

@@ -313,7 +313,7 @@ class Modules:
         if self._is_own(name):
             return self._load_own(name)
         if (FAKES / (name + ".py")).exists():
-            return self._run(_module(name), _compile(FAKES / (name + ".py")))
+            return self._run(_module(name, **self._library(name)), _compile(FAKES / (name + ".py")))
         if name == "raftnow" or (name + ".").startswith(OURS):
             return importlib.import_module(name)
         if (full_name := subset.module_named(name)) not in (None, name):

@@ -3,10 +3,10 @@
 As with littlefs, a write is durable only after `flush` or `close`.
 """
 
-import errno
 import io
 import posixpath
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any, Self
 
 from raftnow.tools.sim.memory_storage import MemoryFiles
@@ -15,7 +15,14 @@ from raftnow.tools.sim.timing import ERASE_US
 _BLOCK = 4096
 _INLINE_MAX = 128  # a longer file has blocks of its own, each of which is erased before a write
 _IS_FILE, _IS_FOLDER = 0x8000, 0x4000
-_NOT_EMPTY = 39  # littlefs has its own error numbers, for some of which MicroPython has no name
+_NOT_FOLDER, _NOT_EMPTY = 20, 39  # errors of littlefs for which MicroPython has no name
+_ERRORS = {1: "EPERM", 2: "ENOENT", 5: "EIO", 9: "EBADF", 11: "EAGAIN", 12: "ENOMEM", 13: "EACCES"}
+_ERRORS |= {17: "EEXIST", 19: "ENODEV", 21: "EISDIR", 22: "EINVAL", 95: "EOPNOTSUPP"}
+_ERRORS |= {104: "ECONNRESET", 105: "ENOBUFS", 111: "ECONNREFUSED", 112: "EADDRINUSE"}
+_ERRORS |= {113: "ECONNABORTED", 116: "ETIMEDOUT", 118: "EHOSTUNREACH", 119: "EINPROGRESS"}
+_ERRORS |= {120: "EALREADY", 128: "ENOTCONN"}
+# The module of an ESP32. Programs often test for its numbers, which are not those of any host.
+errno = SimpleNamespace(errorcode=_ERRORS, **{name: number for number, name in _ERRORS.items()})
 
 
 def os_error(number: int) -> OSError:
@@ -55,7 +62,7 @@ class FileSystem:
 
     def _folder(self, name: str) -> str:
         if self._kind(name) != _IS_FOLDER:
-            raise os_error(errno.ENOTDIR)
+            raise os_error(_NOT_FOLDER)
         return name
 
     def _is_new(self, name: str) -> bool:

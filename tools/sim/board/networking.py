@@ -4,13 +4,12 @@ Connecting raises OSError, and a server gets no client. Waiting for one blocks, 
 """
 
 import asyncio
-import errno
 import ipaddress
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NoReturn, Self
 
-from raftnow.tools.sim.board.filesystem import os_error
+from raftnow.tools.sim.board.filesystem import errno, os_error
 from raftnow.tools.sim.memory_router import MemoryRouter
 
 _FOREVER_US = 1 << 40  # until the node stops its app

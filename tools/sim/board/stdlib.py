@@ -19,6 +19,8 @@ from types import AsyncGeneratorType, ModuleType, SimpleNamespace
 from typing import Any, NoReturn
 
 from raftnow.tools.app import subset
+from raftnow.tools.image import partitions
+from raftnow.tools.sim.board.filesystem import errno, os_error
 
 HOW_TO_SUPPLY = "in your `attach(board)`: see docs/how-to/simulate-hardware.md"
 _RELEASE = "%d.%d.%d" % subset.version()
@@ -26,8 +28,9 @@ UNAME = collections.namedtuple("uname", "sysname nodename release version machin
     "esp32", "esp32", _RELEASE, "v" + _RELEASE, "Generic ESP32 module with ESP32"
 )
 _FREE_HEAP = 100_000
+_LOG_LEVELS = ("NONE", "ERROR", "WARNING", "INFO", "DEBUG", "VERBOSE")
 # CPython's modules of these names behave as those of a board do.
-_ALIKE = ("array", "binascii", "cmath", "errno", "hashlib", "heapq", "io", "json", "math", "re")
+_ALIKE = ("array", "binascii", "cmath", "hashlib", "heapq", "io", "json", "math", "re")
 _ALIKE_IN_ASYNCIO = ("CancelledError", "TimeoutError", "Event", "Lock", "Task", "current_task")
 _ALIKE_IN_ASYNCIO += ("get_event_loop", "run")
 _SLEEP_MAX_MS = (1 << 29) - 1  # half the period of the ticks
@@ -128,7 +131,7 @@ def builtins_of_app() -> dict[str, Any]:
 def contents(
     name: str, random: Random, schedule: Callable, built_in: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return {name: value} of the module `name`, or {} if it is not one of this library.
+    """Return {name: value} of the module `name`, except for what it has in `fakes/`.
 
     Args:
         name: Its name, without the legacy prefix "u".
@@ -144,14 +147,24 @@ def contents(
             names = dict(built_in)
         case "collections":
             names = vars(collections) | {"deque": deque}
+        case "errno":
+            names = vars(errno) | {"errorcode": dict(errno.errorcode)}
         case "esp":
-            names = {"osdebug": _nothing}
+            names = {"osdebug": _nothing, "flash_size": lambda: partitions.MIN_FLASH_BYTES}
+            names |= {"LOG_" + level: number for number, level in enumerate(_LOG_LEVELS)}
+        case "esp32":
+            names = {"Partition": Partition, "HEAP_EXEC": 1, "HEAP_DATA": 4}
+            names["idf_heap_info"] = lambda capabilities: [(_FREE_HEAP,) * 4]
+            names |= {"mcu_temperature": lambda: 40, "raw_temperature": lambda: 104}  # °C and °F
         case "gc":
             names = dict.fromkeys(("collect", "disable", "enable", "threshold"), _nothing)
             names |= dict.fromkeys(("mem_alloc", "mem_free"), lambda: _FREE_HEAP)
+            names["isenabled"] = lambda: True
+        case "machine":
+            names = {"idle": _nothing, "disable_irq": lambda: 0, "enable_irq": _nothing}
         case "micropython":
             names = {"const": _unchanged, "schedule": schedule}
-            names["alloc_emergency_exception_buf"] = _nothing
+            names |= dict.fromkeys(("alloc_emergency_exception_buf", "mem_info"), _nothing)
         case "random":
             names = {each: getattr(random, each) for each in subset.names_in(name)}
         case "struct":  # MicroPython's `unpack` accepts a longer buffer, and drivers rely on that
@@ -178,7 +191,8 @@ def offered(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
 def _identity() -> dict[str, object]:
     """Return the names in `sys` by which a library chooses its code for a board."""
     implementation = SimpleNamespace(name="micropython", version=(*subset.version(), ""))
-    return {"implementation": implementation, "platform": "esp32", "maxsize": (1 << 31) - 1}
+    names = {"implementation": implementation, "platform": "esp32", "maxsize": (1 << 31) - 1}
+    return names | {"version": "3.4.0; MicroPython " + UNAME.version, "version_info": (3, 4, 0)}
 
 
 def _unchanged(value: object) -> object:
@@ -208,6 +222,30 @@ def _like_boards(function: Callable) -> Callable:
             raise ValueError(str(error)) from None
 
     return call
+
+
+class Partition:
+    """`esp32.Partition`, as far as it describes the flash of a node."""
+
+    __module__ = "esp32"
+    BOOT, RUNNING, TYPE_APP, TYPE_DATA = 0, 1, partitions.TYPE_APP, partitions.TYPE_DATA
+    _table = {entry.label: entry for entry in partitions.with_file_system(partitions.RAFTNOW)}
+
+    def __init__(self, which: int | str, block_size: int = 4096) -> None:
+        self._label = which if isinstance(which, str) else partitions.APPLICATION.label
+        if self._label not in self._table:
+            raise os_error(errno.ENOENT)
+
+    @classmethod
+    def find(cls, type: int = TYPE_APP, subtype: int = 0xFF, label: str | None = None) -> list:
+        found = [one for one in cls._table.values() if subtype in (0xFF, one.subtype)]
+        return [cls(one.label) for one in found if one.type == type and label in (None, one.label)]
+
+    def info(self) -> tuple:
+        return *self._table[self._label], False
+
+    def get_next_update(self) -> NoReturn:
+        raise os_error(errno.ENOENT)  # the table has no partitions for updates
 
 
 class deque(collections.deque):
