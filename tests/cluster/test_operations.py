@@ -17,7 +17,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
-from raftnow.raft.membership import NODES_MAX
+from raftnow.raft.membership import NODES_MAX, Configuration
 from raftnow.raft.message import (
     APPEND,
     COMMITTED,
@@ -592,11 +592,12 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead():
         assert [node.boots for node in demo.nodes.values()] == [2, 2, 2]
 
 
-def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up():
-    """Its log may list its earlier one. With that, the last node discarded its data."""
+@pytest.mark.parametrize("listed", [[(3, 1, VOTER, 99)], []], ids=["its predecessor", "nobody"])
+def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(listed):
+    """Its log may list another chip with its id. With that, the last node discarded its data."""
     with DemoCluster(3) as demo:
         time.sleep(2)
-        earlier = demo.nodes[3].raft.configuration
+        earlier = Configuration([*demo.nodes[3].raft.configuration.members[:2], *listed])
         demo.world.wipe(3)
         demo.revive(3)
         time.sleep(10)
@@ -604,4 +605,4 @@ def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(
         demo.kill(2)
         time.sleep(2)
         demo.nodes[3].raft.configuration = earlier
-        assert recovery.examine(demo.cluster).seed[:2] == (3, 2)
+        assert recovery.examine(demo.cluster).seed == (3, 2, demo.nodes[3].identity.chip)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from os import PathLike
 
 from raftnow.firmware.auth import cluster_hash, network_name
-from raftnow.firmware.frame_types import STATUS
+from raftnow.firmware.frame_types import HELLO, STATUS
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.storage import nvs
 from raftnow.host_ui.client.client import ReceivedFrame
@@ -68,13 +68,17 @@ def examine(cluster: ClusterConfig) -> Survivors:
 
 
 def _examine(cluster: ClusterConfig) -> Survivors | None:
-    logs, incarnations = {}, {}
+    logs, boots, chips = {}, {}, {}
 
     def take(received: ReceivedFrame) -> None:
         message = received.message
-        if message is not None and message.type == STATUS and not received.ours:
+        if message is None or received.ours:
+            return
+        if message.type == HELLO:  # the handshake, which precedes any STATUS of that epoch
+            chips[message.src, message.epoch] = message.chip
+        elif message.type == STATUS:
             logs[message.src] = message.last_term, message.last_index
-            incarnations[message.src] = message.incarnation
+            boots[message.src] = message.incarnation, message.epoch
 
     with Link.to(cluster, take) as link:
         link.run(lambda: link.leader() is not None, LISTEN_S)
@@ -87,7 +91,10 @@ def _examine(cluster: ClusterConfig) -> Survivors | None:
         healthy = [node for node in logs if logs[node][1] and node not in diverged]
         newest = max(healthy or logs, key=lambda node: (logs[node], -node))
         members = link.read(newest, LISTEN_S, STALE, MEMBERS).values_as(tuple)
-    if members is None:
+    # Not from `members`: a node that was still catching up lists its predecessor, or nobody.
+    incarnation, epoch = boots[newest]
+    chip = chips.get((newest, epoch))
+    if members is None or chip is None:
         raise BoardError("node %d does not answer any more: try again" % newest)
     voters = [member for member, _, role, _ in members if role == VOTER]
     reachable = [node for node in voters if node in logs]
@@ -96,12 +103,7 @@ def _examine(cluster: ClusterConfig) -> Survivors | None:
         raise BoardError(text % (len(reachable), len(voters)))
     if not logs[newest][1]:
         raise BoardError("the remaining nodes have no data: create a new cluster")
-    # A node that was still catching up may list its earlier incarnation, or not list itself.
-    chip = next((chip for member, _, _, chip in members if member == newest), None)
-    if chip is None:
-        text = "node %d had not finished joining: switch it off, and recover from another node"
-        raise BoardError(text % newest)
-    return Survivors(logs, (newest, incarnations[newest], chip), voters, diverged)
+    return Survivors(logs, (newest, incarnation, chip), voters, diverged)
 
 
 def warnings(found: Survivors) -> Iterator[str]:
