@@ -115,8 +115,5 @@ class NodeState:
 
 
 def following(count: int, known: int) -> str:
-    """Say that `count` of the `known` nodes, the leader included, follow the leader.
-
-    Nodes that have been down since this host started listening are not known.
-    """
+    """Say that `count` of the `known` nodes, the leader included, follow the leader."""
     return "%d of %d nodes follow the leader" % (count, known) if known > 1 else "the only node"

@@ -48,6 +48,7 @@ from raftnow.raft.message import (
     NOBODY,
     PRE_CANDIDATE,
     PRE_VOTE,
+    REMOVED,
     RESULT,
     SESSION_COMMAND,
     SUCCESS,
@@ -395,10 +396,11 @@ def _vote(model: Model, node: NodeState, message: Message, now_ms: int) -> None:
 
 
 def _members(model: Model, members: Iterable[tuple]) -> None:
-    voters = [member for member, _, role, _ in members if role == VOTER]
-    if voters:  # a new node does not know the voters yet
+    votes = {member: role == VOTER for member, _, role, _ in members if role != REMOVED}
+    if votes:  # a new node does not know the members yet
+        model.members = votes
         for node in model.nodes.values():
-            node.votes = node.node_id in voters
+            node.votes = votes.get(node.node_id, False)
 
 
 def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:

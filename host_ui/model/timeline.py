@@ -19,7 +19,7 @@ from raftnow.host_ui.client.simulated import is_asleep
 from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.freshness import WARNING, Freshness
-from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.model import SILENT_MS, Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.output import NodeOutput
 from raftnow.host_ui.model.recording import (
@@ -183,7 +183,7 @@ class Live(History):
         """Poll `link` and add its frames, and a note if contact is lost or regained."""
         self.take(link.poll())
         self.tick(now_ms)
-        self._add_sleepers(link, now_ms)
+        self._add_absent(link, now_ms)
         self._ask_about_silent_nodes(link, now_ms)
         warning = self.warning
         self._freshness.tick(link, self.model, now_ms)
@@ -197,13 +197,16 @@ class Live(History):
                 "the collector is online again" if link.silence_reason() else "nodes are online"
             )
 
-    def _add_sleepers(self, link: Link, now_ms: int) -> None:
-        """Add simulated nodes that were asleep from the start, so that a user can wake them."""
-        state = link.client.subscription.state
+    def _add_absent(self, link: Link, now_ms: int) -> None:
+        """Add the nodes that have been asleep or off from the start: no frame reveals them."""
+        nodes, state = self.model.nodes, link.client.subscription.state
         for node_id, parts in state.nodes.items() if state else ():
-            if parts and is_asleep(parts) and node_id not in self.model.nodes:
-                node = self.model.nodes[node_id] = NodeState(node_id, now_ms)
-                node.name, node.silent = parts[-1]["name"], True
+            if parts and is_asleep(parts) and node_id not in nodes:
+                nodes[node_id] = NodeState(node_id, now_ms, silent=True, name=parts[-1]["name"])
+        for node_id, votes in self.model.members.items():
+            if node_id not in nodes and now_ms - self.first_ms > SILENT_MS:
+                name = link.client.names.get(node_id, "")
+                nodes[node_id] = NodeState(node_id, now_ms, silent=True, votes=votes, name=name)
 
     def _ask_about_silent_nodes(self, link: Link, now_ms: int) -> None:
         """Read the leader's neighbour table. The model finds `NodeState.is_distant` in it."""
