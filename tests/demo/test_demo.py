@@ -46,6 +46,9 @@ def test_action_is_not_lost_because_another_client_has_just_left(demo):
 )
 def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: None)
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr("sys.argv", ["raftnow/__main__.py"])
+    command = "-m raftnow " + command
     assert " %s\n" % command in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
 
 

@@ -15,6 +15,7 @@ from raftnow.tools.demo.gateway import HostStream, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
 from rigs.virtual.mqtt import Mosquitto, MqttUser
 from tests.harness.waiting import REAL_WAIT_S, wait_until
+from tests.support.demo_cluster import DemoCluster
 
 
 def test_broker_connection_needs_no_select_poll(monkeypatch):
@@ -28,6 +29,15 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
             broker.send(broker.recv(1))
             wait_until(lambda: stream.read() == b"p")
         stream.close()
+
+
+def test_stream_from_before_a_power_cut_is_closed_at_the_next_connection():
+    with DemoCluster(1) as demo, socket.create_server(("127.0.0.1", 0)) as server:
+        earlier = demo.nodes[1].new_router().connect(*server.getsockname())
+        demo.world.reset(1)
+        demo.nodes[1].new_router().connect(*server.getsockname())
+        with pytest.raises(OSError, match="Bad file descriptor"):
+            earlier.read()
 
 
 @pytest.mark.slow

@@ -163,6 +163,8 @@ def demo(
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))
         command = "raftnow" if shutil.which("raftnow") else sys.argv[0]
+        if command.endswith("__main__.py"):
+            command = sys.executable + " -m raftnow"
         command += " " + SUGGESTIONS.get("" if app else example, "status")
         if cluster.path != CLUSTER_FILE:
             command += " --cluster %s" % cluster.path

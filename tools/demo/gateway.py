@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 
 from raftnow.raft.interfaces import Buffer
 from raftnow.tools.demo.running_demo import DemoError
-from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.memory_router import MemoryNetwork, MemoryRouter
+from raftnow.tools.sim.world import World
 
 _PORT = 1883
 _READ = 512  # bytes at a time, as on a board
@@ -72,14 +72,17 @@ class HostStream:
 class HostNetwork(MemoryNetwork):
     """A router to the host's network, without the Internet."""
 
-    def __init__(self, world: Environment) -> None:
+    def __init__(self, world: World) -> None:
         super().__init__(world.network.clock, world.network.channel)
+        self._nodes = world.nodes
         self._streams: dict[MemoryRouter, HostStream] = {}  # the latest of each boot of a node
 
     def connect(self, router: MemoryRouter, host: str, port: int, is_udp: bool) -> HostStream:
         if is_udp:
             raise OSError("simulated nodes have no Internet")
-        # A power cut leaves a stream open, as on a board.
+        # A power cut leaves a stream open, as on a board. Close those of earlier boots only now.
+        for earlier in self._streams.keys() - {node.radio.router for node in self._nodes.values()}:
+            self._streams.pop(earlier).close()
         self._streams[router] = HostStream(host, port)
         return self._streams[router]
 
