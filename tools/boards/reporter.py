@@ -58,4 +58,5 @@ class ConsoleReporter:
         with self._lock:
             self._bars.stop()
             if not typer.confirm(printable(question), err=True):
-                raise BoardError("nothing was changed")
+                # A progress bar means that an image has been written.
+                raise BoardError("cancelled" if self._tasks else "nothing was changed")

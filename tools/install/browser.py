@@ -70,7 +70,7 @@ class BrowserReporter:
 
     def confirm(self, question: str) -> None:
         if not run_sync(page.confirm(question)):
-            raise BoardError("nothing was changed")
+            raise BoardError("cancelled: the installation is not complete")
 
 
 def compiled(name: str, source: bytes) -> bytes:
