@@ -77,10 +77,12 @@ class Connection(StoreApi):
 
     Attributes:
         last_write: The write that finished last, with its log index and its duration.
+        needs_string: `ClusterConfig.needs_string` of the link's cluster.
     """
 
     def __init__(self, link: Link, timeout_s: float, node: int | None = None) -> None:
         self.last_write: Command | None = None
+        self.needs_string = link.needs_string
         self._link = link
         self._client = link.client
         self._client.polls_in_background = False

@@ -136,7 +136,7 @@ def set_value(
 
     async def write(store: Connection) -> None:
         present = await store.get(key)  # its type decides how the text is parsed
-        needs_string = ClusterConfig.load(cluster).needs_string(key)
+        needs_string = store.needs_string(key)
         if only_if is None:
             (new,) = read_values("set", present, value, needs_string=needs_string)
             assert new is not None
