@@ -103,7 +103,7 @@ def assemble(
             config.cluster, identity.chip, raft, codec, radio, journal, channels.extend_visit
         ),
     )
-    Requests(replica, raft, status, transport, journal.storage, hardware.read_log).inject = inject
+    Requests(replica, raft, status, journal.storage, hardware.read_log).inject = inject
     for service in (transport, transport.pacing, persistence, joining, corruption):
         replica.add(service)
 

@@ -4,7 +4,7 @@ Like `raft.interfaces`, this module exists for readers and type checkers, and is
 protocols are structural, and complete: a node uses nothing that they do not declare.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 
 from raftnow.raft.interfaces import Buffer, Entry, Spool
@@ -186,10 +186,6 @@ class NodeRadio(Radio, Protocol):
 
     def tune(self, channel: int, /) -> bool:
         """Switch to `channel`. Return False if a router holds the radio on another one."""
-        ...
-
-    def counts(self) -> Sequence[int]:
-        """Return the counters that firmware.node.counts.RADIO names."""
         ...
 
 

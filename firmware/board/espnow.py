@@ -47,7 +47,6 @@ _NO_MEM = const(-12391)
 _COUNT = const(0x3FFFFFFF)  # mask that keeps a counter within a small integer
 # Positions in ESPNow.stats(): frames received, and dropped because the buffer was full.
 _RX_PACKETS = const(3)
-_RX_DROPPED = const(4)
 _LOCKED = const(2)
 _READ_ERRORS = (ValueError, OSError)
 
@@ -273,19 +272,6 @@ class EspNowRadio:
         self._recoveries += 1
         self.is_silent = self._recoveries > _RECOVERIES_MAX
         self.restart_espnow()
-
-    def counts(self) -> tuple[int, ...]:
-        """Return the counters since boot, in the order of firmware.node.counts.RADIO."""
-        full = self.espnow.stats()[_RX_DROPPED]
-        return (
-            self.received,
-            full,
-            max(0, self._lost),
-            self.resets,
-            self.sent,
-            self.busy,
-            self.failed,
-        )
 
 
 def random_below(n: int) -> int:

@@ -9,7 +9,6 @@ from raftnow.raft.message import const
 # The parts of a node's state that a POLL can request.
 STORE = const(0)  # a range of keys (firmware.store.pages)
 MEMBERS = const(1)
-COUNTS = const(2)  # firmware.node.counts
 NEIGHBOURS = const(3)  # firmware.node.neighbours
 WEAR = const(4)  # firmware.node.counts
 APP_STATUS = const(5)  # firmware.services.apps

@@ -1,16 +1,9 @@
-"""A node's counters since boot: frame counters and flash wear.
-
-A client polls for either set. The answer has one u32 per counter, in the order of the names below.
-"""
+"""A node's counters since boot: dropped frames, and flash wear, for which a client can poll."""
 
 from struct import pack_into
 
-from raftnow.raft.wire import DROP_REASONS
-
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from raftnow.firmware.interfaces import JournalStorage
 
 # Reasons for dropping an authentic frame. "late" counts proposals that were skipped because frames
@@ -23,16 +16,6 @@ TRANSPORT_DROP_REASONS = (
     "contradiction",
     "late",
     "settings",
-)
-# The counters of firmware.board.espnow.EspNowRadio.counts(), in order.
-RADIO = (
-    "received",  # frames read from the receive buffer
-    "buffer full",  # frames dropped because it was full
-    "buffer lost",  # frames that were in it when it was corrupted, or are still unread
-    "buffer resets",
-    "sent",  # frames that the radio accepted
-    "send busy",  # frames rejected because its queue was full
-    "send failed",
 )
 WEAR = (
     "years",  # flash lifetime at the current rate; 0 if over 1000 or not yet known
@@ -51,36 +34,23 @@ WEAR = (
 )
 
 
-def encode(codec_drops: dict, transport_drops: dict, radio: "Sequence[int]") -> bytes:
-    """Encode the frame counters: two {reason: count} dicts, and the counters named in RADIO."""
-    numbers = [codec_drops[name] for name in DROP_REASONS]
-    numbers += [transport_drops[name] for name in TRANSPORT_DROP_REASONS]
-    numbers += radio
-    return _pack(numbers)
-
-
 def encode_wear(storage: "JournalStorage", uptime_s: int) -> bytes:
-    """Encode the WEAR counters of a `firmware.interfaces.JournalStorage`."""
-    return _pack(
-        (
-            storage.years(uptime_s) or 0,
-            storage.sectors,
-            storage.ready,
-            storage.dirty,
-            storage.bad,
-            storage.erases,
-            storage.lifetime_erases(),
-            storage.forced,
-            storage.writes,
-            storage.written,
-            storage.saves,
-            storage.save_ms,
-            storage.save_ms_max,
-        )
+    """Encode the counters of `storage`: one u32 for each name in WEAR."""
+    numbers = (
+        storage.years(uptime_s) or 0,
+        storage.sectors,
+        storage.ready,
+        storage.dirty,
+        storage.bad,
+        storage.erases,
+        storage.lifetime_erases(),
+        storage.forced,
+        storage.writes,
+        storage.written,
+        storage.saves,
+        storage.save_ms,
+        storage.save_ms_max,
     )
-
-
-def _pack(numbers: "Sequence[int]") -> bytes:
     data = bytearray(4 * len(numbers))
     for i, number in enumerate(numbers):
         pack_into("<I", data, 4 * i, number & 0x3FFFFFFF)

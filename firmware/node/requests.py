@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import JournalStorage
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.node.status import Status
-    from raftnow.firmware.node.transport import Transport
     from raftnow.raft.core import Raft
     from raftnow.raft.message import Message
 
@@ -44,14 +43,12 @@ class Requests:
         replica: "Replica",
         raft: "Raft",
         status: "Status",
-        transport: "Transport",
         storage: "JournalStorage",
         read_log: "Callable[[bytes, int], bytes]",
     ) -> None:
         self._replica = replica
         self._raft = raft
         self._status = status
-        self._transport = transport
         self._storage = storage
         self._read_log = read_log
         # Identifies the last accepted admin request and its client, to detect retransmissions.
@@ -161,8 +158,5 @@ class Requests:
             return self._raft.configuration.encode()
         if part == admin.WEAR:
             return counts.encode_wear(self._storage, self._status.uptime_s(self._raft.now_ms))
-        if part == admin.COUNTS:
-            transport = self._transport
-            return counts.encode(transport.codec.drops, transport.drops, transport.radio.counts())
         encode = self._replica.status_encoders.get(part)
         return b"" if encode is None else encode()

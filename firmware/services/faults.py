@@ -61,8 +61,7 @@ class FaultyRadio:
         self._sleep_ms = hardware.sleep_ms
         self._restart = hardware.restart
         self._pause_max_ms = pause_max_ms
-        self.frame, self.rate = radio.frame, radio.rate
-        self.tune, self.counts = radio.tune, radio.counts
+        self.frame, self.rate, self.tune = radio.frame, radio.rate, radio.tune
         self._mute = (0, 0)  # (percent, until ms)
         self._deaf = {}  # {id (NOBODY: all): (percent, until ms)}
         self._next = None  # a pause or restart, deferred until the reply has been sent

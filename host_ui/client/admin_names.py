@@ -49,7 +49,6 @@ ADMIN_ARGUMENTS = {
 PART_TEXTS = {
     admin.STORE: "a range of keys of the store",
     admin.MEMBERS: "configuration",
-    admin.COUNTS: "frame counters",
     admin.NEIGHBOURS: "link quality to each neighbour",
     admin.WEAR: "flash wear",
     admin.APP_STATUS: "app status",

@@ -370,8 +370,7 @@ class Client:
             node: The node to read from.
             now_ms: The current time.
             level: The consistency level: STALE, LINEARIZABLE or LEASE.
-            part: What to read: STORE, MEMBERS, or the node's own COUNTS, NEIGHBOURS, WEAR or
-                APP_STATUS.
+            part: What to read: STORE, MEMBERS, or the node's own NEIGHBOURS, WEAR or APP_STATUS.
             keys: Which keys of the STORE to read (mirror.key_range).
             query: Which piece of the LOGS to read (host_ui.client.logs).
 

@@ -2,26 +2,15 @@
 
 from struct import calcsize, unpack_from
 
-from raftnow.firmware.node.counts import RADIO, TRANSPORT_DROP_REASONS, WEAR
+from raftnow.firmware.node.counts import WEAR
 from raftnow.firmware.node.neighbours import LINK
-from raftnow.raft.wire import DROP_REASONS
-
-
-def decode_counts(data: bytes) -> dict[str, int]:
-    """Decode the result of `counts.encode` into {name: count}. Raises ValueError if too short."""
-    return _unpack(data, DROP_REASONS + TRANSPORT_DROP_REASONS + RADIO)
 
 
 def decode_wear(data: bytes) -> dict[str, int]:
     """Decode the result of `encode_wear` into {name: count}. Raises ValueError if too short."""
-    return _unpack(data, WEAR)
-
-
-def _unpack(data: bytes, names: tuple) -> dict[str, int]:
-    """Decode one counter per name, ignoring any extra counters from newer firmware."""
-    if len(data) < 4 * len(names):
+    if len(data) < 4 * len(WEAR):  # newer firmware may send more
         raise ValueError("malformed counters: %d bytes" % len(data))
-    return {name: unpack_from("<I", data, 4 * i)[0] for i, name in enumerate(names)}
+    return {name: unpack_from("<I", data, 4 * i)[0] for i, name in enumerate(WEAR)}
 
 
 def decode_neighbours(data: bytes) -> dict[int, tuple[int, int, int]]:

@@ -13,7 +13,6 @@ from raftnow.firmware.frame_types import POLL
 from raftnow.firmware.node.admin import (
     APP_STATUS,
     CORRUPTION,
-    COUNTS,
     GATEWAY_STATUS,
     LOGS,
     MEMBERS,
@@ -60,7 +59,6 @@ TURNS = (APP_STATUS, MEMBERS, WEAR)  # polled in rotation while the store is up 
 # Decoders for the parts other than the store.
 _READ = {
     MEMBERS: lambda data: decode(data).members,
-    COUNTS: counters.decode_counts,
     NEIGHBOURS: counters.decode_neighbours,
     WEAR: counters.decode_wear,
     APP_STATUS: AppStatus.read,

@@ -6,10 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from raftnow.firmware.node.admin import APP_STATUS, COUNTS
+from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.raft.message import STALE
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import SerialBoard
 from rigs.clock import Thread
@@ -108,7 +107,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         assert cluster.secret not in (own.secret, own.next_secret) and not cluster.is_compromised
         with Link.to(cluster) as link:
             assert link.present().keys() == {1, 2}
-            assert link.read(1, WAIT_S, STALE, COUNTS).values["secret"] > 0, "node 3 is in range"
+            assert link.run(lambda: link.client.wrong_secret_frames, WAIT_S), "node 3 is in range"
             assert link.read(1, WAIT_S, part=APP_STATUS).values.desired_app == 0
         assert "all nodes have the settings" in run_cli("config", "push", on=demo).output
         for name in ("node1", "node2"):

@@ -64,9 +64,6 @@ class FakeRadio:
     def sleep_us(self, us):
         pass
 
-    def counts(self):
-        return 1, 2, 3, 4, 5, 6, 7
-
 
 class DriverNode:
     """The flash, chip and power of one node.

@@ -10,9 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from raftnow.firmware.node.admin import COUNTS
 from raftnow.host_ui.client.link import Link
-from raftnow.raft.message import EVERYONE, STALE
+from raftnow.raft.message import EVERYONE
 from raftnow.tools.build import modules
 from raftnow.tools.sim.air import airtime_us
 from rigs.clock import Thread
@@ -73,7 +72,9 @@ def test_the_radio_notices_that_a_router_changes_the_channel(boards):
 
 def test_sending_a_burst_never_blocks(boards):
     start(boards, "A")
-    burst = "t=time.ticks_ms(); n=sum([r.send(f) for i in range(200)]); n, r.counts()[4:]"
+    burst = (
+        "t=time.ticks_ms(); n=sum([r.send(f) for i in range(200)]); n, (r.sent, r.busy, r.failed)"
+    )
     taken, counts = eval(answer(boards, "A", burst))
     assert 24 <= taken < 200 and counts == (taken, 200 - taken, 0)
     answer(boards, "A", "time.sleep_ms(300)")
@@ -91,9 +92,11 @@ def test_first_burst_on_a_busy_channel_is_not_taken_for_a_stall(boards):
 
 def test_stalled_transmitter_is_detected_after_one_frame(boards):
     start(boards, "A", leak_after=30)
-    send = "exec('for i in range(%d): r.send(f); time.sleep_ms(3)'); r.counts()[4:], r.is_silent"
-    assert eval(answer(boards, "A", send % 30)) == ((30, 0, 0), False)
-    assert eval(answer(boards, "A", send % 10)) == ((30, 9, 1), True)
+    send = "exec('for i in range(%d): r.send(f); time.sleep_ms(3)'); r.sent, r.busy, r.failed"
+    assert eval(answer(boards, "A", send % 30)) == (30, 0, 0)
+    assert answer(boards, "A", "r.is_silent") == "False"
+    assert eval(answer(boards, "A", send % 10)) == (30, 9, 1)
+    assert answer(boards, "A", "r.is_silent") == "True"
 
 
 def test_oversized_frame_loses_at_most_the_receive_buffer(boards):
@@ -170,10 +173,9 @@ def test_many_senders_do_not_fill_the_memory():
             assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
         for node in demo.cluster.nodes:
             assert demo.boards.boots(demo.board(node)) == 1
-            assert link.read(node, 10, STALE, COUNTS).values["short"] >= 250
 
 
-def test_a_foreign_board_at_full_rate_does_no_harm_and_is_counted():
+def test_a_foreign_board_at_full_rate_does_no_harm():
     """It sends random bytes, frames with a wrong length or tag, and a replayed frame."""
     received = []
     with VirtualCluster("intruder", nodes=3) as demo:
@@ -184,10 +186,7 @@ def test_a_foreign_board_at_full_rate_does_no_harm_and_is_counted():
             real = [frame for frame in received if frame[5] == EVERYONE][-1]  # a broadcast
             forged = real[:-8] + bytes(8)
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
-            with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003) as sent:
+            with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003):
                 written = [link.set(before[1], 0, value, WAIT_S).state for value in range(100)]
             assert link.client.leader == before and set(written) == {"committed"}
-            for node in demo.cluster.nodes:
-                counts = link.read(node, 10, STALE, COUNTS).values
-                lost = counts["buffer lost"] + counts["buffer full"]
-                assert counts["tag"] + lost >= 0.95 * sent[forged] > 50
+            assert link.client.wrong_secret_frames > 50, "the collector has received them too"

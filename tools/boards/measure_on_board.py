@@ -275,5 +275,5 @@ def receive() -> "tuple[int, int, int]":
         if radio.receive() and radio.frame[: len(_MARK)] == _MARK:
             count += 1
             dbm += radio.rssi
-    before, dropped = dropped, radio.counts()[1]
+    before, dropped = dropped, radio.espnow.stats()[4]  # rx_dropped_packets
     return count, dropped - before, dbm // count if count else 0

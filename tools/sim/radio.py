@@ -115,10 +115,6 @@ class SimulatedRadio:
         self.switch_on()
         return True
 
-    def counts(self) -> tuple[int, ...]:
-        """Return the counters of EspNowRadio. Only receive buffer overflows are simulated."""
-        return 0, self.rxbuf_drops, 0, 0, 0, 0, 0
-
     def restart_espnow(self) -> None:
         """Drop the frames in the receive buffer."""
         self._rxbuf.clear()
