@@ -45,8 +45,7 @@ _RECOVERIES_MAX = const(3)  # after this many restarts of ESP-NOW, only a chip r
 _STUCK_MS = const(1000)  # far longer than it takes to send or discard a frame
 _NO_MEM = const(-12391)
 _COUNT = const(0x3FFFFFFF)  # mask that keeps a counter within a small integer
-# Positions in ESPNow.stats(): frames received, and dropped because the buffer was full.
-_RX_PACKETS = const(3)
+_RX_PACKETS = const(3)  # its position in ESPNow.stats()
 _LOCKED = const(2)
 _READ_ERRORS = (ValueError, OSError)
 
