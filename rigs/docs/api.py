@@ -2,7 +2,6 @@
 
 import ast
 import inspect
-import re
 import textwrap
 from collections.abc import Iterable
 from typing import Any
@@ -13,9 +12,10 @@ import raftnow
 from raftnow import testing
 from raftnow.firmware.api.store import StoreApi
 from raftnow.host_ui.client.connection import Connection, Member
+from rigs.docs.markup import linked
 
 _LINE_MAX = 88
-_TITLES = {"parameters": "Arguments", "attributes": "Attributes", "raises": "Raises"}
+_TITLES = {"parameters": "Arguments", "raises": "Raises"}
 
 
 def app_parts() -> dict[str, str]:
@@ -50,26 +50,23 @@ def _reading_order(kind: type) -> tuple:
 
 
 def _class(kind: type, has_constructor: bool = False) -> str:
-    names = _public_members(kind)
+    members = _public_members(kind)
+    properties = [each for each in members.values() if isinstance(each, property)]
+    names = [name for name, each in members.items() if inspect.isroutine(each)]
     blocks = ["## %s\n" % kind.__name__]
     if has_constructor:
         blocks.append(_signature(kind.__init__, kind.__name__))
-    blocks.append(_docstring(kind))
+    blocks.append(_docstring(kind, properties))
     if names:
         links = ["[`%s`](#%s%s)" % (name, kind.__name__.lower(), name) for name in names]
-        blocks += [", ".join(links) + "\n", _members(kind, names, kind.__name__)]
+        blocks += ["**Methods:** %s\n" % ", ".join(links), _members(kind, names, kind.__name__)]
     return "\n".join(blocks)
 
 
-def _public_members(kind: type) -> list[str]:
-    """Return the names of the methods and properties, first those inherited from our classes."""
+def _public_members(kind: type) -> dict[str, Any]:
+    """Return {name: member}, first those inherited from our classes."""
     ours = [base for base in reversed(kind.__mro__) if base.__module__.startswith("raftnow")]
-    members = {name: member for base in ours for name, member in vars(base).items()}
-    return [
-        name
-        for name, member in members.items()
-        if name[0] != "_" and (isinstance(member, property) or inspect.isroutine(member))
-    ]
+    return {name: each for base in ours for name, each in vars(base).items() if name[0] != "_"}
 
 
 def _members(kind: type, names: Iterable[str], prefix: str) -> str:
@@ -85,13 +82,13 @@ def _exception(kind: type) -> str:
     return "### %s\n\nA subclass of `%s`. %s" % (kind.__name__, base, _docstring(kind))
 
 
-def _signature(member: Any, class_name: str = "") -> str:
-    """Return the signature of a function, a property or a constructor, as it is in the source."""
-    is_property = isinstance(member, property)
-    source = inspect.getsource(getattr(member, "fget", member))
-    node: Any = ast.parse(textwrap.dedent(source)).body[0]
-    if is_property:
-        return "```py\n%s: %s\n```\n" % (node.name, _hint(node.returns))
+def _parse(function: Any) -> Any:
+    return ast.parse(textwrap.dedent(inspect.getsource(function))).body[0]
+
+
+def _signature(function: Any, class_name: str = "") -> str:
+    """Return the signature of a function or a constructor, as it is in the source."""
+    node = _parse(function)
     head = class_name or "async " * isinstance(node, ast.AsyncFunctionDef) + "def " + node.name
     tail = " -> " + _hint(node.returns) if node.returns and not class_name else ""
     parameters = _parameters(node.args)
@@ -121,14 +118,24 @@ def _hint(node: ast.expr | None) -> str:
     return ast.unparse(node).replace("'", "")
 
 
-def _docstring(thing: Any) -> str:
-    """Convert a docstring in Google style to Markdown."""
+def _text(thing: Any) -> str:
     text = inspect.getdoc(thing)
     assert text, "%r needs a docstring" % thing
+    return text
+
+
+def _docstring(thing: Any, properties: Iterable[property] = ()) -> str:
+    """Convert a docstring in Google style to Markdown. `properties` join its attributes."""
     options = {"returns_multiple_items": False, "returns_named_value": False, "warnings": False}
-    sections = griffe.Docstring(text).parse("google", **options)
-    text = "\n".join(_section(section.kind.value, section.value) for section in sections)
-    return re.sub(r"docs/([\w/-]+\.md)", r"[\g<0>](../\1)", text)
+    blocks, attributes = [], []
+    for section in griffe.Docstring(_text(thing)).parse("google", **options):
+        if section.kind.value == "attributes":
+            attributes = [_item(each.name, each.description) for each in section.value]
+        else:
+            blocks.append(_section(section.kind.value, section.value))
+    if attributes := attributes + list(map(_property, properties)):
+        blocks.append("**Attributes:**\n\n" + "".join(attributes))
+    return linked("\n".join(blocks))
 
 
 def _section(kind: str, value: Any) -> str:
@@ -136,7 +143,17 @@ def _section(kind: str, value: Any) -> str:
         return value + "\n"
     if kind == "returns":
         return "**Returns:** %s\n" % value[0].description
-    names = [item.annotation if kind == "raises" else item.name for item in value]
-    texts = [item.description.replace("\n", " ") for item in value]
-    items = ["- `%s`: %s\n" % pair for pair in zip(names, texts, strict=True)]
+    items = [
+        _item(each.annotation if kind == "raises" else each.name, each.description)
+        for each in value
+    ]
     return "**%s:**\n\n%s" % (_TITLES[kind], "".join(items))
+
+
+def _property(member: property) -> str:
+    node = _parse(member.fget)
+    return _item(node.name, _text(member), " (`%s`)" % _hint(node.returns))
+
+
+def _item(name: str, text: str, hint: str = "") -> str:
+    return "- `%s`%s: %s\n" % (name, hint, " ".join(text.split()))

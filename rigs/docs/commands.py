@@ -1,43 +1,55 @@
 """The command reference, generated from the definitions of the `raftnow` command."""
 
-import re
 import textwrap
+from collections.abc import Iterator
 from typing import Any
 
 import typer
 
 from raftnow.tools.cli import main as cli
-from rigs.docs.markup import table
+from rigs.docs.markup import linked, table
+
+_HEADS = "parameter", "meaning"
 
 
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/commands.md."""
     root: Any = typer.main.get_command(cli.app)
-    sections = []
+    # Most commands have this option, so it is described only once.
+    cluster = next(row for row in _rows(root.get_command(None, "get")) if "--cluster" in row[0])
+    blocks, exceptions = [], []
     for heading, names in cli.SECTIONS.items():
-        sections.append("## %s\n" % heading)
-        for name in names:
-            sections += _describe("raftnow " + name, root.get_command(None, name))
-    return {"commands": "\n".join(sections)}
+        blocks.append("## %s\n" % heading)
+        for name, command in _runnable({name: root.get_command(None, name) for name in names}):
+            rows = _rows(command)
+            if cluster in rows:
+                rows.remove(cluster)
+            elif cluster[0] not in dict(rows):
+                exceptions.append("`%s`" % name)
+            blocks += _describe(name, command, rows)
+    *others, last = exceptions
+    common = "Every command except %s and %s takes this option:\n" % (", ".join(others), last)
+    return {"commands": "\n".join([common, table(_HEADS, [cluster]), *blocks])}
 
 
-def _describe(name: str, command: Any) -> list[str]:
-    """Return the Markdown blocks for `command` and its subcommands."""
-    shown = [each for each in command.params if not each.hidden]
-    usage = [name, *(_label(each) for each in shown if each.param_type_name == "argument")]
-    if any(each.param_type_name == "option" for each in shown):
-        usage.append("[OPTIONS]")
-    subcommands = getattr(command, "commands", {})
-    if subcommands:
-        usage.append("[COMMAND]" if command.invoke_without_command else "COMMAND")
-    blocks = ["### %s\n" % name, "```text\n%s\n```\n" % " ".join(usage)]
+def _runnable(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield (name, command) for `commands` and their subcommands, but not for mere groups."""
+    for name, command in commands.items():
+        if getattr(command, "invoke_without_command", True):
+            yield prefix + name, command
+        yield from _runnable(getattr(command, "commands", {}), prefix + name + " ")
+
+
+def _describe(name: str, command: Any, rows: list[tuple[str, str]]) -> list[str]:
+    """Return the Markdown blocks for `command`. The heading shows how to call it."""
+    arguments = [_label(each) for each in command.params if each.param_type_name == "argument"]
+    blocks = ["### raftnow %s\n" % " ".join([name, *arguments])]
     blocks += [_paragraph(text) for text in command.help.strip().split("\n\n")]
-    if shown:
-        rows = [("`%s`" % _label(each), _meaning(each)) for each in shown]
-        blocks.append(table(("parameter", "meaning"), rows))
-    for subname, subcommand in subcommands.items():
-        blocks += _describe("%s %s" % (name, subname), subcommand)
-    return blocks
+    return [*blocks, table(_HEADS, rows)] if rows else blocks
+
+
+def _rows(command: Any) -> list[tuple[str, str]]:
+    return [("`%s`" % _label(each), _meaning(each)) for each in command.params if not each.hidden]
 
 
 def _paragraph(text: str) -> str:
@@ -45,7 +57,7 @@ def _paragraph(text: str) -> str:
     text = text.replace("\b\n", "")
     if "  " in text:
         return "```text\n%s\n```\n" % textwrap.dedent(text)
-    return re.sub(r"docs/([\w/-]+\.md)", r"[\g<0>](../\1)", text) + "\n"
+    return linked(text) + "\n"
 
 
 def _label(parameter: Any) -> str:

@@ -1,5 +1,6 @@
 """Markdown helpers for the generated parts of the documentation."""
 
+import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -13,6 +14,11 @@ def table(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
     lines = ["| " + " | ".join(heads) + " |", "|" + "---|" * len(heads)]
     lines += ["| " + " | ".join(str(cell) for cell in row) + " |" for row in rows]
     return "\n".join(lines) + "\n"
+
+
+def linked(text: str) -> str:
+    """Turn each path of a document in `text` into a link, for a page in a folder of docs/."""
+    return re.sub(r"docs/([\w/-]+\.md)", r"[\g<0>](../\1)", text)
 
 
 def with_parts(path: Path, text: str, parts: Mapping[str, str]) -> str:

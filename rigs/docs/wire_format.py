@@ -18,9 +18,8 @@ def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/wire-protocol.md."""
     made = {"header": _fields(wire.HEADER_FIELDS), "types": _types(), **_example()}
     for kind, name in names.TYPE_NAMES.items():
-        made[name] = _fields(wire.FIELDS[kind]) if wire.FIELDS[kind] else "No fixed fields.\n"
-        if _tail(kind):
-            made[name] += "\n%s.\n" % _tail(kind).capitalize()
+        if wire.FIELDS[kind]:
+            made[name] = _fields(wire.FIELDS[kind])
     texts, arguments = admin_names.ADMIN_TEXTS, admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
     reserved = encoding.RESERVED + encoding.TTL_OF + encoding.LOCK + encoding.OWNER_OF
@@ -52,16 +51,16 @@ def _fields(fields) -> str:
 
 def _tail(kind: int) -> str:
     if kind in wire.WITH_ENTRIES:
-        return "then entries"
-    return "then a payload" if kind in wire.WITH_BYTES else ""
+        return "[entries](#log-entries)"
+    return "a payload" if kind in wire.WITH_BYTES else ""
 
 
 def _types() -> str:
     rows = []
-    for kind, name in names.TYPE_NAMES.items():
+    for kind, name in sorted(names.TYPE_NAMES.items()):
         size = wire.frame_size(wire.BODY_SIZES[kind])
         rows.append((kind, "[%s](#%s)" % (name, name.lower()), size, _tail(kind)))
-    return table(("type", "name", "bytes with header, padding and tag", ""), rows)
+    return table(("type", "name", "bytes with header, padding and tag", "after the fields"), rows)
 
 
 def _datagram_kinds() -> str:

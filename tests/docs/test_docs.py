@@ -87,10 +87,18 @@ def test_the_changelog_begins_with_this_version_and_its_protocols():
 
 
 def test_links_in_documents_work():
-    for document in DOCUMENTS:
-        for link in re.findall(r"\]\(([^)#]+)\)", document.read_text()):
-            if "://" not in link:
-                assert (document.parent / link).exists(), (document.name, link)
+    def anchors(path):
+        headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
+        return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+    links = [
+        (document.name, document.parent / name if name else document, anchor)
+        for document in DOCUMENTS
+        for name, anchor in re.findall(r"\]\((?!\w+://)([^)#]*)#?([^)]*)\)", document.read_text())
+    ]
+    assert links
+    for source, path, anchor in links:
+        assert path.exists() and (not anchor or anchor in anchors(path)), (source, path, anchor)
 
 
 def test_the_path_of_a_write_names_functions_that_exist():
@@ -131,8 +139,9 @@ def test_site_builds_with_working_links_and_no_external_resources():
 
 def test_api_reference_has_every_public_name_of_an_app():
     page = (ROOT / "docs" / "reference" / "app-api.md").read_text()
-    members = ["Cluster." + name for name in dir(raftnow.Cluster) if not name.startswith("_")]
-    assert [name for name in raftnow.__all__ + members if "## %s\n" % name not in page] == []
+    described = re.findall(r"## (?:Cluster\.)?(\w+)\n", page) + re.findall(r"- `(\w+)` \(", page)
+    members = [name for name in dir(raftnow.Cluster) if not name.startswith("_")]
+    assert set(raftnow.__all__ + members) - set(described) == set()
 
 
 def broken_links(pages):
@@ -172,17 +181,3 @@ def test_reference_says_what_happens_while_nodes_disagree_about_each_setting():
     for table in cluster_schema.TOP, cluster_schema.SETTINGS, cluster_schema.BOARD:
         for name, (kind, meaning) in table.settings.items():
             assert "`%s`" % name in section or kind is dict or "Maintained by" in meaning, name
-
-
-def test_anchors_in_links_match_a_heading():
-    def anchors(path):
-        headings = re.findall(r"^#+ (.*)$", path.read_text(), re.M)
-        return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
-
-    links = [
-        (document.parent / name if name else document, anchor, document.name)
-        for document in DOCUMENTS
-        for name, anchor in re.findall(r"\]\(([^):#]*)#([^)]+)\)", document.read_text())
-    ]
-    assert links
-    assert [(source, anchor) for path, anchor, source in links if anchor not in anchors(path)] == []
