@@ -255,12 +255,15 @@ def regen():
     (ROOT / "host_ui" / "web_ui" / "palette.css").write_text(style.css())
     for path in tables.DOCUMENTS:
         path.write_text(tables.rewritten(path, path.read_text()))
-    report.write_documents()
     try:
         for each in scenarios.load_all():
             each.rewrite()
     except scenario.ScenarioError as error:
         fail(str(error))
+    try:
+        report.write_documents()
+    except UserError as error:  # only a note: it is normal to have run a single benchmark
+        progress(str(error))
 
 
 @group.command()

@@ -41,10 +41,18 @@ _MUST_BE_ZERO = "elections", "failed", "lost", "locks_lost", "lost_idle", "lost_
 
 
 def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.README):
-    """Write the latest results into `document`, its plots and `readme`, if none is missing."""
+    """Write the latest results into `document`, its plots and `readme`, if there are any.
+
+    Raises:
+        UserError: Only some benchmarks have results. A page must not mix old and new figures.
+    """
     paths = {name: folder / (name + ".json") for name in BENCHMARKS}
-    if not all(path.exists() for path in paths.values()):
+    missing = [name for name, path in paths.items() if not path.exists()]
+    if len(missing) == len(paths):
         return
+    if missing:
+        text = "%s was not updated: first run 'make bench NAME=\"%s\"'"
+        raise UserError(text % (document.name, " ".join(missing)))
     rows = {name: json.loads(path.read_text()) for name, path in paths.items()}
     sections = []
     for name, function in BENCHMARKS.items():

@@ -9,6 +9,7 @@ import pytest
 
 from raftnow.firmware.config.values import FAR, FARTHEST
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.errors import UserError
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
 from raftnow.raft.message import APPEND, SNAPSHOT
 from raftnow.raft.snapshot import BURST
@@ -184,6 +185,9 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     drawn = (tmp_path / "plots" / "latency.svg").read_text(encoding="utf-8")
     assert drawn == plots.draw(plots.PLOTS["latency"], [row])
     assert "777" in drawn and "<!--" not in drawn and "<script" not in drawn
+    (tmp_path / "jam.json").unlink()
+    with pytest.raises(UserError, match='not updated: first run .make bench NAME="jam"'):
+        report.write_documents(tmp_path, page, readme)
 
 
 def test_a_jammed_channel_loses_no_committed_writes():
