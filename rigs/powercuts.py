@@ -415,8 +415,8 @@ def run(seeds, first=1, report=print):
     """Check `seeds` runs, starting at seed `first`, on all CPU cores.
 
     Returns:
-        The JSON report. Under `ring`, `lost` counts the restarts that lost synced data, and `false`
-        counts the journals that reported corruption after a mere power cut.
+        The JSON report. `lost` counts the restarts that lost synced data, and `false` counts the
+        journals that reported corruption after a mere power cut.
     """
     began = time.monotonic()
     counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
@@ -429,4 +429,4 @@ def run(seeds, first=1, report=print):
                 counts["false" if text.startswith("damaged") else "lost"] += 1
                 report("seed %d: %s\n    %s" % (seed, text, _AGAIN % seed))
     counts["seconds"] = round(time.monotonic() - began, 1)
-    return {"ok": not counts["lost"] + counts["false"], "ring": counts}
+    return {"ok": not counts["lost"] + counts["false"], **counts}

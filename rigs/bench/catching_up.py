@@ -37,8 +37,7 @@ def _mass_return(seed: int) -> dict:
         if not seconds and world.run_until_true(lambda: _have_caught_up(cluster, off), _WRITE_MS):
             seconds = (world.now_ms - began_ms) / 1000
         world.run_until(next_ms)
-    cluster.wait(lambda: all(write.took_ms is not None for write in writes))
-    return {"seed": seed, "writes": len(writes)} | _row(writes, seconds)
+    return _row(cluster, writes, seconds)
 
 
 def loaded_catch_up(repeats=5, tasks=8):
@@ -51,7 +50,7 @@ def loaded_catch_up(repeats=5, tasks=8):
     return [_loaded_catch_up(seed, tasks) for seed in range(1, repeats + 1)]
 
 
-def _loaded_catch_up(seed: int, tasks: int = 8) -> dict:
+def _loaded_catch_up(seed: int, tasks: int) -> dict:
     cluster = BenchCluster(5, seed=seed)
     world = cluster.world
     cluster.warm_up()
@@ -70,8 +69,7 @@ def _loaded_catch_up(seed: int, tasks: int = 8) -> dict:
     )
     seconds = (world.now_ms - began_ms) / 1000 if _have_caught_up(cluster, [late]) else None
     writes = [write for write in world.proposals[first:] if write.at_us >= 1000 * began_ms]
-    cluster.wait(lambda: all(write.took_ms is not None for write in writes))
-    return {"seed": seed, "writes": len(writes)} | _row(writes, seconds)
+    return _row(cluster, writes, seconds)
 
 
 def _leave_behind(cluster: BenchCluster) -> None:
@@ -90,9 +88,12 @@ def _have_caught_up(cluster: BenchCluster, node_ids: list[int]) -> bool:
     return all(nodes[n].alive and nodes[n].raft.log.last_index >= sent_index for n in node_ids)
 
 
-def _row(writes: list, seconds: float | None) -> dict:
+def _row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
+    cluster.wait(lambda: all(write.took_ms is not None for write in writes))
     times_ms = [write.took_ms for write in writes]
     return {
+        "seed": cluster.world.seed,
+        "writes": len(writes),
         "failed": sum(write.code != COMMITTED for write in writes),
         "write_p99": round(quantiles(times_ms, n=100, method="inclusive")[98]),
         "seconds": round(seconds or _LIMIT_S, 1),

@@ -371,6 +371,11 @@ class _ApiNode(SimulatedNode):
         super().halt()
 
     @property
+    def is_free(self) -> bool:
+        """True while no work or pause keeps its app from running."""
+        return self.busy_until_us <= self.world.now_us
+
+    @property
     def cluster(self) -> Cluster:
         """The API as the app would find it now."""
         assert self.app is not None
@@ -462,11 +467,11 @@ class ApiRun(Observer[_ApiNode]):
         if node.alive:
             node.start_task(node.holder.run(node.cluster))
 
-    def _turn(self, _=None) -> None:
-        self.world.at(self.world.now_us + _TURN_US, self._turn, None)
+    def _turn(self) -> None:
+        self.world.after(_TURN_US, self._turn)
         self._check_fence()
         for node in self.world.nodes.values():
-            if node.app is not None and node.busy_until_us <= self.world.now_us:
+            if node.app is not None and node.is_free:
                 if self.world.now_us % _SAMPLE_US == 0:
                     node.cluster_ms()
                     node.check_leader()
@@ -600,16 +605,13 @@ class ApiRun(Observer[_ApiNode]):
             self.world.run(100)
 
     def _check_clocks(self) -> None:
-        free = [
-            node for node in self.world.nodes.values() if node.busy_until_us <= self.world.now_us
-        ]
-        times = {node.id: node.cluster_ms() for node in free}
+        times = {node.id: node.cluster_ms() for node in self.world.nodes.values() if node.is_free}
         if any(difference(a, b) > _CLOCK_ERROR_MS for a in times.values() for b in times.values()):
             raise self.world.violation("api clock", "the clocks of the nodes differ: %s" % times)
 
     def _check_time_of_day(self) -> None:
         def has_spread() -> bool:
-            is_free = all(node.busy_until_us <= self.world.now_us for node in nodes)
+            is_free = all(node.is_free for node in nodes)
             return is_free and self.time_checker.has_spread([node.cluster for node in nodes])
 
         nodes = list(self.world.nodes.values())

@@ -139,15 +139,8 @@ def run(
 ) -> dict:
     """Run one simulation: inject faults, clear them, and require all nodes to converge.
 
-    The last phase of the run's profile follows.
-
-    Args:
-        seed: Determines the run.
-        nodes: The cluster size, or 0 to derive it from the seed.
-        seconds: The duration of the fault phase, in virtual time.
-        record: The path of a recording to write, or None.
-        only: Restricts the kinds of faults (see RandomFaults).
-        profile: A key of PROFILES, or "" to derive it from the seed.
+    The last phase of the run's profile follows. `record` is the path of a recording to write, or
+    None. The other arguments are those of `prepare`.
 
     Returns:
         A JSON-serializable report. If a property was violated, `ok` is False and `violation` holds
@@ -230,16 +223,9 @@ def fuzz(
     first_seed: int = 1,
     profile: str = "",
 ) -> dict:
-    """Run consecutive seeds on all cores, and stop at the first violation.
+    """Run `runs` seeds from `first_seed` on, on all cores, and stop at the first violation.
 
-    Progress and errors go to standard error.
-
-    Args:
-        runs: The number of seeds.
-        nodes: The cluster size, or 0 to derive it from each seed.
-        seconds: The duration of each fault phase, in virtual time.
-        first_seed: The lowest seed.
-        profile: A key of PROFILES, or "" to derive it from each seed.
+    The other arguments are those of `prepare`. Progress and errors go to standard error.
 
     Returns:
         A JSON-serializable report with totals over all runs. `present` is the share of runs with

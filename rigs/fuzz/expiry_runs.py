@@ -51,10 +51,9 @@ class ExpiryRun(ApiRun):
         self._written: dict[str, tuple[int, int]] = {}
         super().__init__(seed, **options)
 
-    def _turn(self, _=None) -> None:
+    def _turn(self) -> None:
         for node in self.world.nodes.values():
-            is_free = node.app is not None and node.busy_until_us <= self.world.now_us
-            if is_free and self._boots.get(node.id) != node.boots:
+            if node.app is not None and node.is_free and self._boots.get(node.id) != node.boots:
                 self._boots[node.id] = node.boots
                 for task in (self._write, self._read, self._try_lock, self._count):
                     node.start_task(task(node.cluster))
@@ -152,8 +151,11 @@ class ExpiryRun(ApiRun):
         self._check_event_in_an_outage()
         settle(self.world)
 
+    def _any_node(self):
+        return self._draws.choice(list(self.world.nodes.values()))
+
     def _on_any_node(self, call) -> Any:
-        node = self.world.nodes[self._draws.choice(list(self.world.nodes))]
+        node = self._any_node()
         return self._result(node, call(node.cluster))
 
     def _check_lock(self) -> None:
@@ -170,7 +172,7 @@ class ExpiryRun(ApiRun):
                     inside.set()
                     await asyncio.Event().wait()
 
-        inside, node = asyncio.Event(), self.world.nodes[self._draws.choice(list(self.world.nodes))]
+        inside, node = asyncio.Event(), self._any_node()
         task = node.start_task(hold(node.cluster))
         demand(self.world, lambda: inside.is_set() or task.done(), "the result of trying a lock")
         holder = self._on_any_node(lambda cluster: cluster.holder(_LOCK))
@@ -214,19 +216,14 @@ class ExpiryRun(ApiRun):
 
         If it only stops hearing, the write is committed, but the result does not arrive.
         """
-        node, is_heard = (
-            self.world.nodes[self._draws.choice(list(self.world.nodes))],
-            self._draws.random() < 0.5,
-        )
+        node, is_heard = self._any_node(), self._draws.random() < 0.5
         cluster, key, calls = node.cluster, "n%d" % node.id, []
 
         async def write(method: Any, *arguments: Any) -> Any:
             if not calls:
                 for other in sorted(self.world.nodes.keys() - {node.id}):
                     (self.world.cut if is_heard else self.world.cut_link)(other, node.id)
-                self.world.at(
-                    self.world.now_us + 1_200_000 * _CALL_S, lambda _: self.world.heal(), None
-                )
+                self.world.after(1_200_000 * _CALL_S, self.world.heal)
             calls.append(arguments)
             return await method(*arguments)
 

@@ -41,7 +41,7 @@ class HealthyRun:
     def _later(self, ms: float, function: Callable[..., object], *arguments) -> None:
         at_us = self._world.now_us + int(1000 * ms)
         if at_us < self._end_us:
-            self._world.at(at_us, lambda _: function(*arguments), None)
+            self._world.at(at_us, function, *arguments)
 
     def _await_cluster(self) -> None:
         world = self._world

@@ -51,13 +51,11 @@ class OutputRun(Observer[AppNode]):
         on = self.on()
         self.world.checks.counts["locks"] += len(on) == 1
         if len(on) > 1:
-            self.world.at(self.world.now_us, self._report, "the outputs of nodes %s are on" % on)
+            self.world.after(0, self._report, "the outputs of nodes %s are on" % on)
 
     def printed(self, node: AppNode, text: str) -> None:
         if text == lock_apps.LEFT_ON:
-            self.world.at(
-                self.world.now_us, self._report, "the output of node %d was left on" % node.id
-            )
+            self.world.after(0, self._report, "the output of node %d was left on" % node.id)
 
     def _report(self, facts: str) -> None:
         """Raise the violation, outside the app: that could catch it."""
@@ -67,9 +65,7 @@ class OutputRun(Observer[AppNode]):
         """Push random apps, and trouble the holder, during the next `seconds`."""
         for action, mean_s in ((self._push_random_app, _APP_S), (self._trouble_holder, _TROUBLE_S)):
             for _ in range(int(seconds / mean_s)):
-                self.world.at(
-                    self.world.now_us + int(1e6 * self._draws.uniform(0, seconds)), action, None
-                )
+                self.world.after(int(1e6 * self._draws.uniform(0, seconds)), action)
 
     def play(self) -> None:
         """Trouble a few more holders, and require one once the app is careful. Raises Violation.
@@ -77,9 +73,9 @@ class OutputRun(Observer[AppNode]):
         Without other faults, the next holder enters as early as it may.
         """
         for _ in range(_CALM_APPS):
-            self._push_random_app(None)
+            self._push_random_app()
             self.world.run(_STARTS_MS)
-            self._trouble_holder(None)
+            self._trouble_holder()
             self.world.run(_CUT_OFF_MS)
         demand(
             self.world, lambda: len(self.world.alive()) == len(self.world.nodes), "every node is up"
@@ -96,10 +92,10 @@ class OutputRun(Observer[AppNode]):
     def _push(self, source: bytes) -> None:
         self.world.push(pack("app.py", {"app": source}).bundle)
 
-    def _push_random_app(self, _) -> None:
+    def _push_random_app(self) -> None:
         self._push(self._random_app())
 
-    def _trouble_holder(self, _) -> None:
+    def _trouble_holder(self) -> None:
         """Cut the holder off, let its firmware restart or crash, or both."""
         for holder in self.on():
             is_crash = self._draws.choice((None, None, False, True))
@@ -107,9 +103,7 @@ class OutputRun(Observer[AppNode]):
                 self.world.partition(
                     [[holder], [other for other in self.world.nodes if other != holder]]
                 )
-                self.world.at(
-                    self.world.now_us + 1000 * _CUT_OFF_MS, lambda _: self.world.heal(), None
-                )
+                self.world.after(1000 * _CUT_OFF_MS, self.world.heal)
             if is_crash is not None and self.world.nodes[holder].alive:
                 self.world.nodes[holder].reset("at random", is_crash)
 

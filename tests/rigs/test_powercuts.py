@@ -9,8 +9,7 @@ from rigs import powercuts
 @pytest.mark.real_time
 def test_short_run_passes():
     result = powercuts.run(6)
-    ring = result["ring"]
-    assert result["ok"] and ring["cuts"] > 2 * ring["operations"] > 100, result
+    assert result["ok"] and result["cuts"] > 2 * result["operations"] > 100, result
 
 
 class MarksFirst(RingStorage):

@@ -1,0 +1,31 @@
+"""Fuzz runs with apps. The mutant catalogue has more bugs that their checks must find."""
+
+import pytest
+
+from raftnow.tools.sim.board.apps import SimulatedPlatform
+from rigs.fuzz import campaign, expiry_runs, output_runs
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("profile", ["expiry", "outputs"])  # `expiry` has all that `api` has
+def test_correct_firmware_passes_reproducibly(profile):
+    result = campaign.run(1, 3, 10, profile=profile)
+    assert result["ok"] and result["locks"], result
+    assert campaign.run(1, 3, 10, profile=profile)["hash"] == result["hash"]
+
+
+def test_events_that_are_counted_by_repeating_an_add_are_detected(monkeypatch):
+    recipe = expiry_runs.recipe()
+    naive = {"count_event": lambda cluster, key: recipe["retry"](cluster.add, key)}
+    monkeypatch.setattr(expiry_runs, "recipe", lambda: recipe | naive)
+    results = (campaign.run(seed, 3, 1, only="delay", profile="expiry") for seed in range(1, 9))
+    assert any(one.get("violation", {}).get("property") == "api events" for one in results)
+
+
+def test_firmware_that_ends_without_stopping_its_app_is_detected(monkeypatch):
+    monkeypatch.setattr(SimulatedPlatform, "halt", lambda self, crash: None)
+    results = (campaign.run(seed, 3, 5, profile="outputs") for seed in range(1, 20))
+    assert any(
+        one.get("violation", {}).get("property") == output_runs.ONE_OUTPUT for one in results
+    )
