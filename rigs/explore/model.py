@@ -378,7 +378,7 @@ class _StepChecker(SafetyChecks):
                 self.entries.update(_numbered(nodes[other - 1][0][7]))
         seen = Seen()
         if before is not None:
-            seen = Seen(before[0], before[2], before[4], before[7])
+            seen = Seen(before[0], before[2], before[4], list(before[7]))
         self.check_step(node_id, self._cores[node_id], seen, nodes[node_id - 1][1][0])
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))

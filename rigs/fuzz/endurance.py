@@ -19,7 +19,7 @@ from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.tools.sim.attacker import flood
 from raftnow.tools.sim.faults import jump_clock
 from raftnow.tools.sim.liveness import demand, settle
-from raftnow.tools.sim.workload import Workload
+from raftnow.tools.sim.workload import unconditional_command
 
 SHORT_S = 20
 LONG_S = 680  # the longest timers last 600 s, and some start only after the first minute
@@ -54,7 +54,6 @@ class Endurance:
         self.expired: set[str] = set()
         self._seconds = seconds
         self._random = Random("%d/endurance" % world.seed)
-        self._workload = Workload(world.nodes[1].config.new_state_machine())
         self._one_way = ()  # (source, destination) of the link that is cut
         self._voters = set()  # as of the last poll
 
@@ -180,7 +179,7 @@ class Endurance:
         """Write once from each node whose links are intact, and require every write to commit."""
         world = self.world
         proposals = [
-            world.propose(node.id, self._workload.unconditional_command(-len(world.proposals)))
+            world.propose(node.id, unconditional_command(-len(world.proposals)))
             for node in world.alive()
             if node.id not in self._one_way
         ]

@@ -93,8 +93,7 @@ class RandomFaults:
             if name in required or exists and not only:
                 self.kinds.append(name)
                 getattr(self, _KIND + name)(strength)
-        self._repair_ms = random.uniform(100, 3000)
-        self._every(self._repair_ms, self._repair)
+        self._every(random.uniform(100, 3000), self._repair)
         self._every(random.uniform(20, 1000), self._write_on_any_node)
         self._every(random.uniform(20, 1000), self._read)
         world.links("faults: " + (", ".join(self.kinds) or "none"))
@@ -274,6 +273,9 @@ class RandomFaults:
     def _any_node(self) -> int:
         return self.random.choice(self._ids)
 
+    def _others(self, node_id: int) -> list[int]:
+        return [other for other in self._ids if other != node_id]
+
     def _victim(self) -> int:
         """Pick a node, with a bias towards the leader, whose failure does the most harm."""
         leader = self.world.leader()
@@ -301,9 +303,7 @@ class RandomFaults:
     def _isolate(self) -> None:
         leader = self.world.leader()
         if leader is not None:
-            self.world.partition(
-                [[leader], [node_id for node_id in self._ids if node_id != leader]]
-            )
+            self.world.partition([[leader], self._others(leader)])
             self._await_rival(leader, self.world.now_us + _ELECTION_US)
             self._before_the_end(
                 _ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal
@@ -312,7 +312,7 @@ class RandomFaults:
     def _isolate_holder(self) -> None:
         for holder in self.world.holders:
             if holder.token:
-                rest = [node_id for node_id in self._ids if node_id != holder.node.id]
+                rest = self._others(holder.node.id)
                 self.world.partition([group for group in ([holder.node.id], rest) if group])
                 self._before_the_end(self.random.randrange(_ISOLATION_US), self._heal)
 
@@ -335,7 +335,7 @@ class RandomFaults:
         if self.random.random() < 0.2:
             # Star topology: every node reaches only the hub, which may lack entries.
             hub = self._any_node()
-            groups = [[hub, node_id] for node_id in self._ids if node_id != hub]
+            groups = [[hub, node_id] for node_id in self._others(hub)]
         leader = self.world.leader()
         self.world.partition([group for group in groups if group])
         if leader is not None:
@@ -427,9 +427,8 @@ class RandomFaults:
 
     def _silence(self, node_id: int) -> None:
         """Cut the node's outgoing links for a while. It still receives, and continues to write."""
-        for other in self._ids:
-            if other != node_id:
-                self.world.cut(node_id, other)
+        for other in self._others(node_id):
+            self.world.cut(node_id, other)
         self._later(self.random.randrange(_TEST_US), self._write, node_id)
         self._before_the_end(self.random.randrange(2 * _ELECTION_US), self._heal)
 

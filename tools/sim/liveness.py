@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from raftnow.raft.message import COMMITTED
-from raftnow.tools.sim.workload import Workload
+from raftnow.tools.sim.workload import unconditional_command
 from raftnow.tools.sim.world import World
 
 LIVENESS_MS = 10_000  # 33 times the longest election timeout
@@ -40,7 +40,6 @@ def settle(world: World) -> None:
 
 def _committed_everywhere(world: World) -> Callable[[], bool]:
     """Return a predicate that retries a write on the leader until all nodes have applied it."""
-    workload = Workload(world.nodes[1].config.new_state_machine())
     tries = []
     boots = []  # of the node at each try
 
@@ -55,7 +54,7 @@ def _committed_everywhere(world: World) -> Callable[[], bool]:
             leader = world.leader()
             if leader is None:
                 return False
-            command = workload.unconditional_command(_LAST_VALUES + len(tries))
+            command = unconditional_command(_LAST_VALUES + len(tries))
             boots.append(world.nodes[leader].boots)
             tries.append(world.propose(leader, command))
         return tries[-1].code == COMMITTED and world.checks.all_equal()

@@ -57,7 +57,6 @@ class MemoryFlash:
     ) -> None:
         self.image = bytearray(ERASED * sectors) if image is None else image
         self.sectors = len(self.image) // SECTOR
-        self.operations = 0
         self.erases = 0
         self.cut_at = 0
         self.is_off = False
@@ -106,7 +105,6 @@ class MemoryFlash:
     def _do(self, operation: "Operation") -> None:
         if self.is_off:
             raise FlashPowerCut()
-        self.operations += 1
         if operation[1] is None:
             self.erases += 1
         if self.log is not None:

@@ -50,6 +50,7 @@ class Workload:
             return set_command(key, ("%d " % value * VALUE_MAX_BYTES)[:VALUE_MAX_BYTES])
         return bytes([random.randrange(5)]) + random.randbytes(6)
 
-    def unconditional_command(self, value: int) -> bytes:
-        """Return a command that is never rejected, whatever the store contains."""
-        return delete_command("nothing %d" % value)
+
+def unconditional_command(value: int) -> bytes:
+    """Return a command that is never rejected, whatever the store contains."""
+    return delete_command("nothing %d" % value)

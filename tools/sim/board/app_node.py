@@ -74,7 +74,7 @@ class AppNode(SimulatedNode):
     @classmethod
     def begin(cls, world: Environment, nodes: Mapping[int, Self]) -> None:
         """Give all apps their turn, now and every STEP_MS."""
-        world.at(world.now_us + 1000 * STEP_MS, lambda _: cls.begin(world, nodes), None)
+        world.after(1000 * STEP_MS, cls.begin, world, nodes)
         for node in list(nodes.values()):
             if node.alive:
                 node.give_app_a_turn()
@@ -109,13 +109,13 @@ class AppNode(SimulatedNode):
     def poll_inputs(self) -> None:
         """Check the inputs periodically from now on: the user's hardware may depend on anything."""
 
-        def poll(_: None) -> None:
-            self.world.at(self.world.now_us + 1000 * _POLL_MS, poll, None)
+        def poll() -> None:
+            self.world.after(1000 * _POLL_MS, poll)
             self._check_inputs()
 
         if not self._is_polled:
             self._is_polled = True
-            self.world.at(self.world.now_us, poll, None)
+            self.world.after(0, poll)
 
     def _check_inputs(self) -> None:
         """Trigger the interrupts, or the wake-up, that the levels of the pins call for."""

@@ -46,13 +46,13 @@ The checker sees all nodes at once and trusts none of them: it inspects the fram
 frames.py checks presence, relaying and airtime.
 """
 
-from collections import deque
+from collections import Counter, deque
+from dataclasses import dataclass, field
 from math import inf
 
 from raftnow.firmware.config import Config
 from raftnow.firmware.node import metadata
 from raftnow.firmware.services.leases import LockClaim
-from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.client import original_of
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.client.store_text import contents
@@ -87,17 +87,16 @@ _FORGETS_MS = 5000  # a restart may undo what a node applied within this time
 _FRESH_TIMEOUTS = 4000 / 300  # the 4 s of the freshness rule, in longest election timeouts
 
 
+@dataclass
 class _SeenNode(Seen):
     """The state of a node after its last event."""
 
-    def __init__(self, term: int = 0) -> None:
-        super().__init__(term)
-        self.state: tuple | None = None
-        self.applied_index = 0
-        self.snapshot_index = 0
-        self.base_index = 0
-        self.recent = deque()  # (node's time in ms, applied index) within the last _FORGETS_MS
-        self.restart_index = 0  # the applied index before those
+    state: tuple | None = None
+    applied_index: int = 0
+    snapshot_index: int = 0
+    base_index: int = 0
+    recent: deque = field(default_factory=deque)  # (node's ms, applied index) within _FORGETS_MS
+    restart_index: int = 0  # the applied index before those
 
 
 class Checks(SafetyChecks, Observer[SimulatedNode]):
@@ -116,18 +115,18 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._seen: dict[int, _SeenNode] = {}
         self._commands = []  # (index, command) that a state machine has applied in this step
         self._fresh_snapshots = []  # (node, Snapshot) that are new in this step
-        self._index = 0  # index of the entry that self._state_machine is applying
+        self._index = 0  # index of the entry that self.store is applying
         self._erased = []  # DurableViews of nodes whose flash was erased later
-        self._state_machine = config.new_state_machine()
-        self._apply, self._state_machine.apply = self._state_machine.apply, self._execute
-        self._sessions = Sessions(self._state_machine)
-        self._digests = [self._state_machine.digest()]  # of the store, by applied index
+        self.store = config.new_state_machine()  # after all committed entries
+        self._apply, self.store.apply = self.store.apply, self._execute
+        self._sessions = Sessions(self.store)
+        self._digests = [self.store.digest()]  # of the store, by applied index
         self._tables = [snapshot_digest(self._sessions.snapshot_parts())]  # of the sessions
         self._configurations = [config.initial_configuration]
         self._committed_us = []  # when each entry was committed
         self._apps = {0}  # apps that the cluster has committed
         self._executions = {}  # index -> {applied command: its result code}
-        self.proposal_counts = {}  # command -> how often clients proposed it
+        self.proposal_counts = Counter()  # command -> how often clients proposed it
         self._rejected = {}  # command -> the Proposal that was definitely rejected
         self._committed_at = {}  # command -> index at which it is committed
 
@@ -147,7 +146,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._seen[node.id].restart_index = 0
 
     def proposed(self, proposal: Proposal) -> None:
-        self.proposal_counts[proposal.command] = self.proposal_counts.get(proposal.command, 0) + 1
+        self.proposal_counts[proposal.command] += 1
 
     def answered(self, proposal: Proposal) -> None:
         self._answers.append(proposal)
@@ -207,9 +206,9 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         if node.raft.applied_index < floor:
             template = "node %d restarts at applied index %d, but had applied %d long before"
             self.broken("fresh after restart", template, node.id, node.raft.applied_index, floor)
-        self._seen[node.id] = seen = _SeenNode(node.raft.term)
-        seen.restart_index = floor
-        seen.snapshot_index = node.raft.snapshot.index
+        self._seen[node.id] = _SeenNode(
+            node.raft.term, snapshot_index=node.raft.snapshot.index, restart_index=floor
+        )
         self._check(node)
 
     def clock_jumped(self, ms: float) -> None:
@@ -254,7 +253,6 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         raft = node.raft
         log = raft.log
         seen = self._seen[node.id]
-        fresh = node.durable.fresh
         state = (
             raft.term,
             raft.role,
@@ -274,12 +272,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken("no node fails", template, node.id)
         if node.running.replica.is_diverged:
             self.broken("no false alarm", "node %d is told that its store has diverged", node.id)
-        fresh.clear()
-
-    @property
-    def store(self) -> KeyValueStore:
-        """The state machine after all committed entries."""
-        return self._state_machine
+        node.durable.fresh.clear()
 
     @property
     def metadata(self) -> tuple[int, ...]:
@@ -370,7 +363,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
 
     def _snapshot_is_right(self, node: SimulatedNode, taken: Snapshot) -> None:
         """Check the snapshot's configuration and the sessions against the committed entries."""
-        expected = self._configuration_at(taken.index)
+        expected = self._configurations[min(taken.index, len(self._configurations) - 1)]
         assert taken.configuration is not None
         if taken.configuration.members != expected.members:
             template = "node %d has a snapshot up to entry %d with the members %s, expected %s"
@@ -382,9 +375,6 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         ):
             template = "the sessions of node %d after entry %d do not match the committed entries"
             self.broken("store", template, node.id, node.raft.applied_index)
-
-    def _configuration_at(self, index: int) -> membership.Configuration:
-        return self._configurations[min(index, len(self._configurations) - 1)]
 
     def leads(self, term: int, node_id: int) -> None:
         if term not in self.leaders:
@@ -422,7 +412,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._committed_us.append(self.world.now_us)
         self._index = index
         self._sessions.apply(index, entry[1], entry[2])
-        self._digests.append(self._state_machine.digest())
+        self._digests.append(self.store.digest())
         self._tables.append(snapshot_digest(self._sessions.snapshot_parts()))
         self.counts["apps"] += entry[1] == METADATA
         self._apps.add(self._sessions.metadata[metadata.APP])
@@ -452,7 +442,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         return code
 
     def _once(self, index: int, command: bytes) -> None:
-        if self.proposal_counts.get(command) != 1:
+        if self.proposal_counts[command] != 1:
             return  # proposed more than once: the copies are indistinguishable
         first_index = self._committed_at.setdefault(command, index)
         if first_index != index:

@@ -5,7 +5,7 @@ inspects a core after each step, and compares each committed entry only once.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from dataclasses import dataclass, field
 
 from raftnow.host_ui.client.names import ROLE_NAMES
 from raftnow.host_ui.model.trace_checker import format_identity
@@ -17,21 +17,15 @@ from raftnow.raft.message import CANDIDATE, CONFIGURATION, FOLLOWER, LEADER
 _NOBODY = membership.Configuration()
 
 
+@dataclass
 class Seen:
     """The state of a core after its last step. `entries` is its log, starting at index 1."""
 
-    def __init__(
-        self,
-        term: int = 0,
-        role: int = FOLLOWER,
-        commit_index: int = 0,
-        entries: Iterable[Entry] = (),
-    ) -> None:
-        self.term = term
-        self.role = role
-        self.commit_index = commit_index
-        self.entries = list(entries)
-        self.configuration = _NOBODY
+    term: int = 0
+    role: int = FOLLOWER
+    commit_index: int = 0
+    entries: list[Entry] = field(default_factory=list)
+    configuration: membership.Configuration = _NOBODY
 
 
 class SafetyChecks:

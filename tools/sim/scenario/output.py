@@ -1,6 +1,7 @@
 """The scenario commands that print node state, and the frame names that scenarios use."""
 
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 
@@ -10,7 +11,6 @@ from raftnow.host_ui.client.store_text import natural_order
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.trace_checker import format_identity
-from raftnow.raft.membership import Configuration
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -140,10 +140,10 @@ class ScenarioOutput(ABC):
         """Print the result of each proposal."""
         lines = []
         for label, several in self._proposed:
-            codes = [proposal.code for proposal in several]
-            for code in sorted(set(codes), key=codes.index):
-                count = "%d of them " % codes.count(code) if len(set(codes)) > 1 else ""
-                lines.append("%s: %s%s" % (label, count, _result(code)))
+            counts = Counter(proposal.code for proposal in several)
+            for code, count in counts.items():
+                share = "%d of them " % count if len(counts) > 1 else ""
+                lines.append("%s: %s%s" % (label, share, _result(code)))
         return lines or ["no proposals"]
 
     @form("reads")
@@ -162,17 +162,7 @@ class ScenarioOutput(ABC):
         """Print each node's configuration: voters, then learners in brackets. `3.2` is the second
         incarnation of node 3. `x`: the node is powered off; `!`: it has not joined.
         """
-        return _together(
-            (
-                b.id,
-                "x"
-                if not b.alive
-                else "!"
-                if b.running.persistence.lost
-                else _spelled(b.raft.configuration),
-            )
-            for b in self.world.nodes.values()
-        )
+        return _together((node.id, _members(node)) for node in self.world.nodes.values())
 
     @form("store")
     def store(self) -> list[str]:
@@ -187,10 +177,8 @@ class ScenarioOutput(ABC):
         """
         for kind in kinds:
             check_kind(kind)
-        counts = {}
-        for frame in self._frames[self._shown :]:
-            if not kinds or any(frame.fits(kind) for kind in kinds):
-                counts[frame.text] = counts.get(frame.text, 0) + 1
+        sent = self._frames[self._shown :]
+        counts = Counter(frame.text for frame in sent if not kinds or any(map(frame.fits, kinds)))
         self.forget()
         lines = [text + ("  (%d times)" % n if n > 1 else "") for text, n in counts.items()]
         return lines or ["none"]
@@ -237,9 +225,13 @@ def _together(label: Iterable[tuple[int, str]]) -> list[str]:
     return ["%s: %s" % (" ".join(ids), text) for text, ids in nodes.items()]
 
 
-def _spelled(configuration: Configuration) -> str:
-    voters = " ".join(map(format_identity, configuration.voters))
-    learners = " ".join(map(format_identity, configuration.learners))
+def _members(node: SimulatedNode) -> str:
+    if not node.alive:
+        return "x"
+    if node.running.persistence.lost:
+        return "!"
+    voters = " ".join(map(format_identity, node.raft.configuration.voters))
+    learners = " ".join(map(format_identity, node.raft.configuration.learners))
     return voters + (" [%s]" % learners if learners else "") or "nobody"
 
 

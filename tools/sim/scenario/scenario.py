@@ -39,8 +39,7 @@ def found(name: str) -> pathlib.Path:
 
 
 def run_scenario(name: str) -> Live:
-    """Run the scenario `name` and return its frames and events, as `Scenario.frames_and_events`
-    does."""
+    """Return the `Scenario.frames_and_events` of the lesson or file `name`."""
     return Scenario(found(name)).frames_and_events()
 
 
