@@ -31,6 +31,7 @@ from raftnow.host_ui.client.time_of_day import encode_zone, host_zone_name
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.settings import Settings
 
+NODE, COLLECTOR = ROLES
 PATH = pathlib.Path("cluster.toml")
 _DOTS_MAX = 500  # per line: tomllib takes minutes to parse thousands
 BYTES_MAX = 100_000  # file size limit: three times the size needed for 223 boards
@@ -165,7 +166,7 @@ class ClusterConfig:
             values["next_secret"] = bytes.fromhex(values.get("next_secret", ""))
             boards = [BoardEntry(chip, **b) for chip, b in values.pop("boards", {}).items()]
             cluster = cls(**values, boards=boards, path=pathlib.Path(path))
-            present = [board.id for board in boards if board.role == ROLES[0]]
+            present = [board.id for board in boards if board.role == NODE]
             # A founding node stays in `nodes` after its board has been replaced.
             check_size(max(len(set(present)), len(set(cluster.nodes)), 1))
             nodes = present + cluster.nodes
@@ -174,7 +175,7 @@ class ClusterConfig:
                 Config(cluster.node_config(node))
             for node in cluster.gateway.get("nodes", ()):  # they may not have been flashed yet
                 Config(cluster.node_config(node))
-            for chip in ("", *(board.chip for board in boards if board.role != ROLES[0])):
+            for chip in ("", *(board.chip for board in boards if board.role != NODE)):
                 Config(cluster.collector_config(chip))
             cluster.check_capacity()
         except entities.EntityError as error:
@@ -307,7 +308,7 @@ class ClusterConfig:
         """Return the board config of `node`. A node that joins later gets an empty voter list."""
         voters = self.first_voters
         config = {
-            "role": "node",
+            "role": NODE,
             "id": node,
             "cluster": self.name,
             "secret": self.secret.hex(),
@@ -358,12 +359,12 @@ class ClusterConfig:
         In a rotation the collector is updated after all nodes, because nodes discard the old secret
         once they receive a frame that uses the new one.
         """
-        if self.next_secret and not self.without_newest_secret(ROLES[0]):
+        if self.next_secret and not self.without_newest_secret(NODE):
             return self.with_next_secret().collector_config(chip)
         shared = {name: self.settings.get(name) for name in ("txpower", "cpu_mhz")}
         own = next((board.settings for board in self.boards if board.chip == chip), {})
         return {
-            "role": "collector",
+            "role": COLLECTOR,
             "channel": self.channel,
             "rate": self.rate,
             "cluster": self.name,

@@ -6,8 +6,7 @@ Ranges are not checked here: the firmware's `Config` does that, on the host as o
 import difflib
 import ipaddress
 import re
-from collections.abc import Iterable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raftnow.firmware.config import ConfigError, parse_secret
 from raftnow.host_ui.client import entities
@@ -118,7 +117,6 @@ BOARD = Section(
 )
 _TABLES = (TOP, SETTINGS, GATEWAY, BOARD)
 
-_T = TypeVar("_T")
 _TYPE_NAMES = {
     str: "a string in quotes",
     int: "an integer, without quotes or a decimal point",
@@ -179,10 +177,9 @@ def _check_table(values: dict[str, Any], table: Section) -> None:
             raise ConfigError("%r is missing: write it %s" % (name, table.where))
 
 
-def _check_type(what: str, value: object, expected: type[_T]) -> _T:
+def _check_type(what: str, value: object, expected: type) -> None:
     if type(value) is not expected:  # not isinstance(): a bool is an int
         raise ConfigError("%s must be %s" % (what, _TYPE_NAMES[expected]))
-    return value
 
 
 def _check_ntp_server(server: str) -> None:
@@ -207,7 +204,8 @@ def _advice_for_unknown(name: str, table: Section) -> str:
             "%r cannot be set, because all nodes must agree on how Raft is tuned: remove it" % name
         )
     unknown = "unknown setting %r" % name
-    similar = _closest(name, (known for other in _TABLES for known in other.settings))
+    known = [each for other in _TABLES for each in other.settings]
+    similar = next(iter(difflib.get_close_matches(name.lower(), known, n=1)), None)
     if similar is None:
         names = ", ".join(sorted(table.settings))
         return "%s %s: remove it, or use one of %s" % (unknown, table.where, names)
@@ -215,7 +213,3 @@ def _advice_for_unknown(name: str, table: Section) -> str:
         return "%s: did you mean %r?" % (unknown, similar)
     where = next(other.where for other in _TABLES if similar in other.settings)
     return "%s: did you mean %r? Write it %s" % (unknown, similar, where)
-
-
-def _closest(name: str, known: Iterable[str]) -> str | None:
-    return next(iter(difflib.get_close_matches(name.lower(), known, n=1)), None)

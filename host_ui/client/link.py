@@ -12,11 +12,12 @@ import pathlib
 import select
 import socket
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Self, TypeVar
 
 from raftnow.collector import protocol
 from raftnow.firmware.node.admin import CORRUPTION, MEMBERS, STORE
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import COLLECTOR_SILENT_MS, Client, ReceivedFrame
 from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 from raftnow.host_ui.client.errors import UserError
@@ -24,7 +25,7 @@ from raftnow.host_ui.client.node_names import node_names, read_node
 from raftnow.host_ui.client.reads import REACHABLE_MS
 from raftnow.host_ui.client.requests import STATE_INDETERMINATE, Command, Reading
 from raftnow.host_ui.client.simulated import SimulationClock
-from raftnow.host_ui.client.store_text import CHANGES, Key, Value
+from raftnow.host_ui.client.store_text import Key
 from raftnow.raft.message import LINEARIZABLE, REMOVED, STALE
 
 RECEIVE_MAX = 65535
@@ -247,10 +248,8 @@ class Link:
         client = self.client
         question = protocol.find(client.codec.cluster, client.subscription.name)
         for host in NEAR:
-            try:
+            with contextlib.suppress(OSError):  # this host is not on that network
                 self._socket.sendto(question, (host, self.port))
-            except OSError:
-                pass  # this host is not on that network
 
     def flush(self) -> None:
         """Send the client's queued datagrams."""
@@ -412,21 +411,11 @@ class Link:
         if not self.run(lambda: len(self.client.nodes) > 0, timeout_s):
             raise LinkError(self.diagnosis() or "no node answers: run 'raftnow status' for details")
 
-    def ask(
-        self, what: str, node: int | None, key: Key | int, values: Sequence[Value], timeout_s: float
+    def set(
+        self, node: int | None, key: Key | int, value: float | str | bytes, timeout_s: float
     ) -> Command:
-        """Write to `key` and wait for the result, like `change`.
-
-        See `Client.ask` for `what` and `values`.
-
-        Raises:
-            ValueError: If the key or a value is invalid.
-        """
-        return self.change(node, CHANGES[what](key, *values), timeout_s)
-
-    def set(self, node: int | None, key: Key | int, value: Value, timeout_s: float) -> Command:
         """Set `key` to `value` and wait for the result, like `change`."""
-        return self.ask("set", node, key, (value,), timeout_s)
+        return self.change(node, set_command(key, value), timeout_s)
 
     def change(self, node: int | None, data: bytes, timeout_s: float) -> Command:
         """Submit a state machine command and wait for its result.

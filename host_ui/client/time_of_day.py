@@ -91,11 +91,6 @@ def host_zone_name(reported: str = "") -> str:
     return name
 
 
-def local_datetime(unix_s: float, zone_name: str) -> datetime:
-    """Return a Unix time in the zone of this name. Raises ConfigError, like `zone_named`."""
-    return datetime.fromtimestamp(unix_s, UTC).astimezone(zone_named(zone_name))
-
-
 @cache
 def encode_zone(name: str) -> bytes:
     """Return the rules of a time zone as a node needs them (firmware.services.time_of_day).

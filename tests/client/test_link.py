@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftnow.firmware.node.admin import ADMIN_REMOVE
+from raftnow.firmware.store.kvstore import add_command, cas_command
 from raftnow.host_ui.client import admin, requests
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.client import ReceivedFrame
@@ -73,7 +74,7 @@ def test_write_fails_over_when_the_leader_dies(cluster, is_first):
             assert link.set(None, 0, 1, 5).state == requests.DONE
         cluster.kill(1)
         began_ms = link.now_ms()
-        command = link.ask("add", None, 2, (34,), 10)
+        command = link.change(None, add_command(2, 34), 10)
         took_ms = link.now_ms() - began_ms
         assert command.state == requests.DONE and took_ms < 1000, (command.text, took_ms)
         assert link.read(2, 5).values["2"] == 34
@@ -81,7 +82,7 @@ def test_write_fails_over_when_the_leader_dies(cluster, is_first):
 
 def test_failed_compare_and_set_is_rejected(cluster):
     with cluster.link() as link:
-        command = link.ask("cas", 1, 2, (9, 1), 5)
+        command = link.change(1, cas_command(2, 9, 1), 5)
         assert command.state == requests.STATE_REJECTED and "compare-and-set failed" in command.text
 
 
@@ -125,7 +126,7 @@ def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, monk
         with pytest.raises(
             LinkError, match="^the change may still be committed: no answer from the collector"
         ):
-            link.ask("add", None, 2, (34,), 5)
+            link.change(None, add_command(2, 34), 5)
 
 
 def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypatch):

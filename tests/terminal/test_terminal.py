@@ -17,6 +17,7 @@ import pytest
 from textual.app import App
 from textual.events import AppBlur
 
+from raftnow.firmware.store.kvstore import delete_command
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.watch import Watch
@@ -122,7 +123,7 @@ def put(cluster, **values):
     """Replace the store's contents with `values`, so that all columns fit on a line."""
     with cluster.link() as link:
         for key in range(5):
-            assert link.ask("delete", 1, key, (), 10).state == "committed"
+            assert link.change(1, delete_command(key), 10).state == "committed"
         for name, value in values.items():
             assert link.set(None, name, value, 10).state == "committed"
 

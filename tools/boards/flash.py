@@ -21,6 +21,8 @@ from typing import TypeVar
 from raftnow.firmware.config import Config, ConfigError
 from raftnow.firmware.config.values import FARTHEST
 from raftnow.host_ui.client.cluster_config import (
+    COLLECTOR,
+    NODE,
     BoardEntry,
     ClusterConfig,
     ClusterError,
@@ -40,7 +42,6 @@ from raftnow.tools.boards.serial import START_S, NotRunning, SerialBoard, connec
 from raftnow.tools.boards.writer import ImageWriter
 from raftnow.tools.image import ImageError, images
 
-NODE, COLLECTOR = "node", "collector"
 _UP = {NODE: "raftnow: node ", COLLECTOR: "raftnow: collector"}
 
 _Item = TypeVar("_Item")

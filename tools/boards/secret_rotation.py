@@ -19,12 +19,11 @@ from os import PathLike
 from raftnow.firmware.config import ROLES
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_REMOVE, ADMIN_RUN
 from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.cluster_config import COLLECTOR, NODE, ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.update import BACK_S, LEADER_S, Target, rolling
 
-NODE, COLLECTOR = ROLES
 _REACHED_AGAIN = {
     "access point": "Join the collector's network again: it has a new password",
     "station": "The collector is not reachable yet",

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterator
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 from raftnow.firmware.frame_types import HELLO, LOST
 from raftnow.firmware.node.admin import (
@@ -24,7 +24,7 @@ from raftnow.host_ui.client.names import MEMBER_NAMES
 from raftnow.host_ui.client.printing import node_label, printable
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.simulated import ASLEEP
-from raftnow.host_ui.client.time_of_day import NodeTime, local_datetime
+from raftnow.host_ui.client.time_of_day import NodeTime, zone_named
 from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.alarms import STATE_MACHINE_SAFETY
 from raftnow.host_ui.model.model import Model
@@ -158,7 +158,8 @@ def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
     found = reading.values_as(NodeTime)
     if found is None:
         return {"unix_s": None} if reading.state == DONE else None
-    local = local_datetime(found.unix_s, zone).strftime("%Y-%m-%d %H:%M:%S %Z")
+    moment = datetime.fromtimestamp(found.unix_s, UTC).astimezone(zone_named(zone))
+    local = moment.strftime("%Y-%m-%d %H:%M:%S %Z")
     return found._asdict() | {"local": local, "ahead_s": round(found.unix_s - time.time())}
 
 
