@@ -44,7 +44,7 @@ class _Pusher:
 
     def _push(self, viewer: Viewer):
         world, client = self._world, viewer.client
-        app = pack("app.py", {"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
+        app = pack({"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
         push = Push(client, app.number, app.bundle, list(world.nodes))
         while not push.step(int(world.now_ms)):
             yield False

@@ -90,7 +90,7 @@ class OutputRun(Observer[AppNode]):
         return lock_apps.source(name, self._draws.choice(TTLS_MS) / 1000).encode()
 
     def _push(self, source: bytes) -> None:
-        self.world.push(pack("app.py", {"app": source}).bundle)
+        self.world.push(pack({"app": source}).bundle)
 
     def _push_random_app(self) -> None:
         self._push(self._random_app())

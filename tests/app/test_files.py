@@ -124,7 +124,7 @@ async def main(cluster):
 def app(version: str, size: int = 5000) -> bytes:
     contents = {"app": READS % version, "/data/page": version * size, "/data/goal": version * 3}
     contents["/data/same"] = "new"
-    return packing.pack("", {name: text.encode() for name, text in contents.items()}).bundle
+    return packing.pack({name: text.encode() for name, text in contents.items()}).bundle
 
 
 def with_an_app(nodes: int, **options) -> tuple[World, list]:

@@ -673,7 +673,7 @@ def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
 ):
     file, port = flashed_cluster
     modules = {"lamp": b"M1", "microdot": b"M2"}
-    pushed, identify = packing.pack("lamp.py", modules), provision.identify
+    pushed, identify = packing.pack(modules), provision.identify
     frozen = " ".join(packing.digests(modules).values())
     monkeypatch.setattr(
         provision, "identify", lambda board: identify(board)._replace(frozen=frozen)

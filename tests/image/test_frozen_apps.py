@@ -81,7 +81,7 @@ def _official() -> bytes:
 
 def run(board: OfficialInterpreter, app: dict[str, bytes]):
     """Run the board's script with `app` mounted, and return the JSON that it prints."""
-    data = app_files.file_data(packing.pack("", app).bundle)
+    data = app_files.file_data(packing.pack(app).bundle)
     board.put(BUNDLE_AT, len(data).to_bytes(4, "little") + data)
     return json.loads(board.run("start"))
 

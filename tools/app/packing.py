@@ -42,7 +42,7 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
     if not is_source:
         found = modules.find(path)
         return _compile(found, _files(path, found))
-    app = _pack_app(sources(path))
+    app = pack(sources(path))
     if len(app.bundle) > SIZE_MAX:
         text = "%s: it has %.1f KB as source code, and simulated nodes accept %d KB by radio:"
         text += " start it with 'raftnow demo --app'"
@@ -68,7 +68,7 @@ def _files(path: Path, found: list[modules.AppModule]) -> dict[str, bytes]:
 
 def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedApp:
     compiled = {module.name: module.compiled() for module in found}
-    app = _pack_app(compiled | sent)
+    app = pack(compiled | sent)
     if len(app.bundle) <= SIZE_MAX:
         return app
     advice = "shorten its strings and tables, or remove some code"
@@ -84,12 +84,9 @@ def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedAp
     raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024, advice))
 
 
-def _pack_app(contents: dict[str, bytes]) -> PackedApp:
-    return pack(next(iter(contents)) + ".py", contents)
-
-
-def pack(name: str, contents: dict[str, bytes]) -> PackedApp:
+def pack(contents: dict[str, bytes]) -> PackedApp:
     """Bundle an app, given as {module path: .mpy data, absolute path of a file: its contents}."""
+    name = next(iter(contents)) + ".py"  # the first module has `main`
     contents, packed_files = split_app(contents)
     digest = digests(contents)
     head = " ".join("%s %d:%s" % (one, len(data), digest[one]) for one, data in contents.items())

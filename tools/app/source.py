@@ -132,7 +132,7 @@ def _is_cluster(node: ast.expr, functions: list) -> bool:
     """Return whether `node`, inside `functions` (innermost first), is the app's Cluster."""
     if isinstance(node, ast.Name):
         for function in functions:
-            names = _parameters(function)
+            names = [argument.arg for argument in function.args.args]
             if _is_assigned(node.id, function):
                 return False
             if node.id in names:
@@ -158,10 +158,6 @@ def _is_plain_use(parent: ast.AST) -> bool:
         case ast.Call(func=ast.Name(id="print" | "str" | "int") | ast.Attribute(attr="value")):
             return True  # `value` as in Pin.value
     return isinstance(parent, _NEVER_AWAITED)
-
-
-def _parameters(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[str]:
-    return [argument.arg for argument in function.args.args]
 
 
 def _is_assigned(name: str, function: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:

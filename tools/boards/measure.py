@@ -48,12 +48,11 @@ def measure_board(port: str) -> dict:
 
 def flash_mhz(header: bytes) -> int | None:
     """Return the flash clock in the `header` of an application, or None if it names none."""
-    for kind in images.KINDS.values():
-        if header[0] == images.MAGIC and header[12] == kind.number:
-            # The fastest comes first. An ESP32-C6 has one code for 80 and 40 MHz, and uses 80.
-            speeds = CHIP_DEFS[kind.name.replace("-", "").lower()].FLASH_FREQUENCY
-            return next((int(name[:-1]) for name in speeds if speeds[name] == header[3] & 15), None)
-    return None
+    if header[0] != images.MAGIC or not (kind := images.BY_NUMBER.get(header[12])):
+        return None
+    # The fastest comes first. An ESP32-C6 has one code for 80 and 40 MHz, and uses 80.
+    speeds = CHIP_DEFS[kind.name.replace("-", "").lower()].FLASH_FREQUENCY
+    return next((int(name[:-1]) for name in speeds if speeds[name] == header[3] & 15), None)
 
 
 def _compare_work(board: SerialBoard) -> dict:

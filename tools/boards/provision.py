@@ -114,7 +114,7 @@ class BoardIdentity(NamedTuple):
     @property
     def kind(self) -> images.Kind | None:
         """The chip model, or None for a virtual board."""
-        return next((kind for kind in images.KINDS.values() if kind.number == self.number), None)
+        return None if self.number is None else images.BY_NUMBER.get(self.number)
 
     @property
     def model(self) -> str:

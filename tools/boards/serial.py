@@ -3,13 +3,7 @@
     with SerialBoard("/dev/ttyUSB0") as board:
         print(board.read("/raftnow-logs/crash.log").decode())
 
-mpremote implements the protocol. A virtual board has such a port too:
-
-    with VirtualBoards("build/virtual/mine") as boards:
-        boards.add("node1", config, files=start_files(), modules=modules())
-        boards.start("node1")
-        with SerialBoard(boards.port("node1")) as board:
-            print(board.files())
+mpremote implements the protocol. A virtual board has such a port too.
 """
 
 import contextlib

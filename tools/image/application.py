@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from esptool.bin_image import ELFSection, LoadFirmwareImage
 
 from raftnow.tools.image import ImageError
-from raftnow.tools.image.images import KINDS
+from raftnow.tools.image.images import BY_NUMBER
 
 _DAMAGED = "the application in this image is damaged"
 
@@ -23,10 +23,9 @@ class Application:
     """
 
     def __init__(self, data: bytes) -> None:
-        number = int.from_bytes(data[12:14], "little")
-        chip = next((kind.name for kind in KINDS.values() if kind.number == number), "")
+        kind = BY_NUMBER.get(int.from_bytes(data[12:14], "little"))
         try:
-            self._image = LoadFirmwareImage(chip, data)
+            self._image = LoadFirmwareImage(kind.name if kind else "", data)
         except (RuntimeError, KeyError, struct.error):
             raise ImageError(_DAMAGED) from None
         segments = [

@@ -51,6 +51,7 @@ KINDS = {
         Kind("ESP32-C6", "ESP32_GENERIC_C6", 0, 13),
     )
 }
+BY_NUMBER = {kind.number: kind for kind in KINDS.values()}
 WIFI_6 = (KINDS["ESP32-C5"].number, KINDS["ESP32-C6"].number)  # they send at 1 Mbit/s only
 # The digests of the official images of RELEASE.
 SHA256 = {
@@ -85,10 +86,9 @@ class Image:
             raise ImageError("%s is not an image of MicroPython for the ESP32" % source)
         number = struct.unpack_from("<H", data, 12)[0]
         if number != kind.number:
-            names = {other.number: other.name for other in KINDS.values()}
+            other = BY_NUMBER[number].name if number in BY_NUMBER else "chip %d" % number
             raise ImageError(
-                "%s is for the %s, and this board has an %s"
-                % (source, names.get(number, "chip %d" % number), kind.name),
+                "%s is for the %s, and this board has an %s" % (source, other, kind.name),
                 "download %s from micropython.org/download" % kind.release,
             )
         version = re.search(rb"v(\d+)\.(\d+)\.[^ \0]* on \d{4}-", data)

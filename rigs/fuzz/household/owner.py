@@ -101,7 +101,7 @@ class Owner:
     def do_push_app(self, kinds: dict[str, str] = apps.GOOD) -> bool:
         name = self.random.choice(list(kinds))
         self._versions += 1
-        app = pack("app.py", apps.modules(name, self._versions, self._house.features))
+        app = pack(apps.modules(name, self._versions, self._house.features))
         if name in apps.BAD:
             self._bad_apps.add(app.number)
 

@@ -41,7 +41,7 @@ LEARNER = 4
 
 def push(world, name, source):
     """Upload an app to the leader and activate it. The other nodes must fetch it by radio."""
-    app = pack(name + ".py", {name: source.encode()})
+    app = pack({name: source.encode()})
     leader = world.run_until_true(world.leader, LEADER_MS)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
     apps = world.nodes[leader].apps
@@ -273,7 +273,7 @@ def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled()
 def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
     world, output = runs(IDLE, 3)
     source = "import machine, time\nasync def main(cluster):\n    " + statement
-    world.push(pack("bad.py", {"bad": source.encode()}).bundle)
+    world.push(pack({"bad": source.encode()}).bundle)
     world.run(1000)
     output.clear()
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 12_000), output
