@@ -3,7 +3,7 @@
 It uses the same model as the viewer, without Qt. Colour only repeats what text and symbols show.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from rich.text import Text
 from textual.app import App, ComposeResult
@@ -17,7 +17,7 @@ from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
 from raftnow.host_ui.client.simulated import ASLEEP, is_asleep
 from raftnow.host_ui.client.store_text import Key, Value, shortened
-from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.events import FIELDS, Event
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, NodeState, following
@@ -33,7 +33,6 @@ DETAILS = range(2, 7)  # column indices
 MEMORY = 8  # that column is also hidden while no node reports it, as in the demo
 VALUE_WIDTH = 5
 LETTERS_MAX = 12  # maximum displayed length of a key or value
-EVENT_FIELDS = ("type", "node")
 COLOURS = {"alarm": "bold red", "silent": "red", "role": "bold yellow", "election": "yellow"}
 COLOURS |= {"app": "red", "reboot": "yellow", "commit": "green", "back": "green"}
 
@@ -71,7 +70,7 @@ class Terminal(App):
             watching.live.note(watching.link.now_ms(), None, hint)
         self._events = []  # events held back while paused
         self._paused = False
-        self._filter = Filter("", EVENT_FIELDS)
+        self._filter = Filter("", FIELDS)
         self._columns = None
 
     def compose(self) -> ComposeResult:
@@ -98,7 +97,7 @@ class Terminal(App):
 
     def _write(self, events: Iterable[Event]) -> None:
         for event in events:
-            if not self._filter.matches(event.text, _fields(event)):
+            if not self._filter.matches(event.text, event.field):
                 continue
             at_s = (event.at_ms - self._watching.started_ms) / 1000
             text = Text("%8.3f  " % at_s, "dim")
@@ -161,7 +160,7 @@ class Terminal(App):
     def on_input_submitted(self, event: Input.Submitted) -> None:
         """Apply the filter to the event log, including past events."""
         try:
-            self._filter = Filter(event.value, EVENT_FIELDS)
+            self._filter = Filter(event.value, FIELDS)
         except FilterError as error:
             self.notify(str(error), severity="error")
             return
@@ -169,10 +168,6 @@ class Terminal(App):
         self._event_log.clear()
         self._event_log.focus()
         self._write(list(self._watching.live.model.events))
-
-
-def _fields(event: Event) -> Callable[[str], object]:
-    return {"type": event.kind, "node": event.node}.get
 
 
 def _state(live: Live, link: Link) -> str:

@@ -79,11 +79,8 @@ class Server:
         Raises:
             OSError: If the port cannot be bound.
         """
-
-        def on_listening(_banner: str) -> None:  # aiohttp prints its banner once it is listening
-            ready()
-
-        web.run_app(self.app(), host=host, port=port, print=on_listening, access_log=None)
+        # aiohttp prints its banner once it is listening.
+        web.run_app(self.app(), host=host, port=port, print=lambda _: ready(), access_log=None)
 
     def app(self) -> web.Application:
         app = web.Application(middlewares=[self._guard])

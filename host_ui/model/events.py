@@ -13,6 +13,8 @@ FAILURE = "app"  # an error in a node's app, or a warning that its memory is low
 ALARM = "alarm"
 NOTE = "note"  # added by this host: a command's result, or an injected fault
 
+FIELDS = ("type", "node")  # by which a user can filter events
+
 
 @dataclass(slots=True, frozen=True)
 class Event:
@@ -27,6 +29,10 @@ class Event:
     text: str
     is_detail: bool = False
 
+    def field(self, name: str) -> object:
+        """Return the value of one of FIELDS, for `Filter.matches`."""
+        return self.kind if name == "type" else self.node
+
 
 @dataclass(slots=True, frozen=True)
 class Mark:
@@ -39,5 +45,4 @@ class Mark:
     seq: int
     term: int
     loaded: bool  # False for a heartbeat, an ack without news, and the frames of a pre-vote
-    ours: bool
     author: int | None = None  # for one hop of a relayed frame: the node that created the frame

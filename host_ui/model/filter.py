@@ -29,7 +29,6 @@ class Filter:
     """
 
     def __init__(self, text: str, names: Iterable[str]) -> None:
-        self.text = text
         self._tests = [_test(word, names) for word in text.split()]
 
     def __bool__(self) -> bool:

@@ -170,7 +170,7 @@ class Search:
     def __init__(self, history: History, filter: Filter, most: int = 500) -> None:
         self.found = []  # (item number, ReceivedFrame), newest first
         self._history = history
-        self._filter = filter
+        self.filter = filter
         self._most = most
         self._top = None
         self._rest = iter(())
@@ -200,7 +200,7 @@ class Search:
     def _wanted(self, item: Item) -> bool:
         if not isinstance(item, ReceivedFrame):
             return False
-        if not self._filter:
+        if not self.filter:
             return True
         # Fields are only decoded if the filter needs them.
-        return self._filter.matches(line(item), lambda name: fields(item).get(name))
+        return self.filter.matches(line(item), lambda name: fields(item).get(name))

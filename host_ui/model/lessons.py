@@ -127,13 +127,5 @@ class Lesson:
         if step.kind != ANSWER:
             return "", step.text
         word, _, why = step.text.partition(". ")
-        verdict = {True: "✓ Right.", False: "✗ Not quite.", None: ""}[self.is_right]
+        verdict = {word: "✓ Right.", None: ""}.get(self.guessed, "✗ Not quite.")
         return verdict, " The answer is %s. %s" % (word.lower(), why)
-
-    @property
-    def is_right(self) -> bool | None:
-        """Whether the user's answer was right; None unless playback stands at the answer."""
-        step = self.step
-        if step is None or step.kind != ANSWER or self.guessed is None:
-            return None
-        return step.text.startswith(self.guessed + ".")

@@ -62,13 +62,11 @@ class NodeState:
     durable_index: int | None = None
     commit_index: int | None = None
     applied_index: int | None = None
-    digest: int | None = None
     store: Store | None = None
     changed_ms: dict[Key, int] = field(default_factory=dict)  # key: when its value changed
     free_kb: int | None = None  # the heap that its app may still allocate; unknown if simulated
     lowest_free_kb: int | None = None  # since that app was first started
     uptime_s: int | None = None
-    rssi: int | None = None  # dBm, at the collector
     leader_rssi: int | None = None  # dBm, of the leader's frames at this node
     via: int | None = None  # the relay node that it asks to repeat frames; None if it needs none
     via_ms: int = 0  # when it last asked

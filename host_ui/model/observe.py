@@ -146,7 +146,7 @@ def _mark(model: Model, received: ReceivedFrame, message: Message, is_news: bool
     if message.type in (VOTE_REQUEST, VOTE):
         loaded = not message.flags & PRE_VOTE
     who = message.src, _addressee(model, message), message.seq, message.term
-    model.marks.append(Mark(received.at_ms, message.type, *who, loaded, received.ours))
+    model.marks.append(Mark(received.at_ms, message.type, *who, loaded))
     model.mark_count += 1
     while received.at_ms - model.marks[0].at_ms > MARK_MS:
         model.marks.popleft()
@@ -168,7 +168,8 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
         if node.incarnation:  # 0 means that it was waiting to join
             text = "%s is back with an erased flash" % node.label
             model.add_event(now_ms, REBOOT, node.node_id, text)
-        _forget(node)
+        _reset_volatile(node)
+        node.term = node.vote = node.log = node.last_index = node.durable_index = None
     elif node.epoch is not None:
         if (message.epoch, message.seq) <= (node.epoch, node.seq):
             return False
@@ -187,16 +188,9 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
 def _reset_volatile(node: NodeState) -> None:
     """Clear the volatile state, such as role and store, after a restart (Figure 2)."""
     node.role = node.leader = node.commit_index = node.applied_index = None
-    node.digest = node.store = node.uptime_s = node.wear = None
-    node.app = node.app_error = None
+    node.store = node.uptime_s = node.wear = node.app = node.app_error = None
     if node.log is not None and node.durable_index is not None:
         node.log = node.log.up_to(node.durable_index)
-
-
-def _forget(node: NodeState) -> None:
-    _reset_volatile(node)
-    node.term = node.vote = node.last_index = node.durable_index = None
-    node.log = None
 
 
 def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
@@ -208,8 +202,6 @@ def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
     node.last_seen_ms = received.at_ms
     if model.silence_ms is None:
         model.silence_ms = received.at_ms + SILENT_MS
-    if not received.is_copy:  # otherwise it is the signal of the relay node
-        node.rssi = received.rssi
     node.frames += 1
 
 
@@ -286,6 +278,7 @@ def _agrees(model: Model, node: NodeState, index: int, term: int) -> None:
 def _ends(model: Model, node: NodeState, message: Message) -> None:
     """Record the node's last entry. If the leader has it too, their logs match up to there."""
     index, term = message.last_index, message.last_term
+    node.last_index = index
     node_id = model.leader()
     leader = None if node_id is None else model.nodes[node_id]
     if leader is not None and leader.log is not None and leader.log.term_at(index) == term:
@@ -299,11 +292,12 @@ def _committed(model: Model, index: int, now_ms: int) -> None:
     before = index if model.commit_index is None else model.commit_index
     model.commit_index = max(index, before)
     for at in range(max(before, index - COMMITS_MAX) + 1, index + 1):
-        entry, text = model.committed_entry(at), "entry %d is committed" % at
+        term, text = model.committed_term(at), "entry %d is committed" % at
+        entry = None if term is None else model.entry(at, term)
         if entry is not None:
-            what = entry_text(entry[1], entry[2], model.names())
-            text = "%s (entry %d of term %d is committed)" % (what, at, entry[0])
-        is_write = entry is not None and entry[1] in (COMMAND, SESSION_COMMAND)
+            what = entry_text(*entry, model.names())
+            text = f"{what} (entry {at} of term {term} is committed)"
+        is_write = entry is not None and entry[0] in (COMMAND, SESSION_COMMAND)
         model.add_event(now_ms, COMMIT, None, text, not is_write)
 
 
@@ -337,9 +331,8 @@ def _applied(
     now_ms: int,
     snapshot: bytes | None = None,
 ) -> None:
-    """Record the node's applied index and digest, and its store if it has sent that too."""
+    """Record the node's applied index, and its store if it has sent that or `digest` is known."""
     node.applied_index = index
-    node.digest = digest
     node.commit_index = max(node.commit_index or 0, index)
     if snapshot is not None:
         with suppress(ValueError):  # the recording has been edited
@@ -376,7 +369,6 @@ def _vote_request(model: Model, node: NodeState, message: Message, now_ms: int) 
     _role(model, node, CANDIDATE, now_ms)
     node.vote = node.node_id  # §5.2: a candidate votes for itself
     node.leader = NOBODY
-    node.last_index = message.last_index
     _ends(model, node, message)
 
 
@@ -438,7 +430,6 @@ def _status(model: Model, node: NodeState, message: Message, received: ReceivedF
         _role(model, node, message.role, received.at_ms)
     node.leader = message.leader
     node.vote = message.vote
-    node.last_index = message.last_index
     _ends(model, node, message)
     node.durable_index = message.durable_index
     node.commit_index = message.commit_index

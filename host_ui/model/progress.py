@@ -1,7 +1,19 @@
-"""The progress of a write, from the leader's log until all nodes have applied it."""
+"""A write that a user has typed, and its progress until all nodes have applied it."""
 
 from raftnow.host_ui.client import requests
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.store_text import Key, read_values
 from raftnow.host_ui.model.model import Model
+
+
+def write(
+    link: Link, model: Model, what: str, key: Key, *texts: str, node: int | None = None
+) -> requests.Command:
+    """Start a write whose operands are typed. See `read_values`, which raises ValueError."""
+    newest = model.newest_store()
+    present = newest and newest.values.get(key)
+    values = read_values(what, present, *texts, needs_string=link.needs_string(key))
+    return link.client.ask(what, node, key, values, link.now_ms())
 
 
 def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:

@@ -56,13 +56,10 @@ class Report:
         _read_store(self.applied_index, self.store or b"")
 
     @property
-    def log(self) -> ObservedLog:
-        return ObservedLog.segment(self.first, self.terms[0], self.terms[1:])
-
-    @property
     def facts(self) -> dict[str, Any]:
         """The reported attributes of a NodeState, by name."""
-        log, is_off = self.log, self.role is None
+        log = ObservedLog.segment(self.first, self.terms[0], self.terms[1:])
+        is_off = self.role is None
         facts = {"is_off": is_off, "silent": is_off, "role": self.role, "vote": self.vote}
         facts |= {"term": self.term, "log": log, "last_index": log.last}
         facts |= {"votes": self.member == VOTER, "is_member": self.member != REMOVED}

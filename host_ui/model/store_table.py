@@ -49,14 +49,13 @@ def store_table(model: Model, now_ms: float) -> list[Line]:
 
     A value that differs from the most up-to-date store is marked by a symbol and a colour.
     """
-    newest = model.newest_store()
-    keys, owners, ttls = model.keys(), model.ephemeral_owners(), model.ttls()
+    newest, keys = model.newest_store(), model.keys()
     stores = [node.store for node in model.nodes.values() if node.store]
     locks = sorted({name for store in stores for name in store.lock_holders})
     if newest is None or not keys and not locks:
         why = "The store is empty." if newest else "No node has sent its store yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
-    lines = []
+    lines, owners, ttls = [], newest.ephemeral_owners, newest.ttls
     for key in keys:
         cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
         name, tip = shortened(printable(str(key))), f"{key_text(key)}; click a value to change it"

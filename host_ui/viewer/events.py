@@ -20,7 +20,7 @@ from PyQt6.QtWidgets import (
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.model import frames
 from raftnow.host_ui.model.active_faults import event_text
-from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.events import FIELDS, Event
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.style import EVENT_SIGNS
@@ -154,9 +154,8 @@ class Events(FilteredList):
             at = clock_time(event.at_ms + wall_ms)[: None if self._has_details else -4]
             return f"{at}  {EVENT_SIGNS[event.kind][0]}  {event_text(model, event)}"
 
-        names = ("type", "node")
         colour = lambda event: EVENT_SIGNS[event.kind][1]  # noqa: E731
-        super().__init__("events", "type:election node:4", names, text, colour)
+        super().__init__("events", "type:election node:4", FIELDS, text, colour)
 
     def show_details(self, on: bool) -> None:
         """Show or hide the filter, the milliseconds, and the events that only an expert needs."""
@@ -167,12 +166,8 @@ class Events(FilteredList):
 
     def refresh(self, model: Model) -> None:
         """Show the events of `model`."""
-
-        def wanted(event: Event) -> bool:
-            return self.filter.matches(event.text, {"type": event.kind, "node": event.node}.get)
-
         events = (event for event in model.events if self._has_details or not event.is_detail)
-        self.show_rows(list(filter(wanted, events)))
+        self.show_rows([event for event in events if self.filter.matches(event.text, event.field)])
 
 
 class Frames(QSplitter):
@@ -191,10 +186,8 @@ class Frames(QSplitter):
 
         example = "type:vote node:4 term>3"
         self.list = FilteredList("frames", example, frames.NAMES, text, colour)
-        self.list.chosen.connect(self._show_fields)
-        not_null(self.list.view.selectionModel()).currentChanged.connect(self._moved)
+        not_null(self.list.view.selectionModel()).currentChanged.connect(self._show_fields)
         self._search = frames.Search(history, self.list.filter)
-        self._searched = self.list.filter
         self.fields = QTextEdit()
         self.fields.setReadOnly(True)
         self.fields.setAccessibleName("frame fields")
@@ -204,14 +197,10 @@ class Frames(QSplitter):
         self.setSizes([1000, 1500])  # a ratio
         self.fields.hide()  # until a frame is selected
 
-    def refresh(self, number: int) -> None:
-        """Show the frames up to history item `number`. A long search resumes in the next call."""
-        self._find(number, SEARCH_S)
-
-    def _find(self, number: int, seconds: float) -> None:
-        if self._searched is not self.list.filter:
-            self._searched = self.list.filter
-            self._search = frames.Search(self._history, self._searched)
+    def refresh(self, number: int, seconds: float = SEARCH_S) -> None:
+        """Show the frames up to history item `number`. A longer search resumes in the next call."""
+        if self._search.filter is not self.list.filter:
+            self._search = frames.Search(self._history, self.list.filter)
         until = time.perf_counter() + seconds
         self._search.go(number, lambda: time.perf_counter() < until)
         self.list.show_rows(self._search.found[::-1])
@@ -222,16 +211,14 @@ class Frames(QSplitter):
         The oldest match found within AT_ONCE_S is selected.
         """
         self.list.line.setText(text)
-        self._find(number, AT_ONCE_S)
+        self.refresh(number, AT_ONCE_S)
         if self.list.model.rows:
             self.list.view.setCurrentIndex(self.list.model.index(0))
 
-    def _moved(self, index: QModelIndex, _before: QModelIndex) -> None:
-        if index.isValid():
-            self._show_fields(self.list.model.rows[index.row()])
-
-    def _show_fields(self, record: _Found) -> None:
-        self.received = record[1]
+    def _show_fields(self, index: QModelIndex) -> None:
+        if not index.isValid():
+            return
+        _, self.received = self.list.model.rows[index.row()]
         rows = "".join(
             f"<tr><td align='right'>{name}</td><td><b>{escape(value)}</b></td>"
             f"<td>{escape(meaning)}</td></tr>"

@@ -130,26 +130,24 @@ class FaultBanner(Banner):
     def inject(self, words: str) -> None:
         """Inject the fault `words`, in command line syntax, and show any error in a dialog."""
         try:
-            self._do(self._parse(words))
+            self._do(words)
         except FaultError as error:
             self._show_error(str(error))
 
-    def _do(self, fault: Fault) -> None:
-        """Inject `fault`, after confirmation if the boards are real. Raises FaultError."""
+    def _do(self, words: str) -> None:
+        """Inject a fault, after confirmation if the boards are real. Raises FaultError."""
+        fault = parse(words, self._link and self._link.client.names)
         if not (self._actions and self._link and self._player.live):
             raise FaultError(IN_THE_PAST)
         if not (self._is_confirmed or self._simulated):
             question = "This injects a fault into real boards. It expires automatically. Continue?"
             answer = QMessageBox.question(self.window(), "Faults", question)
             self._is_confirmed = answer == QMessageBox.StandardButton.Yes
-            if not (self._is_confirmed or self._simulated):
+            if not self._is_confirmed:
                 return
         self._actions.do(fault, self._link.now_ms())
         self._link.flush()
         self.tick(self._link.now_ms())
-
-    def _parse(self, words: str) -> Fault:
-        return parse(words, self._link and self._link.client.names)
 
     def ask(self) -> None:
         """Open the fault dialog."""
@@ -157,7 +155,7 @@ class FaultBanner(Banner):
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
         can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
-        FaultDialog(self.window(), can, lambda words: self._do(self._parse(words))).open()
+        FaultDialog(self.window(), can, self._do).open()
 
     def heal(self) -> None:
         """End all faults."""

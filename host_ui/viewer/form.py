@@ -10,16 +10,15 @@ from PyQt6.QtWidgets import (
     QLineEdit,
     QPushButton,
     QSizePolicy,
-    QVBoxLayout,
     QWidget,
 )
 
 from raftnow.host_ui.client import requests
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.node_names import read_node
-from raftnow.host_ui.client.store_text import Key, read_key, read_values
+from raftnow.host_ui.client.store_text import Key, read_key
 from raftnow.host_ui.model.model import Model
-from raftnow.host_ui.model.progress import steps
+from raftnow.host_ui.model.progress import steps, write
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
@@ -84,7 +83,8 @@ class Form(QWidget):
         return field
 
     def _lay_out(self) -> None:
-        grid = QGridLayout()
+        grid = QGridLayout(self)
+        grid.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
         grid.setHorizontalSpacing(theme.GAP)
         grid.setVerticalSpacing(2)
         self._labels = {}
@@ -98,9 +98,6 @@ class Form(QWidget):
         grid.addWidget(self.button, 1, len(fields))
         grid.addWidget(self.again, 2, len(fields))
         grid.addWidget(self.result, 2, 0, 1, len(fields))
-        layout = QVBoxLayout(self)
-        layout.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
-        layout.addLayout(grid)
         self.again.hide()
 
     def _choose(self, what: str) -> None:
@@ -137,13 +134,10 @@ class Form(QWidget):
         what = self.what.currentText()
         node = self._node()
         key = read_key(_given(self.key, "key"))
-        newest = self._model.newest_store()
-        present = newest and newest.values.get(key)
         texts = [_given(self.expected, "expected value")] if what == CAS else []
         texts += [_given(self.value, "value")] if what != DELETE else []
         what = "cas" if what == CAS else what
-        values = read_values(what, present, *texts, needs_string=self._link.needs_string(key))
-        self.command = self._link.client.ask(what, node, key, values, self._link.now_ms())
+        self.command = write(self._link, self._model, what, key, *texts, node=node)
         self._link.flush()
 
     def _node(self) -> int | None:

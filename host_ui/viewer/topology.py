@@ -5,7 +5,7 @@ the cards to themselves. During a partition, each group has its own ring.
 """
 
 from collections.abc import Collection, Iterator
-from itertools import combinations, islice
+from itertools import combinations
 
 from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt, pyqtSignal
 from PyQt6.QtGui import QFont, QFontMetricsF, QMouseEvent, QPainter, QPaintEvent, QPen, QResizeEvent
@@ -97,13 +97,11 @@ class TopologyView(QWidget):
         if model is not self._model:
             self._model = model
             self.moving.clear()
-            self._taken = model.mark_count - len(model.marks)
+            self._taken = 0
         # Build the scene first: marks only move within the sender's group.
         self.scene = self._builder.show(model, now_ms, parts)
-        new = min(model.mark_count - self._taken, len(model.marks))
+        self.moving.start(routed(model.marks_after(self._taken), model), self._receivers)
         self._taken = model.mark_count
-        marks = list(islice(reversed(model.marks), new))
-        self.moving.start(routed(reversed(marks), model), self._receivers)
         self._arrange()
         self.update()
 

@@ -82,7 +82,6 @@ class Window(QMainWindow):
         replay: The history to show if there is no link.
         recordings: The directory in which an alarm's recording is saved.
         preferences: The user's saved preferences.
-        simulated: Controls simulated nodes; by default through `link`.
         run_scenario: `run_scenario(name)` runs a scenario and returns its History. None disables
             lessons.
         load: Compiles an app that is dropped on the window (see AppDrop).
@@ -100,7 +99,6 @@ class Window(QMainWindow):
         replay: History | None = None,
         recordings: str = FOLDER,
         preferences: Preferences | None = None,
-        simulated: SimulationControl | None = None,
         run_scenario: Callable[[str], History] | None = None,
         load: Callable | None = None,
         lesson: str = "",
@@ -117,7 +115,7 @@ class Window(QMainWindow):
         self.recordings = pathlib.Path(recordings)
         self._is_alarm_kept = False
         self.preferences = preferences or Preferences()
-        self._simulated = simulated or link and SimulationControl(link)
+        self._simulated = link and SimulationControl(link)
         self._status = None if link is None else StatusMonitor(link, self._simulated)
         self._run_scenario = run_scenario
         self._drop = None if link is None or load is None else AppDrop(link, load, self._show_text)
@@ -282,10 +280,8 @@ class Window(QMainWindow):
         self.topology.switched.connect(self.faults.switch)
         self.topology.menu_wanted.connect(self._menu)
         self.topology.mark_picked.connect(self._to_frame)
-        if self.link is not None:
-            self.topology.touched.connect(
-                lambda *args: self._simulated and self._simulated.set_input(*args)
-            )
+        if self._simulated is not None:
+            self.topology.touched.connect(self._simulated.set_input)
         self.nodes.chosen.connect(lambda _, column: self.select(self.model.node_ids()[column]))
         self.store.chosen.connect(self._to_cell)
         self.logs.chosen.connect(self._to_entry)
@@ -336,8 +332,7 @@ class Window(QMainWindow):
         self._live.output.follow(link)
         for command in link.client.finished():
             if is_news(command):
-                text = f"{command.words}: {command.text}"
-                self._live.note(now_ms, command.node, text)
+                self._live.note(now_ms, command.node, f"{command.words}: {command.text}")
         if self._drop is not None:
             self._drop.tick(now_ms)
         if self.history.model.alarms and not self._is_alarm_kept:
@@ -473,13 +468,12 @@ class Window(QMainWindow):
         assert self._run_scenario is not None
         self._show_other(name, replay=self._run_scenario(name), lesson=name)
 
-    def _show_other(self, title: str, **options: Any) -> "Window":
+    def _show_other(self, title: str, **options: Any) -> None:
         """Open another window. `options` are those of Window."""
         options |= {"preferences": self.preferences, "run_scenario": self._run_scenario}
         window = Window(None, title, **options)
         window.show()
         self.others.append(window)
-        return window
 
     # Navigation between panels.
 

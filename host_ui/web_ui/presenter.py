@@ -8,7 +8,7 @@ from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
 from raftnow.host_ui.client.simulation_control import SimulationControl
-from raftnow.host_ui.client.store_text import editable_text, read_key, read_values
+from raftnow.host_ui.client.store_text import editable_text, read_key
 from raftnow.host_ui.model.active_faults import event_text
 from raftnow.host_ui.model.events import Event
 from raftnow.host_ui.model.lessons import FLIGHT_MS, LESSONS, Lesson
@@ -17,6 +17,7 @@ from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_actions import NodeActions, is_news
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.model.progress import write
 from raftnow.host_ui.model.scene import (
     GONE,
     SceneBuilder,
@@ -86,11 +87,10 @@ class Presenter:
         if is_new:
             self._model, self._events, self._marks = model, 0, model.mark_count
         events = model.events_after(self._events)[-EVENTS_MAX:]
-        marks = list(model.marks)[max(0, len(model.marks) - (model.mark_count - self._marks)) :]
+        marks = model.marks_after(self._marks)
         marks = [] if self._lesson else list(routed(marks, model))  # see _in_flight
         self._events, self._marks = model.event_count, model.mark_count
         diagnosis = self._link.diagnosis() if player.live else ""
-        notices = self._news()
         output = self._live.output
         output.follow(self._link)
         printed, self._printed = output.after(self._printed), output.count
@@ -118,7 +118,7 @@ class Presenter:
             "is_output_new": is_output_new,
             "time": self._time(),
             "lesson": self._lesson and self._asked(self._lesson),
-            "notices": notices,
+            "notices": self._news(),
             # If this is less than the page has sent, it lacks a result.
             "finished": self._executed - len(self._commands),
         }
@@ -219,20 +219,13 @@ class Presenter:
         except (FaultError, ValueError) as error:
             self._notices.append(("bad", str(error)))
 
-    def do_set(self, typed_key: str, value: str) -> None:
+    def do_set(self, key: str, value: str) -> None:
         """Set a key. Both arguments are parsed as user input."""
-        key, newest = read_key(typed_key), self._live.model.newest_store()
-        present = newest and newest.values.get(key)
-        values = read_values("set", present, value, needs_string=self._link.needs_string(key))
-        command = self._link.client.ask("set", None, key, values, self._link.now_ms())
-        self._commands.append(command)
+        self._commands.append(write(self._link, self._live.model, "set", read_key(key), value))
 
-    def do_delete(self, typed_key: str) -> None:
+    def do_delete(self, key: str) -> None:
         """Delete a key."""
-        command = self._link.client.ask(
-            "delete", None, read_key(typed_key), [], self._link.now_ms()
-        )
-        self._commands.append(command)
+        self._commands.append(write(self._link, self._live.model, "delete", read_key(key)))
 
     def do_set_time(self) -> None:
         """Give the cluster the time of day of the host that serves the page."""

@@ -84,7 +84,7 @@ def test_topology_view_shows_each_hop():
     world.row()
     world.run(1500)
     assert SceneBuilder().show(model, world.now_ms).nodes[3].word == "follower via node 2"
-    marks = [Mark(0, APPEND, 1, None, 1, 1, True, False), Mark(0, ACK, 3, 1, 1, 1, True, False)]
+    marks = [Mark(0, APPEND, 1, None, 1, 1, True), Mark(0, ACK, 3, 1, 1, 1, True)]
     hops = [(mark.src, mark.dst) for mark in routed(marks, model)]
     assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
     world.heal()

@@ -4,18 +4,16 @@ import csv
 
 import pytest
 
-from raftnow.firmware.auth import SecretRing, cluster_hash
-from raftnow.firmware.frame_types import Codec
-from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.model import export
 from raftnow.host_ui.model.recording import Note, Recording, RecordingWriter, header, pack
 from raftnow.host_ui.model.timeline import load_history
 from raftnow.raft.message import APPEND, COMMAND, NOOP
-from raftnow.raft.wire import FIELDS, FRAME_MAX, HEADER_FIELDS
-from tests.portable.network import make_message
+from raftnow.raft.wire import FIELDS, HEADER_FIELDS
+from tests.model.test_trace_checker import FrameSequence
 from tests.support.cli import run_cli
-from tests.support.random_recording import CLUSTER, SECRET, RandomRecording
+from tests.support.random_recording import CLUSTER, RandomRecording
 
 WALL_MS = 1_700_000_000_000
 MAC = bytes.fromhex("020000000007")
@@ -28,20 +26,6 @@ def recording(path, items):
 
 def recorded(path, items):
     return Recording(recording(path, items))
-
-
-def received(frame, at_ms=1000, **fields):
-    codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0, 0)
-    return ReceivedFrame.by(
-        codec, at_ms, frame, **{"ticks_ms": 77, "rssi": -61, "mac": MAC, **fields}
-    )
-
-
-def encoded(kind, /, **fields):
-    message = make_message(kind, 3, **fields)
-    buf = bytearray(FRAME_MAX)
-    codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 3, 1, 1)
-    return bytes(buf[: codec.encode(message, buf)])
 
 
 @pytest.fixture
@@ -74,8 +58,9 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
 
 
 def test_row_contains_entries_and_timestamps(tmp_path):
-    frame = encoded(APPEND, term=4, entries=[(3, NOOP, b""), (4, COMMAND, b"\xab\xcd")])
-    [row] = rows(export.frames_csv(recorded(tmp_path / "a.raftlog", [received(frame, 1500)])))
+    frame = FrameSequence().says(3, APPEND, 4, entries=[(3, NOOP, b""), (4, COMMAND, b"\xab\xcd")])
+    frame.at_ms, frame.rssi, frame.mac = 1500, -61, MAC
+    [row] = rows(export.frames_csv(recorded(tmp_path / "a.raftlog", [frame])))
     assert row["entries"] == "3:0: 4:1:abcd" and row["mac"] == "02:00:00:00:00:07"
     assert (row["utc"], row["rssi_dbm"]) == ("2023-11-14T22:13:21.500Z", "-61")
 

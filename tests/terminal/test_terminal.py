@@ -38,10 +38,10 @@ def lines(app):
     return ["".join(segment.text for segment in strip).rstrip() for strip in screen]
 
 
-def seen(nodes, script, hints=(), **settings):
-    """Run `script(pilot, app, cluster)` for a cluster of `nodes` nodes."""
+def on_screen(nodes, hints=(), **settings):
+    """Decorate an `async def test(pilot, app, cluster)`, to run it for a cluster of `nodes`."""
 
-    async def main():
+    async def main(test):
         with (
             DemoCluster(nodes=nodes, **settings) as cluster,
             mock.patch("textual._wait.process_time", float),  # or a key press waits for the CPU
@@ -50,9 +50,15 @@ def seen(nodes, script, hints=(), **settings):
             app = Terminal(watching, hints=hints)
             async with app.run_test(size=(80, 24)) as pilot:
                 await until(pilot, lambda: "leads term 1" in lines(app)[0])
-                await script(pilot, app, cluster)
+                await test(pilot, app, cluster)
 
-    asyncio.run(main())
+    def decorate(test):
+        def run():
+            asyncio.run(main(test))
+
+        return run
+
+    return decorate
 
 
 async def until(pilot, condition):
@@ -62,61 +68,49 @@ async def until(pilot, condition):
         await pilot.pause(0.05)
 
 
-def test_no_widget_hides_a_method_of_textual():
-    async def script(pilot, app, cluster):
-        assert [name for name in vars(app) if inspect.isfunction(getattr(App, name, None))] == []
-
-    seen(3, script)
+@on_screen(3)
+async def test_no_widget_hides_a_method_of_textual(pilot, app, cluster):
+    assert [name for name in vars(app) if inspect.isfunction(getattr(App, name, None))] == []
 
 
-def test_hints_of_the_demo_appear_among_the_events():
-    async def script(pilot, app, cluster):
-        await until(pilot, lambda: any("try this" in line for line in lines(app)))
-
-    seen(1, script, ["try this"])
+@on_screen(1, hints=["try this"])
+async def test_hints_of_the_demo_appear_among_the_events(pilot, app, cluster):
+    await until(pilot, lambda: any("try this" in line for line in lines(app)))
 
 
-def test_node_with_an_app_error_does_not_look_healthy():
-    async def script(pilot, app, cluster):
-        await until(pilot, lambda: "2 of 2 nodes follow" in lines(app)[0])
-        cluster.world.own_app = {"app": b"async def main(c):\n  1 / (2 - c.node.id)"}
-        await until(pilot, lambda: "⚠ app error on shed" in lines(app)[0])
-        assert lines(app)[3].split()[:3] == ["⚠", "shed", "(2)"]
-
-    seen(2, script, names=["fan", "shed"])
+@on_screen(2, names=["fan", "shed"])
+async def test_node_with_an_app_error_does_not_look_healthy(pilot, app, cluster):
+    await until(pilot, lambda: "2 of 2 nodes follow" in lines(app)[0])
+    cluster.world.own_app = {"app": b"async def main(c):\n  1 / (2 - c.node.id)"}
+    await until(pilot, lambda: "⚠ app error on shed" in lines(app)[0])
+    assert lines(app)[3].split()[:3] == ["⚠", "shed", "(2)"]
 
 
-def test_free_memory_is_shown_once_a_node_reports_it():
-    async def script(pilot, app, cluster):
-        cluster.nodes[2].driver.transport._status._free_heap = lambda: (9000, 2100)
-        await until(pilot, lambda: any("8/2 ⚠" in line for line in lines(app)))
-        await until(pilot, lambda: any("node 2 is low on memory" in line for line in lines(app)))
-
-    seen(3, script)
+@on_screen(3)
+async def test_free_memory_is_shown_once_a_node_reports_it(pilot, app, cluster):
+    cluster.nodes[2].driver.transport._status._free_heap = lambda: (9000, 2100)
+    await until(pilot, lambda: any("8/2 ⚠" in line for line in lines(app)))
+    await until(pilot, lambda: any("node 2 is low on memory" in line for line in lines(app)))
 
 
-def test_everything_fits_in_80_by_24_characters():
-    async def script(pilot, app, cluster):
-        await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)
-        await until(pilot, lambda: "5 of 5 nodes follow" in lines(app)[0])
-        # A node's first frame does not always reveal its role.
-        await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
-        shown = lines(app)
-        assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 of 5 nodes follow" in shown[0]
-        assert shown[1].split() == [
-            *"node role term vote last flash commit apply".split(),
-            "[0]",
-        ] + ["[%d]" % cell for cell in range(1, 5)]
-        assert [row.split()[:3] for row in shown[2:4]] == [
-            ["♛", "1", "leader"],
-            ["●", "2", "follower"],
-        ]
-        assert any("node 1 leads term 1" in row for row in shown[1:]) and "quit" in shown[-1]
-        app.post_message(AppBlur())
-        await pilot.pause()
-        assert app.app_focus  # otherwise the key bindings vanish in a browser
-
-    seen(5, script)
+@on_screen(5)
+async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
+    await until(pilot, lambda: lines(app)[2].count(" 0") >= 5)
+    await until(pilot, lambda: "5 of 5 nodes follow" in lines(app)[0])
+    # A node's first frame does not always reveal its role.
+    await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
+    shown = lines(app)
+    assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 of 5 nodes follow" in shown[0]
+    heads = "node role term vote last flash commit apply [0] [1] [2] [3] [4]"
+    assert shown[1].split() == heads.split()
+    assert [row.split()[:3] for row in shown[2:4]] == [
+        ["♛", "1", "leader"],
+        ["●", "2", "follower"],
+    ]
+    assert any("node 1 leads term 1" in row for row in shown[1:]) and "quit" in shown[-1]
+    app.post_message(AppBlur())
+    await pilot.pause()
+    assert app.app_focus  # otherwise the key bindings vanish in a browser
 
 
 def put(cluster, **values):
@@ -129,26 +123,22 @@ def put(cluster, **values):
 
 
 @pytest.mark.slow
-def test_each_key_has_a_column():
-    async def script(pilot, app, cluster):
-        values = {"lamp": "on", "a very long name": "x" * 40}
-        put(cluster, **values)
-        await until(pilot, lambda: lines(app)[1].endswith("[a very long…] [lamp]"))
-        await until(pilot, lambda: lines(app)[2].split()[-1] == "on")
-
-    seen(5, script)
+@on_screen(5)
+async def test_each_key_has_a_column(pilot, app, cluster):
+    values = {"lamp": "on", "a very long name": "x" * 40}
+    put(cluster, **values)
+    await until(pilot, lambda: lines(app)[1].endswith("[a very long…] [lamp]"))
+    await until(pilot, lambda: lines(app)[2].split()[-1] == "on")
 
 
-def test_control_characters_from_nodes_are_escaped():
-    async def script(pilot, app, cluster):
-        app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
-        put(cluster, **{"\x1b[31m": "\x9b2J"})
-        await until(pilot, lambda: "[\\u001b[31m]" in lines(app)[1])
-        await until(pilot, lambda: "\\u009b2J" in lines(app)[2])
-        await until(pilot, lambda: any("a note \\u001b[2J" in row for row in lines(app)))
-        assert all(map(str.isprintable, lines(app)))
-
-    seen(5, script)
+@on_screen(5)
+async def test_control_characters_from_nodes_are_escaped(pilot, app, cluster):
+    app._watching.live.note(app._watching.link.now_ms(), None, "a note \x1b[2J")
+    put(cluster, **{"\x1b[31m": "\x9b2J"})
+    await until(pilot, lambda: "[\\u001b[31m]" in lines(app)[1])
+    await until(pilot, lambda: "\\u009b2J" in lines(app)[2])
+    await until(pilot, lambda: any("a note \\u001b[2J" in row for row in lines(app)))
+    assert all(map(str.isprintable, lines(app)))
 
 
 def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_time):
@@ -167,30 +157,28 @@ def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_tim
 
 
 @pytest.mark.slow
-def test_silent_node_is_shown_and_filter_and_pause_work():
-    async def script(pilot, app, cluster):
-        await until(pilot, lambda: any("● 4" in row for row in lines(app)))
-        cluster.kill(4)
-        await until(pilot, lambda: any("✕ 4" in row and "silent" in row for row in lines(app)))
-        await pilot.press("slash")
-        app._line.value = "node:4"
-        await pilot.press("enter")
-        shown = [row for row in lines(app)[8:-1] if "node" in row]
-        assert shown and all("node 4" in row for row in shown)
-        await pilot.press("slash")
-        app._line.value = "x:4"
-        await pilot.press("enter")
-        assert app._line.display, "a wrong filter can be corrected"
-        app._line.value = ""
-        await pilot.press("enter", "space")
-        cluster.revive(4)
-        await until(pilot, lambda: "paused" in lines(app)[0])
-        await until(pilot, lambda: not app._watching.live.model.nodes[4].silent)
-        assert any("✕ 4" in row for row in lines(app))
-        await pilot.press("space")
-        await until(pilot, lambda: any("● 4" in row for row in lines(app)))
-
-    seen(5, script)
+@on_screen(5)
+async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluster):
+    await until(pilot, lambda: any("● 4" in row for row in lines(app)))
+    cluster.kill(4)
+    await until(pilot, lambda: any("✕ 4" in row and "silent" in row for row in lines(app)))
+    await pilot.press("slash")
+    app._line.value = "node:4"
+    await pilot.press("enter")
+    shown = [row for row in lines(app)[8:-1] if "node" in row]
+    assert shown and all("node 4" in row for row in shown)
+    await pilot.press("slash")
+    app._line.value = "x:4"
+    await pilot.press("enter")
+    assert app._line.display, "a wrong filter can be corrected"
+    app._line.value = ""
+    await pilot.press("enter", "space")
+    cluster.revive(4)
+    await until(pilot, lambda: "paused" in lines(app)[0])
+    await until(pilot, lambda: not app._watching.live.model.nodes[4].silent)
+    assert any("✕ 4" in row for row in lines(app))
+    await pilot.press("space")
+    await until(pilot, lambda: any("● 4" in row for row in lines(app)))
 
 
 @pytest.fixture

@@ -1,13 +1,18 @@
 """Fixtures for the viewer's tests, which need Qt but no display, and run in simulated time."""
 
+import contextlib
 import functools
 import os
 import time
+from unittest import mock
 
 import pytest
 
+from raftnow.host_ui.client.link import Link
+from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.harness import needs
 from tests.harness.waiting import wait_until
+from tests.support.demo_cluster import DemoCluster
 
 os.environ["QT_QPA_PLATFORM"] = "offscreen"  # a window system would keep real time
 
@@ -47,3 +52,47 @@ def qtbot(qtbot, simulated_time, monkeypatch):
     monkeypatch.setattr("raftnow.host_ui.viewer.window.QTimer", SteppedTimer)
     qtbot.wait, qtbot.waitUntil = wait, functools.partial(wait_until, step=step)
     return qtbot
+
+
+@pytest.fixture
+def cluster():
+    with DemoCluster() as one:
+        yield one
+
+
+@pytest.fixture
+def simulated(monkeypatch):
+    """Make a window take its cluster for a simulation, and return the mock of its controls."""
+    controls = mock.MagicMock(state=None)
+    monkeypatch.setattr("raftnow.host_ui.viewer.window.SimulationControl", lambda link: controls)
+    return controls
+
+
+@pytest.fixture
+def open_window(qapp, qtbot, tmp_path):
+    """Yield a function that opens a focused window, for a Demo or else for a `replay`."""
+    from raftnow.host_ui.viewer import theme
+    from raftnow.host_ui.viewer.window import Window
+
+    def opened(demo=None, look=theme.DARK, **options):
+        qapp.setStyle("Fusion")
+        link = demo and links.enter_context(Link.to(demo.cluster))
+        options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
+        window = Window(link, "raftnow", look, **options)
+        qtbot.addWidget(window)
+        window.show()
+        window.activateWindow()
+        qapp.processEvents()
+        return window
+
+    with contextlib.ExitStack() as links:
+        yield opened
+
+
+@pytest.fixture
+def window(open_window, cluster, qtbot):
+    """Return the window of `cluster`, once it shows the five values of each node."""
+    one = open_window(cluster)
+    qtbot.waitUntil(lambda: one.model.leader() == 1 and one.isActiveWindow())
+    qtbot.waitUntil(lambda: (last := one.store.item(4, 4)) and last.text() == "0")
+    return one

@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.tools.cli.view import load
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
-from tests.viewer.test_viewer import boxes, node_fact, open_window  # noqa: F401
+from tests.viewer.test_viewer import boxes, node_fact
 
 
 def drop(window, path):
@@ -21,13 +21,10 @@ def drop(window, path):
 
 
 @pytest.mark.slow
-def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_path):  # noqa: F811
+def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_path):
     app = tmp_path / "count.py"
     with Demo(3, file=tmp_path / "cluster.toml") as running:
-        cluster = running.cluster
-        window = open_window(
-            cluster.port, cluster.secret, cluster.network_name, load=load, offers_examples=True
-        )
+        window = open_window(running, load=load, offers_examples=True)
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
         app.write_text("x = = 1\n")
         drop(window, app)

@@ -1,5 +1,4 @@
 """The demo's first screen, its examples, and the output of its apps."""
-# ruff: noqa: F811
 
 import pytest
 from PyQt6.QtCore import Qt
@@ -12,7 +11,7 @@ from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
 from tests.viewer.test_parts import LEFT, click
 from tests.viewer.test_topology import written
-from tests.viewer.test_viewer import column, node_fact, open_window  # noqa: F401
+from tests.viewer.test_viewer import column, node_fact
 
 
 @pytest.fixture
@@ -23,7 +22,7 @@ def window(open_window, qtbot, tmp_path):
     demo.live.awaits_client = True
     demo.world.run(1000)
     with demo:
-        window = open_window(demo.cluster.port, demo.cluster.secret, offers_examples=True)
+        window = open_window(demo, offers_examples=True)
         window.resize(1366, 768)
         qtbot.waitUntil(lambda: writes(window) == [["lamp = true ✓"]] * 5)
         yield window
@@ -79,7 +78,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
 def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):
     app = {"app": b"async def main(c):\n  print('mine')"}
     with Demo(3, app=app, file=tmp_path / "cluster.toml") as demo:
-        window = open_window(demo.cluster.port, demo.cluster.secret, offers_examples=True)
+        window = open_window(demo, offers_examples=True)
         qtbot.waitUntil(lambda: "mine" in window.output.toPlainText() and window.model.leader())
         assert is_seen(window.output) and is_seen(window.events)
         window.demo.choices[NO_APP].trigger()
@@ -91,7 +90,7 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
 
 def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
     with DemoCluster(2, names=["fan", "shed"]) as cluster:
-        window = open_window(cluster.port, cluster.secret)
+        window = open_window(cluster)
         cluster.world.own_app = {"app": b"async def main(c):\n  print(1 // (2 - c.node.id))"}
         qtbot.waitUntil(lambda: "fan: 1" in window.output.toPlainText())
         qtbot.waitUntil(lambda: 'shed:   File "app.py", line 2' in window.output.toPlainText())

@@ -1,5 +1,4 @@
 """Injecting faults from the viewer, and how they are displayed."""
-# ruff: noqa: F811
 
 import re
 
@@ -13,38 +12,9 @@ from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.viewer.keys import NODE
-from tests.viewer.test_viewer import boxes, cluster, open_window  # noqa: F401
+from tests.viewer.test_viewer import boxes
 
-
-class SimulationControl:
-    """A fake that records the simulation controls that are called."""
-
-    state = None
-
-    def __init__(self):
-        self.done = []
-
-    def kill(self, node):
-        self.done.append(("kill", node))
-
-    def start(self, node):
-        self.done.append(("start", node))
-
-    def heal(self):
-        self.done.append("heal")
-
-
-def opened(open_window, cluster, qtbot, **options):
-    window = open_window(cluster.port, cluster.secret, **options)
-    qtbot.waitUntil(lambda: len(window.model.node_ids()) == 5 and window.model.leader() == 1)
-    window.topology.setFocus()
-    qtbot.waitUntil(window.isActiveWindow)
-    return window
-
-
-@pytest.fixture
-def window(open_window, cluster, qtbot):
-    return opened(open_window, cluster, qtbot, simulated=SimulationControl())
+pytestmark = pytest.mark.usefixtures("simulated")
 
 
 def acts(window):
@@ -63,7 +33,7 @@ def press(qtbot, window, keys):
         qtbot.keyClick(window, key)
 
 
-def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot):
+def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot, simulated):
     for keys, wanted in (
         ("1L", "step-down 1"),
         ("4U", "pause 4 2000 ms"),
@@ -75,7 +45,7 @@ def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot)
     press(qtbot, window, "P")
     qtbot.waitUntil(lambda: acts(window)[-1] == "heal")
     qtbot.waitUntil(window.faults.isHidden)
-    assert set(window._simulated.done) == {"heal"}
+    assert {name for name, _, _ in simulated.method_calls} == {"heal"}
 
 
 def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
@@ -125,7 +95,7 @@ def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     assert acts(window) == [] and window.form.value.text() == "k p"
 
 
-def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, cluster):
+def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, cluster, simulated):
     menu = window.menus[NODE]
     window.select(1)
 
@@ -137,13 +107,13 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
     assert texts()[4:] == ["Cut its link to", "Other faults…"]
     cluster.kill(1)
     menu.actions()[0].trigger()
-    assert window._simulated.done == [("kill", 1)]
+    simulated.kill.assert_called_once_with(1)
     node = window.model.nodes[1]
     qtbot.waitUntil(lambda: window.topology.is_gone(node))
     assert not node.silent, "a killed node is crossed out before the silence timeout"
     assert texts()[0] == "Switch on"
     menu.actions()[0].trigger()
-    assert window._simulated.done[-1] == ("start", 1)
+    simulated.start.assert_called_once_with(1)
     cluster.revive(1)
     qtbot.waitUntil(lambda: not window.topology.is_gone(node))
 
@@ -186,10 +156,8 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     qtbot.waitUntil(lambda: topology.scene.groups == [])
     assert window.now_ms() - healed_ms < 5000
     # A partition that this host did not inject is inferred from the leader that each node follows.
-    follow = window.history.model.groups
     window.history.model.groups = lambda: {1: [1, 2], 3: [3, 4]}
     qtbot.waitUntil(lambda: topology.scene.groups == [[1, 2], [3, 4, 5]])
-    window.history.model.groups = follow
 
 
 def choice(window):
@@ -224,13 +192,14 @@ def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot
     assert not [one for one in window.findChildren(QDialog) if one.isVisible()]
 
 
-def test_power_faults_are_not_offered_for_real_boards(open_window, cluster, qtbot):
-    box = choice(opened(open_window, cluster, qtbot))
+def test_power_faults_are_not_offered_for_real_boards(window, simulated):
+    simulated.__bool__.return_value = False
+    box = choice(window)
     assert [text.split()[0] for text in listed(box)] == [one for one in KINDS if one not in POWER]
 
 
-def test_faults_on_real_boards_need_confirmation(open_window, cluster, qtbot, monkeypatch):
-    window = opened(open_window, cluster, qtbot)
+def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monkeypatch):
+    simulated.__bool__.return_value = False
     buttons = QMessageBox.StandardButton
     answers = [buttons.No, buttons.Yes]
     monkeypatch.setattr(QMessageBox, "question", lambda *_: answers.pop(0))

@@ -1,5 +1,4 @@
 """The viewer shows an alarm if, and only if, a Raft invariant is violated."""
-# ruff: noqa: F811
 
 from PyQt6.QtCore import QPoint, Qt
 from PyQt6.QtWidgets import QLabel, QToolTip
@@ -7,8 +6,7 @@ from PyQt6.QtWidgets import QLabel, QToolTip
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMAND
 from tests.model.test_trace_checker import FrameSequence, appends, applied
-from tests.support.demo_cluster import DemoCluster
-from tests.viewer.test_viewer import boxes, cluster, column, fill, open_window, window  # noqa: F401
+from tests.viewer.test_viewer import boxes, column, fill
 
 
 def deliver(window, frames):
@@ -24,8 +22,7 @@ def test_missed_frame_raises_no_alarm(window):
     assert "invariants hold" in window.invariants.summary.text() and window.invariants.isHidden()
 
 
-def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window, qtbot, tmp_path):
-    window.recordings = tmp_path
+def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     deliver(window, [appends(6, 90), appends(7, 90), applied(8, 90, 9, 1), applied(9, 90, 9, 2)])
     invariants = window.invariants
     show, close = invariants.buttons.values()
@@ -44,38 +41,34 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window, qtbot,
     assert "a confirmed change is never lost" in boxes(window)[0]
 
 
-def test_strings_from_nodes_are_not_interpreted_as_html(open_window, qtbot, tmp_path):
+def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     """Otherwise Qt would load images from local files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
-    with DemoCluster() as cluster:
-        one = open_window(cluster.port, cluster.secret)
-        one.recordings = tmp_path
-        qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
-        fill(one, 3, "lamp", evil)
-        one.form.submit()
-        qtbot.waitUntil(lambda: "<img" in column(one, 0).get("lamp", ""))
-        one.show_error(f"there is no {evil}")
-        contents = [set_command("lamp", evil + end) for end in "ab"]
-        deliver(one, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
-        while one.invariants.isVisible() and "elsewhere" not in one.invariants.label.text():
-            # Dismiss the alarms that precede the one about the entries.
-            one.invariants.buttons["Close"].click()
-        labels = [label for label in one.findChildren(QLabel) if "elsewhere" in label.text()]
-        texts = [label.text() for label in labels] + [one.store.item(5, 0).toolTip()]
-        one.docks.show("events")
-        qtbot.waitUntil(lambda: any("<img" in event.text for event in one.events.model.rows))
-        row = ["<img" in event.text for event in one.events.model.rows].index(True)
-        texts.append(one.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
+    fill(window, 3, "lamp", evil)
+    window.form.submit()
+    qtbot.waitUntil(lambda: "<img" in column(window, 0).get("lamp", ""))
+    window.show_error(f"there is no {evil}")
+    contents = [set_command("lamp", evil + end) for end in "ab"]
+    deliver(window, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
+    while window.invariants.isVisible() and "elsewhere" not in window.invariants.label.text():
+        # Dismiss the alarms that precede the one about the entries.
+        window.invariants.buttons["Close"].click()
+    labels = [label for label in window.findChildren(QLabel) if "elsewhere" in label.text()]
+    texts = [label.text() for label in labels] + [window.store.item(5, 0).toolTip()]
+    window.docks.show("events")
+    qtbot.waitUntil(lambda: any("<img" in event.text for event in window.events.model.rows))
+    row = ["<img" in event.text for event in window.events.model.rows].index(True)
+    texts.append(window.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
 
-        def hover():
-            """The new panel may still move the node, and a poll may replace its app's name."""
-            qtbot.mouseMove(one.topology, QPoint(1, 1))
-            one.model.nodes[1].app = evil
-            qtbot.mouseMove(one.topology, one.topology.boxes[1].center().toPoint())
-            return "elsewhere" in QToolTip.text()
+    def hover():
+        """The new panel may still move the node, and a poll may replace its app's name."""
+        qtbot.mouseMove(window.topology, QPoint(1, 1))
+        window.model.nodes[1].app = evil
+        qtbot.mouseMove(window.topology, window.topology.boxes[1].center().toPoint())
+        return "elsewhere" in QToolTip.text()
 
-        qtbot.waitUntil(hover)
-        texts.append(QToolTip.text())
-        assert boxes(one) and {one.form.result, one.invariants.label} <= set(labels)
-        for text in texts:
-            assert "&lt;img" in text and "<img" not in text
+    qtbot.waitUntil(hover)
+    texts.append(QToolTip.text())
+    assert boxes(window) and {window.form.result, window.invariants.label} <= set(labels)
+    for text in texts:
+        assert "&lt;img" in text and "<img" not in text

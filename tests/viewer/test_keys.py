@@ -5,9 +5,8 @@ from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
 
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.keys import PANELS
-from tests.viewer import test_faults
 from tests.viewer.test_faults import acts
-from tests.viewer.test_viewer import boxes, cluster, open_window  # noqa: F401
+from tests.viewer.test_viewer import boxes
 
 
 def at(window):
@@ -56,15 +55,8 @@ def prepare(window, name):
     window.topology.setFocus()
 
 
-def test_every_shortcut_triggers_its_action(open_window, cluster, qtbot, tmp_path, monkeypatch):  # noqa: F811
-    window = test_faults.opened(
-        open_window,
-        cluster,
-        qtbot,
-        simulated=test_faults.SimulationControl(),
-        recordings=str(tmp_path),
-        offers_examples=True,
-    )
+def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtbot, monkeypatch):
+    window = open_window(cluster, offers_examples=True)
     window.asked = 0
 
     def ask_path(*_, **options):
@@ -95,11 +87,8 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, qtbot, tmp_pat
         qtbot.waitUntil(has_changed)
 
 
-def test_shortcuts_work_while_their_menu_is_open(open_window, cluster, qtbot):  # noqa: F811
+def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
     """Left and Right are exempt: they open the adjacent menu."""
-    window = test_faults.opened(
-        open_window, cluster, qtbot, simulated=test_faults.SimulationControl()
-    )
     pressed, wanted = [], []
     for title, menu in window.menus.items():
         for action in menu.actions():

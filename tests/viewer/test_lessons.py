@@ -1,5 +1,4 @@
 """Lessons: each pauses at its steps, where the viewer shows what the text says."""
-# ruff: noqa: F811
 
 import pytest
 from PyQt6.QtCore import Qt
@@ -13,14 +12,12 @@ from raftnow.host_ui.viewer.window import TEXT_MS, Window
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.scenario.scenario import Scenario, found, run_scenario
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
-from tests.viewer.test_viewer import cluster, column, open_window  # noqa: F401
+from tests.viewer.test_viewer import column
 
 
-def open_lesson(name, qtbot):
-    window = Window(None, name, replay=run_scenario(name), run_scenario=run_scenario, lesson=name)
-    qtbot.addWidget(window)
+def open_lesson(name, open_window):
+    window = open_window(replay=run_scenario(name), lesson=name)
     window.resize(1366, 720)
-    window.show()
     window.player.change_speed(100)
     return window
 
@@ -50,8 +47,8 @@ def picture(window):
 
 
 @pytest.mark.parametrize("name", LESSONS)
-def test_viewer_shows_what_each_step_says(name, qtbot):
-    scenario, window = Scenario(found(name)), open_lesson(name, qtbot)
+def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
+    scenario, window = Scenario(found(name)), open_lesson(name, open_window)
     assert scenario.title == LESSONS[name] and scenario.question.endswith("?")
     banner, heights, texts = window.lesson, set(), []
     yes, _, resume, following = banner.buttons.values()
@@ -73,8 +70,8 @@ def test_viewer_shows_what_each_step_says(name, qtbot):
     assert is_seen(window.logs) == (name != "split_vote")
 
 
-def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(qtbot):
-    window = open_lesson("split_vote", qtbot)
+def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_window, qtbot):
+    window = open_lesson("split_vote", open_window)
     lesson, player = window.lesson.lesson, window.player
     first = lesson.text
     player.go(player.at_ms + 1)
@@ -95,7 +92,7 @@ def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
 
 
 def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluster, qtbot):
-    live = open_window(cluster.port, cluster.secret)
+    live = open_window(cluster)
     live.lessons.actions()[0].trigger()
     first = Window.others[-1]
     qtbot.waitUntil(first.isVisible)
@@ -114,20 +111,16 @@ def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluste
     assert not second.isVisible()
 
 
-def test_lesson_timeline_shows_successive_leaders(qtbot):
-    window = Window(None, "", replay=run_scenario("minority_heals"), lesson="minority_heals")
-    qtbot.addWidget(window)
+def test_lesson_timeline_shows_successive_leaders(open_window):
+    window = open_lesson("minority_heals", open_window)
     lanes, nodes = window.timeline.lanes, window.history.model.nodes
     leads = [part[2:] for node in nodes for part in lanes.segments(node) if part[2] == LEADER]
     assert len(set(leads)) > 1
 
 
-def test_custom_scenario_plays_without_a_question(tmp_path, qtbot):
+def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
     path = tmp_path / "mine.txt"
     path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
-    window = Window(None, "", replay=run_scenario(str(path)), lesson=str(path))
-    qtbot.addWidget(window)
-    window.show()
-    window.player.change_speed(100)
+    window = open_lesson(str(path), open_window)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
     assert window.windowTitle() == "Mine" and not window.lesson.buttons["&Yes"].isVisible()

@@ -1,5 +1,4 @@
 """The dockable panels and the user preferences."""
-# ruff: noqa: F811
 
 from itertools import count
 from types import SimpleNamespace
@@ -17,7 +16,7 @@ from raftnow.host_ui.viewer import events, theme
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from tests.support.random_recording import CLUSTER, RandomRecording
-from tests.viewer.test_viewer import cluster, do, node_fact, open_window, window  # noqa: F401
+from tests.viewer.test_viewer import do, node_fact
 
 LEFT = Qt.MouseButton.LeftButton
 AT_FIRST = {"store", "logs", "events"}
@@ -36,7 +35,7 @@ def open_panels(window):
 
 
 def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluster, kept):
-    one = open_window(cluster.port, cluster.secret, preferences=kept())
+    one = open_window(cluster, preferences=kept())
     qtbot.waitUntil(lambda: one.model.leader() == 1)
     assert open_panels(one) == AT_FIRST
     one.docks.buttons[1].click()
@@ -45,7 +44,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     for name in ("theme", "bigger", "details"):
         one.actions_by_name[name].trigger()
     one.close()
-    again = open_window(cluster.port, cluster.secret, look=None, preferences=kept())
+    again = open_window(cluster, look=None, preferences=kept())
     assert open_panels(again) == {"store", "nodes", "events"}
     assert again.docks.docks["events"].isFloating()
     assert (
@@ -61,7 +60,7 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
     memory = kept()
     with open(memory._settings.fileName(), "wb") as file:
         file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
-    window = open_window(cluster.port, cluster.secret, preferences=kept())
+    window = open_window(cluster, preferences=kept())
     assert open_panels(window) == AT_FIRST and window.appearance.percent == 100
 
 
@@ -199,7 +198,7 @@ def settle(window, qtbot):
 
 @pytest.mark.slow
 def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
-    window = open_window(cluster.port, cluster.secret, offers_examples=True)
+    window = open_window(cluster, offers_examples=True)
     window.resize(1366, 768)
     qtbot.waitUntil(lambda: window.model.leader() == 1 and len(window.model.keys()) == 5)
     qtbot.waitUntil(lambda: len(window.model.nodes) == 5)
@@ -255,7 +254,7 @@ def test_theme_toggles_and_follows_the_system_unless_overridden(
         monkeypatch.setattr(theme, "QGuiApplication", SimpleNamespace(styleHints=lambda: hints))
 
     have(Qt.ColorScheme.Light)
-    window = open_window(cluster.port, cluster.secret, look=None, preferences=kept())
+    window = open_window(cluster, look=None, preferences=kept())
     seen = [theme.look.name]
     for _ in range(2):
         window.actions_by_name["theme"].trigger()

@@ -4,7 +4,6 @@ import pytest
 from PyQt6.QtCore import Qt
 
 from raftnow.tools.demo.demo import Demo
-from tests.viewer.test_viewer import open_window  # noqa: F401
 
 LEFT, SHIFT = Qt.MouseButton.LeftButton, Qt.KeyboardModifier.ShiftModifier
 ALL_PARTS = b"""
@@ -25,9 +24,9 @@ async def main(cluster):
 
 
 @pytest.fixture
-def window(open_window, tmp_path, qtbot):  # noqa: F811
+def window(open_window, tmp_path, qtbot):
     with Demo(3, app={"app": ALL_PARTS}, file=tmp_path / "cluster.toml") as demo:
-        window = open_window(demo.cluster.port, demo.cluster.secret, name="demo")
+        window = open_window(demo)
         window.resize(1920, 1080)  # so that seven parts are drawn large enough to aim at
         qtbot.waitUntil(lambda: len(areas(window)) == 21)
         qtbot.wait(300)  # the nodes move to their positions

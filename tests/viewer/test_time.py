@@ -1,42 +1,25 @@
 """Playback in the viewer: shortcuts, the timeline and recordings."""
-# ruff: noqa: F811
 
 import pytest
 from PyQt6.QtCore import QPointF, Qt
 from PyQt6.QtWidgets import QFileDialog
 
-from raftnow.host_ui.model.recording import Recording, RecordingWriter
-from raftnow.host_ui.model.timeline import Replay, load_history
-from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.window import Window
+from raftnow.host_ui.model.recording import RecordingWriter
+from raftnow.host_ui.model.timeline import load_history
 from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.tools.cli import view
 from tests.support.cli import run_cli
 from tests.support.random_recording import state
-from tests.viewer import test_viewer
-from tests.viewer.test_viewer import boxes, cluster, do, open_window, window  # noqa: F401
+from tests.viewer.test_viewer import boxes, column, do
 
 Key = Qt.Key
 
 
 @pytest.fixture
-def recorded(window, qtbot, tmp_path):
-    """Return a window that saves recordings in `tmp_path`, after one committed write."""
-    window.recordings = tmp_path / "made"
+def recorded(window, qtbot):
+    """Return a window after one committed write."""
     do(window, qtbot, "set", 2, 34)
     qtbot.wait(500)
-    qtbot.waitUntil(window.isActiveWindow)
-    window.topology.setFocus()
-    return window
-
-
-def replayed(qtbot, path):
-    """Open a window for the recording at `path`."""
-    window = Window(None, "one", theme.DARK, replay=Replay(Recording(path)))
-    qtbot.addWidget(window)
-    window.show()
-    window.activateWindow()
-    qtbot.waitUntil(lambda: window._is_read)
     return window
 
 
@@ -88,17 +71,19 @@ def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
 
 
 @pytest.mark.slow
-def test_saved_recording_replays_the_same_state(recorded, qtbot, tmp_path, monkeypatch):
+def test_saved_recording_replays_the_same_state(
+    recorded, open_window, qtbot, tmp_path, monkeypatch
+):
     chosen = iter([str(tmp_path / "one"), str(tmp_path / "one.raftlog"), ""])
     monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_, **options: (next(chosen), ""))
     for _ in range(3):
         recorded.actions_by_name["save"].trigger()
     assert len(boxes(recorded)) == 1 and "exists already" in boxes(recorded)[0]
-    one = replayed(qtbot, tmp_path / "one.raftlog")
+    one = open_window(replay=load_history(tmp_path / "one.raftlog"))
     qtbot.keyClick(one, Key.Key_End)
-    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
+    qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
     one.player.go(one.history.first_ms)
-    qtbot.waitUntil(lambda: "2" not in test_viewer.column(one, 0))
+    qtbot.waitUntil(lambda: "2" not in column(one, 0))
     for key in (Key.Key_W, Key.Key_K, Key.Key_B, Key.Key_1):  # shortcuts that need a live cluster
         qtbot.keyClick(one, key)
     one.player.playing = True
@@ -122,7 +107,7 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     assert one.isVisible() and one.windowTitle() == "one.raftlog"
     qtbot.waitUntil(lambda: one._is_read)
     one.actions_by_name["live"].trigger()
-    qtbot.waitUntil(lambda: test_viewer.column(one, 0).get("2") == "34")
+    qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
     assert recorded.player.live
     recorded.close()
     assert not one.isVisible()

@@ -15,7 +15,6 @@ from raftnow.host_ui.viewer.moving_marks import MARKS_MAX, MOVING_MS, MovingMark
 from raftnow.host_ui.viewer.topology import TopologyView
 from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, VOTE_REQUEST
 from raftnow.tools.demo.demo import Demo
-from tests.viewer.test_viewer import open_window  # noqa: F401
 
 
 class Reader(QPainter):
@@ -42,14 +41,10 @@ def written(topology):
 @pytest.mark.parametrize("nodes", [5, 20])
 @pytest.mark.slow
 def test_texts_do_not_overlap_and_are_inside_the_topology_view(
-    open_window,  # noqa: F811
-    qtbot,
-    tmp_path,
-    nodes,
-    percent,
+    open_window, qtbot, tmp_path, nodes, percent
 ):
     with Demo(nodes, file=tmp_path / "cluster.toml") as demo:
-        window = open_window(demo.cluster.port, demo.cluster.secret, demo.cluster.name)
+        window = open_window(demo)
         window.appearance.scale(percent)
         window.resize(1366, 768)
         qtbot.waitUntil(lambda: len(window.model.nodes) == nodes)
@@ -81,7 +76,7 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     topology.moving.motion, boxes = True, list(topology.boxes.values())
     assert not any(one.intersects(other) for one, other in combinations(boxes, 2))
     assert all(map(QRectF(topology.rect()).contains, boxes))
-    marks = [Mark(0, ACK, one, other, 7, 1, True, False) for one in (1, 2) for other in model.nodes]
+    marks = [Mark(0, ACK, one, other, 7, 1, True) for one in (1, 2) for other in model.nodes]
     topology.moving.start(marks, lambda node: ())
     flight = [topology.moving.at(ms, topology.boxes) for ms in range(0, MOVING_MS, 30)]
     points = [point for moment in flight for _, point, _ in moment]
@@ -117,7 +112,7 @@ def test_headline_believes_a_majority_whose_leader_is_out_of_range():
 def test_unicast_mark_arrives_and_broadcast_mark_fades():
     boxes = {1: QRectF(0, -200, 2, 2), 2: QRectF(200, 0, 2, 2), 3: QRectF(0, 200, 2, 2)}
     moving = MovingMarks()
-    marks = [Mark(0, ACK, 2, 1, 7, 1, False, False), Mark(0, VOTE_REQUEST, 1, None, 8, 1, 0, 0)]
+    marks = [Mark(0, ACK, 2, 1, 7, 1, False), Mark(0, VOTE_REQUEST, 1, None, 8, 1, False)]
     moving.start(marks, lambda node: boxes)
 
     def at(now_ms):
@@ -130,6 +125,6 @@ def test_unicast_mark_arrives_and_broadcast_mark_fades():
     arrived, faded = arrived - boxes[1].center(), faded - boxes[2].center()
     assert arrived.manhattanLength() < 40 < faded.manhattanLength()
     assert left < 0.1 and at(MOVING_MS) == []
-    flood = (Mark(0, ACK, 2, 1, seq, 1, True, False) for seq in range(9999))
+    flood = (Mark(0, ACK, 2, 1, seq, 1, True) for seq in range(9999))
     moving.start(flood, lambda node: boxes)
     assert len(at(1)) == MARKS_MAX

@@ -16,50 +16,12 @@ from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client import client as client_module
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.status import StatusMonitor
 from raftnow.host_ui.viewer.tables import FACTS
-from raftnow.host_ui.viewer.window import Window
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.harness.waiting import REAL_WAIT_S
 from tests.support.demo_cluster import DemoCluster, is_forward
-
-
-@pytest.fixture
-def cluster():
-    with DemoCluster() as one:
-        yield one
-
-
-@pytest.fixture
-def open_window(qtbot):
-    """Yield a function that opens a focused window. Its link is closed after the test."""
-    links = []
-
-    def opened(port, secret, name="demo", look=theme.DARK, **settings):
-        QApplication.instance().setStyle("Fusion")
-        link = Link("127.0.0.1", port, name, secret)
-        links.append(link)
-        window = Window(link, "raftnow", look, run_scenario=run_scenario, **settings)
-        qtbot.addWidget(window)
-        window.show()
-        window.activateWindow()
-        QApplication.processEvents()
-        return window
-
-    yield opened
-    for link in links:
-        link.close()
-
-
-@pytest.fixture
-def window(open_window, cluster, qtbot):
-    one = open_window(cluster.port, cluster.secret)
-    qtbot.waitUntil(lambda: one.model.leader() == 1 and len(one.model.keys()) == 5)
-    qtbot.waitUntil(lambda: column(one, 4).get("4") == "0")
-    return one
 
 
 def column(window, column):
@@ -142,7 +104,7 @@ def test_form_highlights_and_explains_an_invalid_field(window, node, index, valu
 
 def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
     with DemoCluster(bytes_max=100) as cluster:
-        one = open_window(cluster.port, cluster.secret)
+        one = open_window(cluster)
         qtbot.waitUntil(lambda: one.model.leader() == 1 and 3 in one.model.nodes)
         assert do(one, qtbot, "set", "lamp", "on").startswith("✓")
         assert do(one, qtbot, "add", "guests", 2).startswith("✓")
@@ -196,8 +158,7 @@ def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster)
     QApplication.activePopupWidget().close()
     cluster.kill(1)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
-    window.form.key.setText("2")
-    window.form.value.setText("34")
+    fill(window, "", 2, 34)
     window.form.submit()
     qtbot.waitUntil(lambda: window.form.command.finished)
     assert window.form.command.state == "committed" and window.form.command.elapsed_ms < 3000
@@ -277,7 +238,7 @@ def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monk
 
 def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):
     with DemoCluster(nodes=7) as cluster:
-        window = open_window(cluster.port, cluster.secret)
+        window = open_window(cluster)
         qtbot.waitUntil(lambda: window.model.leader() == 1)
         frame = bytes(range(200))
         received = []
@@ -301,6 +262,14 @@ def test_stall_of_the_viewer_does_not_mark_nodes_silent(window, qtbot, cluster):
     assert not [event for event in window.history.events if event.kind == "silent"]
 
 
+RUN_VIEWER = """
+import sys
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.viewer import app
+sys.exit(app.run(ClusterConfig.load(sys.argv[1])))
+"""
+
+
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.slow
 def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, how):
@@ -309,21 +278,9 @@ def test_a_signal_closes_the_window_with_exit_code_0(tmp_path, how):
     collector.bind(("127.0.0.1", 0))
     collector.settimeout(REAL_WAIT_S)
     ClusterConfig.create("demo", [1], port=collector.getsockname()[1]).save(file)
-    code = (
-        "print('up', flush=True); import sys; from raftnow.host_ui.client.cluster_config"
-        " import ClusterConfig;"
-        "from raftnow.host_ui.viewer import app;"
-        f"sys.exit(app.run(ClusterConfig.load({str(file)!r})))"
-    )
-    child = subprocess.Popen(
-        [sys.executable, "-c", code],
-        cwd=ROOT,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
+    command = [sys.executable, "-c", RUN_VIEWER, file]
+    child = subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True)
     try:
-        assert child.stdout.readline() == "up\n"
         collector.recv(1)  # the window has begun to poll
         child.send_signal(how)
         _, err = child.communicate(timeout=REAL_WAIT_S)
