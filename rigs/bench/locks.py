@@ -1,4 +1,4 @@
-"""The benchmarks of locks (docs/how-to/one-active-controller.md).
+"""The benchmarks of locks (docs/reference/locks.md).
 
 All nodes compete for one lock, and keep it.
 """

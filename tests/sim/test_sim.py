@@ -181,7 +181,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     """An attacker replays frames from a leadership transfer or a channel scan.
 
     Regression: this used to block a third or more of all writes. A chip gets only 50 frames per
-    second, because just checking 250 takes all its time (docs/reference/benchmarks.md).
+    second, because just checking 250 takes all its time (docs/design/security.md).
     """
     cluster, recorded = BenchCluster(5, seed=3, mhz=mhz), []
     world = cluster.world
