@@ -65,7 +65,9 @@ class Memory:
         self._medium.image = image[:at] + image[end:]
 
 
-BACKENDS = (RingBackend, Memory)
+def backends():
+    """Return a blank backend of each kind."""
+    return RingBackend(), Memory()
 
 
 class Watched:

@@ -16,6 +16,7 @@ from raftnow.raft.message import (
     FORWARD,
     LEADER,
     LEARNER,
+    LINEARIZABLE,
     READ,
     READ_INDEX,
     RENEW,
@@ -85,21 +86,25 @@ def data_of(snapshot):
     return bytes(snapshot.read(0, snapshot.size))
 
 
+def new_core(node_id, configuration, settings=None, random_below=lambda n: 0):
+    """Return a Raft core with an empty store, in its first incarnation and epoch."""
+    store, settings = KeyValueStore(), settings or Settings()
+    return Raft(node_id, 1, configuration, store, MemorySpool(), settings, random_below, 1)
+
+
+def drain(raft, *fields):
+    """Empty the outbox of `raft`, and return a tuple of these fields for each message."""
+    found = []
+    raft.outbox.drain(lambda m: found.append(tuple([getattr(m, field) for field in fields])), True)
+    return found
+
+
 class Member:
     """One Raft core and its durable state."""
 
     def __init__(self, node_id, voters, durable=None, settings=None):
         self.durable = durable or {"term": 0, "vote": 0, "entries": [], "snapshot": None}
-        self.raft = Raft(
-            node_id,
-            1,
-            voters_of(voters),
-            KeyValueStore(),
-            MemorySpool(),
-            settings or Settings(),
-            lambda n: (37 * node_id) % n,
-            1,
-        )
+        self.raft = new_core(node_id, voters_of(voters), settings, lambda n: (37 * node_id) % n)
         kept = self.durable
         self.raft.restore(kept["term"], kept["vote"], kept["entries"], kept["snapshot"])
         self.proposals = Proposals(self.raft)
@@ -231,10 +236,14 @@ class Network:
         """Deliver the oldest frame in flight."""
         self.deliver(*self.frames.pop(0)[1:])
 
+    def deliver_all(self, frames):
+        """Deliver each (src, dst, frame) of `frames`, but not the responses to them."""
+        for _, dst, frame in frames:
+            self.deliver(dst, frame)
+
     def deliver_round(self):
         """Deliver the frames in flight, but not the responses to them."""
-        for _, dst, frame in self.take():
-            self.deliver(dst, frame)
+        self.deliver_all(self.take())
 
     def take(self):
         """Remove the frames in flight, and return them."""
@@ -263,12 +272,16 @@ class Network:
                 self[node_id].tick(self.now_ms)
                 self.flush(node_id)
 
+    def run(self, ms, only=None):
+        """Tick as `tick` does, and then deliver frames until none is in flight."""
+        self.tick(ms, only)
+        self.settle()
+
     def elect(self, node_id):
         """Let all timeouts expire, then elect `node_id` leader of a new term."""
         self.now_ms += LONG_MS
         self[node_id].election_at_ms = self.now_ms
-        self.tick(0, [node_id])
-        self.settle()
+        self.run(0, [node_id])
         self.tick(0, [node_id])  # a single voter leads one step after persisting its vote
         assert self[node_id].role == LEADER, "no majority for %d" % node_id
         self.replicate(node_id)
@@ -290,6 +303,17 @@ class Network:
         self.flush(node_id)
         self.replicate(node_id)
         return index
+
+    def start_read(self, node_id, level=LINEARIZABLE):
+        """Start a read, and return a list that later receives (code, value of key 0)."""
+        answers = []
+
+        def done(code):
+            answers.append((code, self[node_id].state_machine.get(0)))
+
+        self.members[node_id].reads.begin(done, level)
+        self.flush(node_id)
+        return answers
 
     def run_heartbeats(self, leader, rounds=4, ms=50):
         """Run `rounds` heartbeat intervals in which only the timers of `leader` fire."""
@@ -325,8 +349,7 @@ class Network:
         """Let leader `node_id` send its new entries, collect acks, and announce the commit."""
         for _ in range(3):
             self[node_id].heartbeat_at_ms = self.now_ms
-            self.tick(0, [node_id])
-            self.settle()
+            self.run(0, [node_id])
 
     def entries(self, node_id):
         log = self[node_id].log

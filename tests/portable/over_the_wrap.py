@@ -21,8 +21,7 @@ writes = 0
 while not LONG_MS < time.ticks_ms() < first:
     passed_ms = ahead_ms + clock.now_ms() - network.now_ms
     assert 0 <= passed_ms < 100, passed_ms
-    network.tick(passed_ms)
-    network.settle()
+    network.run(passed_ms)
     if network.now_ms >= ahead_ms + writes * _WRITE_MS:
         network.write(1, set_command(0, writes))
         writes += 1

@@ -156,6 +156,12 @@ class DriverNode:
         self.driver.replica.wake()
         return self.driver.raft
 
+    def propose(self, command):
+        """Propose `command`, and return a list that later receives its result code."""
+        codes = []
+        self.driver.replica.propose(command, lambda code, *_: codes.append(code))
+        return codes
+
     @property
     def state(self):
         return self.driver.joining.state
@@ -184,6 +190,7 @@ class Testbed:
     """
 
     __test__ = False  # pytest would otherwise collect any class named Test*
+    check_ms = 0  # the least time between two checks of `until`
 
     def __init__(self, n=3, chips=True, step_ms=5, **settings):
         self.now_ms = 0
@@ -233,6 +240,14 @@ class Testbed:
             self.now_ms += self.step_ms
             for node in self.on():
                 node.driver.step()
+
+    def until(self, is_done, ms=20_000):
+        """Run until `is_done()`, for at most `ms`, and return the elapsed milliseconds."""
+        began_ms = self.now_ms
+        while not is_done():
+            assert self.now_ms - began_ms < ms, "it is still not done"
+            self.run(max(self.step_ms, self.check_ms))
+        return self.now_ms - began_ms
 
     def boot(self, *numbers):
         for number in numbers:
@@ -290,8 +305,7 @@ class Testbed:
 
     def write(self, value):
         """Set key 0 through the leader, and assert that the write commits."""
-        answers = []
-        self.leader().driver.replica.propose(set_command(0, value), lambda *a: answers.append(a[0]))
+        answers = self.leader().propose(set_command(0, value))
         self.run(300)
         assert answers == [COMMITTED], answers
 

@@ -32,6 +32,10 @@ class Nodes:
     def start_app(self, node_id):
         self.seen[node_id] = raftnow.Cluster(self.testbed[node_id].driver.replica)
 
+    def restart(self, node_id):
+        self.testbed.boot(node_id)
+        self.start_app(node_id)
+
     def run(self, ms):
         for _ in range(ms):
             self.testbed.run(1)
@@ -385,8 +389,7 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
     nodes.testbed[late].off()
     for number in range(12):
         nodes.do(nodes[leader].set(number, 100 * "x"))
-    nodes.testbed.boot(late)
-    nodes.start_app(late)
+    nodes.restart(late)
     for _ in range(QUORUM_BOUND_MS):
         if not nodes[late].has_quorum:
             nodes.run(1)
@@ -406,8 +409,7 @@ def test_clock_goes_on_after_a_node_that_has_just_booted_becomes_leader():
     survivor = nodes[nodes.testbed.other_than(booted)]
     before_ms = survivor.clock_ms()
     nodes.testbed[leader].off()
-    nodes.testbed.boot(booted)
-    nodes.start_app(booted)
+    nodes.restart(booted)
     clock = nodes.testbed[booted].driver.replica.cluster_clock
     clock._set_back(nodes.testbed.now_ms)  # the testbed's own clock does not restart
     nodes.run(1000)

@@ -103,8 +103,7 @@ def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
 
 
 def write(*arguments):
-    for _ in crashes.write(Files(), *arguments):
-        pass
+    list(crashes.write(Files(), *arguments))
 
 
 def test_the_log_keeps_the_last_entries_and_stays_small():

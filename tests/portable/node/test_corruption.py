@@ -93,7 +93,7 @@ def test_nodes_that_all_differ_stop_and_spread_nothing_until_they_are_repaired()
     last = testbed.leader().number
     first, second = [number for number in (1, 2, 3) if number != last]
     for number in range(12):
-        testbed.leader().driver.replica.propose(set_command(1, number), lambda *result: None)
+        testbed.leader().propose(set_command(1, number))
         testbed.run(100)
     repair(testbed, first)
     assert not testbed.recorded(SNAPSHOT)

@@ -41,8 +41,7 @@ def test_replayed_request_opens_no_session():
     recorded = testbed.client_sends(FORWARD, leader, 1, CLIENT, OPEN_SESSION)
     testbed.run(100)
     last = testbed.leader().raft.log.last_index
-    testbed[leader].radio.inbox.append(recorded)
-    testbed.run(100)
+    testbed.deliver_to(leader, recorded, ms=100)
     assert testbed[leader].driver.transport.drops["replay"] == 1
     assert testbed.leader().raft.log.last_index == last
 
@@ -61,8 +60,7 @@ def test_restarted_node_rejects_replayed_command():
     testbed.boot(follower)
     testbed.run(300)
     before = testbed[follower].driver.transport.drops["unverified"]
-    testbed[follower].radio.inbox.append(recorded)
-    testbed.run(300)
+    testbed.deliver_to(follower, recorded, ms=300)
     assert testbed[follower].values == {}
     assert testbed[follower].driver.transport.drops["unverified"] == before + 1
 
@@ -124,7 +122,7 @@ def test_if_the_journal_fails_nothing_is_sent():
     leader = testbed.leader()
     follower = testbed[testbed.other_than()]
     follower.storage.failing = True
-    leader.driver.replica.propose(set_command(0, 1), lambda *answer: None)
+    leader.propose(set_command(0, 1))
     testbed.now_ms += 1
     leader.driver.step()
     testbed.frames = []
@@ -252,7 +250,7 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
 def test_restarted_node_has_its_last_values_without_a_quorum():
     testbed = running()
     leader = testbed.leader()
-    leader.driver.replica.propose(set_command("lamp", 1), lambda *answer: None)
+    leader.propose(set_command("lamp", 1))
     testbed.run(5000)
     digest = leader.driver.state_machine.digest()
     for node in testbed.on():
@@ -266,8 +264,7 @@ def test_replay_of_own_frame_is_dropped():
     leader = testbed.leader()
     testbed.frames = []
     testbed.run(60)
-    leader.radio.inbox.append(testbed.recorded(APPEND)[0])
-    testbed.run(1)
+    testbed.deliver_to(leader.number, testbed.recorded(APPEND)[0], ms=1)
     assert leader.driver.transport.drops["own"] == 1 and leader.raft.role == LEADER
 
 
@@ -328,8 +325,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         leader = testbed.leader()
         raft, journal, record_ms = leader.raft, leader.driver.persistence.journal, 20
         for number in range(30):
-            raft.propose(set_command(number, "x" * 128))
-            leader.driver.replica.wake()
+            leader.for_update().propose(set_command(number, "x" * 128))
             testbed.run(20)
         beats_ms, send = [], leader.radio.send
 
@@ -343,8 +339,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
         if is_rewrite:
             journal.storage.needs_compaction = lambda raft=raft: raft.snapshot.index > 0
         raft.settings.snapshot_entries = 1
-        raft.propose(set_command("last", 1))
-        leader.driver.replica.wake()
+        leader.for_update().propose(set_command("last", 1))
         began_ms = testbed.now_ms
         testbed.run(50)
         assert leader.found().snapshot.index == raft.log.last_index
@@ -357,8 +352,7 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
 def test_follower_reads_the_heartbeats_that_arrived_during_a_stall_before_it_campaigns():
     testbed = bootstrapped(5)
     leader = testbed.leader()
-    leader.raft.propose(set_command("lamp", 1))
-    leader.driver.replica.wake()
+    leader.for_update().propose(set_command("lamp", 1))
     for node in [leader] + testbed.on():
         node.driver.step()
     asked = [node for node in testbed.on() if node.raft.ack_state.is_requested]

@@ -41,11 +41,11 @@ def test_writes_before_during_and_after_an_epoch_change_are_committed():
     for value in range(20):
         if value == 5:
             age(testbed, writer.number)
-        writer.driver.replica.propose(set_command(0, value), lambda code, *_: results.append(code))
+        results.append(writer.propose(set_command(0, value)))
         testbed.run(33)
     testbed.run(500)
     assert writer.driver.transport.codec.epoch == epoch + 1
-    assert results == [COMMITTED] * 20
+    assert results == [[COMMITTED]] * 20
 
 
 def test_a_leader_without_a_successor_begins_its_next_epoch_a_minute_later():
@@ -65,7 +65,6 @@ def test_after_a_power_cut_no_frame_number_is_used_again():
     age(testbed, 2)
     testbed.run(500)
     epoch = testbed[2].driver.transport.codec.epoch
-    testbed[2].off()
     testbed.boot(2)
     assert testbed[2].driver.transport.codec.epoch == epoch + 1
 

@@ -111,8 +111,7 @@ def test_replayed_hello_admits_no_node():
     testbed.run(1000)
     leader = testbed.leader()
     before = leader.raft.configuration.members
-    for frame in recorded:
-        testbed.deliver_to(leader.number, frame, ms=30)
+    testbed.deliver_to(leader.number, *recorded, ms=30)
     testbed.run(300)
     assert testbed.leader() is leader and leader.raft.configuration.members == before
 
@@ -141,9 +140,8 @@ def test_clone_gets_no_identity_while_the_original_is_reachable():
     testbed.frames = []
     testbed.run(4000)
     assert testbed[9].state == LOST and testbed.members() == before and not testbed.of(WELCOME)
-    assert testbed.kinds(9) - {RELAY_REQUEST, DISCOVER, ANNOUNCE} == {
-        HELLO
-    }  # it may look for a leader
+    search_for_a_leader = {RELAY_REQUEST, DISCOVER, ANNOUNCE}
+    assert testbed.kinds(9) - search_for_a_leader == {HELLO}
     testbed.write(9)
     assert testbed[number].values["0"] == 9
 
@@ -302,8 +300,7 @@ def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_app
         node.storage.image = bytearray(image)
         node.boot()
         testbed.run(3000 * value)  # until its sequence numbers exceed those of the last boot
-        answers = []
-        node.driver.replica.propose(set_command("k", value), lambda *a, to=answers: to.append(a[0]))
+        answers = node.propose(set_command("k", value))
         testbed.write(value)
         assert answers == [COMMITTED] and testbed.leader().values["k"] == value
 

@@ -115,9 +115,8 @@ def test_learner_with_vote_false_is_no_spare():
     testbed = started({4: {"vote": False}, 5: {"vote": False}}, **testbeds.QUICK)
     testbed[testbed.other_than(4, 5)].off()
     testbed.run(testbeds.QUICK["remove_ms"] + 1000)
-    assert [role for _, (_, role) in sorted(testbed.members().items())] == 3 * [VOTER] + 2 * [
-        LEARNER
-    ]
+    roles = [role for _, (_, role) in sorted(testbed.members().items())]
+    assert roles == 3 * [VOTER] + 2 * [LEARNER]
 
 
 def test_request_to_promote_a_node_with_vote_false_gets_its_own_error():

@@ -282,12 +282,8 @@ def test_replayed_vote_request_does_not_prevent_election():
     """The candidate loses power before it is elected."""
     testbed = Recorded()
     testbed[testbed.old].off()
-    requests = []
-    while not requests:
-        testbed.run(1)
-        requests = [
-            frame for frame in testbed.recorded(VOTE_REQUEST) if testbed.read(frame).term > 1
-        ]
+    testbed.until(lambda: any([request.term > 1 for request in testbed.of(VOTE_REQUEST)]))
+    requests = [frame for frame in testbed.recorded(VOTE_REQUEST) if testbed.read(frame).term > 1]
     candidate = requests[0][4]
     testbed[candidate].off()
     testbed.run(1)
@@ -323,14 +319,13 @@ def test_jammed_command_cannot_be_replayed_later():
     testbed = Recorded()
     leader = testbed.leader().number
     session = testbed.open_session(leader)
-    held = testbed.client_sends(
-        FORWARD, leader, 2, commands_entry(session, 1, 0, set_command(0, 1))
-    )
+    command = commands_entry(session, 1, 0, set_command(0, 1))
+    held = testbed.client_sends(FORWARD, leader, 2, command)
     testbed[leader].radio.inbox.clear()
     testbed.run(CLIENT_LATE_MS + 100)
     testbed.deliver_to(leader, held, ms=300)
     assert testbed[leader].values == {}
-    testbed.client_sends(FORWARD, leader, 2, commands_entry(session, 1, 0, set_command(0, 1)))
+    testbed.client_sends(FORWARD, leader, 2, command)
     testbed.run(300)
     assert testbed[leader].values["0"] == 1, "the client is still verified"
 

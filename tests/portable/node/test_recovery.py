@@ -104,8 +104,6 @@ def test_one_node_continues_and_the_other_joins_it():
     assert {testbed.members()[n] for n in (1, 2, 3)} == {(1, REMOVED)}
     testbed.write(8)
     assert testbed.values() == {4: 8, 5: 8}
-    for number in (4, 5):
-        testbed[number].off()
     testbed.boot(4, 5)
     testbed.run(1500)
     assert testbed.leader().number == 4 and testbed.values() == {4: 8, 5: 8}, "it is durable"
@@ -145,7 +143,7 @@ def test_lost_nodes_discard_their_divergent_writes():
     testbed.run(1500)
     assert {leadership[0] for leadership in testbed.leaders} == {1, 2}
     old = [n for n in (1, 2, 3) if testbed[n].raft.role == LEADER][0]
-    testbed[old].driver.replica.propose(set_command(0, 66), lambda *told: None)
+    testbed[old].propose(set_command(0, 66))
     testbed.run(300)
     assert testbed.values() == {1: 66, 2: 66, 3: 66, 4: 7, 5: 7}
     testbed.now_ms += 2**30  # 12 days

@@ -115,11 +115,11 @@ def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
 
     def write():
         if testbed.now_ms % 10 == 0:
-            leader.driver.replica.propose(set_command(0, testbed.now_ms), lambda *result: None)
+            leader.propose(set_command(0, testbed.now_ms))
 
     testbed.write(0)
     stall_in_syncs(testbed, follower, 30, write)
-    leader.driver.replica.propose(set_command(0, 1), lambda *result: None)
+    leader.propose(set_command(0, 1))
     leader.driver.step()
     feeds = []
     watchdog = Watchdog(lambda: feeds.append(1), lambda: None, testbed.now_ms)

@@ -10,8 +10,7 @@ SLOW = {"election_min_ms": 600, "election_max_ms": 1200, "heartbeat_ms": 200}
 
 
 def propose(testbed, command):
-    codes = []
-    testbed.leader().driver.replica.propose(command, lambda *result: codes.append(result[0]))
+    codes = testbed.leader().propose(command)
     testbed.run(200)
     return codes[0]
 

@@ -13,9 +13,10 @@ from raftnow.raft.message import (
     NOOP,
     SUCCESS,
     VOTER,
+    identity,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.network import LONG_MS, Network, make_message, name
+from tests.portable.network import LONG_MS, Network, make_message, name, with_leader
 
 ENTRY = (1, COMMAND, set_command(0, 7))
 
@@ -28,13 +29,13 @@ def append(entries, prev_index=0, prev_term=0, term=1, **fields):
     return make_message(APPEND, 1, term, **values)
 
 
-def ack(src, index, term=1, flags=SUCCESS, dst=1, acked_seq=0):
-    return make_message(ACK, src, term, dst=dst, flags=flags, index=index, acked_seq=acked_seq)
+def ack(src, index, term=1, flags=SUCCESS, **fields):
+    return make_message(ACK, src, term, dst=1, flags=flags, index=index, **fields)
 
 
-def follower(nodes=5, entries=1, durable_index=1, ack_mask=0):
+def follower(entries=1, durable_index=1, ack_mask=0):
     """Return (network, node 5), which has persisted `entries` entries from leader 1 in term 1."""
-    network = Network(nodes, scheduled_acks=True)
+    network = Network(5, scheduled_acks=True)
     receive(network, append([ENTRY] * entries, durable_index=durable_index, ack_mask=ack_mask))
     return network, network[5]
 
@@ -48,10 +49,9 @@ def receive(network, message, node_id=5):
 def sent(network, kind=ACK):
     """Return the distinct messages of type `kind` that were sent since the last call."""
     frames = []
-    for _, _, frame in network.frames:
+    for _, _, frame in network.take():
         if frame[1] == kind and frame not in frames:
             frames.append(frame)
-    network.frames[:] = []
     return [network.read(frame) for frame in frames]
 
 
@@ -60,13 +60,9 @@ def test_acks_of_former_members_do_not_pile_up_within_a_term():
     members = raft.configuration.members
     for incarnation in range(2, 100):
         raft.configuration = Configuration(members).changed(2, incarnation, LEARNER, 2)
-        receive(
-            network, make_message(ACK, 2, 1, incarnation=incarnation, dst=1, flags=SUCCESS, index=1)
-        )
-        assert (
-            incarnation << 8 | 2 in raft.ack_state.acks
-            and len(raft.ack_state.acks) <= MEMBERS_MAX + 1
-        )
+        receive(network, ack(2, 1, incarnation=incarnation))
+        assert identity(2, incarnation) in raft.ack_state.acks
+        assert len(raft.ack_state.acks) <= MEMBERS_MAX + 1
 
 
 # Overheard commit.
@@ -125,9 +121,7 @@ def test_overheard_acks_of_another_term_are_ignored():
 
 
 def test_overheard_acks_are_discarded_on_term_change():
-    network = Network(5, scheduled_acks=True)
-    raft = network[5]
-    receive(network, append([ENTRY], durable_index=1))
+    network, raft = follower()
     for acker in (2, 3, 4):
         raft.ack_state.acks[name(acker)] = 2  # for an entry that this node never received
     raft.become_follower(2, NOBODY)
@@ -143,9 +137,7 @@ def test_gap_report_does_not_count_as_ack():
 
 def test_an_entry_of_an_older_term_is_not_counted():
     """Figure 8: it could still be overwritten, even though a majority stores it."""
-    network = Network(5, scheduled_acks=True)
-    receive(network, append([ENTRY], durable_index=1))
-    raft = network[5]
+    network, raft = follower()
     raft.become_follower(2, NOBODY)
     receive(network, append([], 1, 1, 2, durable_index=1, seq=9))
     for acker in (2, 3, 4):
@@ -158,9 +150,7 @@ def test_an_entry_of_an_older_term_is_not_counted():
 
 def test_overheard_commit_stops_at_matched_prefix():
     """The follower's stale entries at these indexes differ from the acknowledged ones."""
-    network = Network(5, scheduled_acks=True)
-    raft = network[5]
-    receive(network, append([ENTRY] * 3, durable_index=0))
+    network, raft = follower(entries=3, durable_index=0)
     raft.become_follower(2, NOBODY)
     raft.log._terms[2], raft.log._data[2] = 2, b"of nobody"
     receive(network, append([], 2, 1, 2, durable_index=3, seq=9))
@@ -239,10 +229,9 @@ def test_a_gap_report_is_always_sent():
     assert not answer.flags & SUCCESS and answer.index == 0
 
 
-def with_leader(nodes=5):
+def idle(nodes=5):
     """Return an idle network in which node 1 leads and all entries are committed everywhere."""
-    network = Network(nodes, scheduled_acks=True)
-    network.elect(1)
+    network = with_leader(nodes, scheduled_acks=True)
     for _ in range(10):
         beat(network)
     return network
@@ -260,15 +249,12 @@ def beat(network):
 
 def sent_to(network, node_id):
     """Return the AppendEntries in flight to `node_id`."""
-    appends = []
-    for _, dst, frame in network.frames:
-        if dst == node_id and frame[1] == APPEND:
-            appends.append(network.read(frame))
-    return appends
+    frames = [frame for _, dst, frame in network.frames if dst == node_id]
+    return [network.read(frame) for frame in frames if frame[1] == APPEND]
 
 
 def test_entries_request_acks_from_a_rotating_majority():
-    network = with_leader()
+    network = idle()
     bits = []
     for value in range(4):
         network[1].propose(set_command(0, value))
@@ -276,8 +262,7 @@ def test_entries_request_acks_from_a_rotating_majority():
         bits.append(sent_to(network, 2)[0].ack_mask)
         network.settle()
         network.tick(0)
-        network.tick(SLOT_MS)
-        network.settle()
+        network.run(SLOT_MS)
     assert [bin(asked).count("1") for asked in bits] == [2] * 4
     assert bits[0] | bits[1] == 0b11110 and bits[1] | bits[2] == 0b11110
 
@@ -289,10 +274,8 @@ def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
     asked = []
     for value in (1, 2):
         network.tick(0, [2])
-        asked += [
-            f.ack_mask for f in [network.read(frame) for _, _, frame in network.frames] if f.entries
-        ]
-        network.frames.clear()
+        messages = [network.read(frame) for _, _, frame in network.take()]
+        asked += [message.ack_mask for message in messages if message.entries]
         network[2].propose(set_command(0, value))
     assert asked == [0b11101] * 8, "two frames, each to four nodes"
     network.tick(0, [2])
@@ -301,7 +284,7 @@ def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():
 
 def test_idle_heartbeats_request_few_acks_and_cover_all_nodes_in_four_rounds():
     for nodes, most in ((5, 1), (9, 2)):
-        network = with_leader(nodes)
+        network = idle(nodes)
         asked = []
         for _ in range(8):
             asked += [message.ack_mask for message in beat(network)]
@@ -324,7 +307,7 @@ def gap_report(leader, node_id, index, acked_seq=None):
 
 
 def test_one_retransmission_serves_all_followers_with_the_same_gap():
-    network = with_leader()
+    network = idle()
     network.cut = {(1, 4), (1, 5)}
     network[1].propose(set_command(0, 1))
     beat(network)
@@ -346,7 +329,7 @@ def test_one_retransmission_serves_all_followers_with_the_same_gap():
 
 
 def test_no_new_entries_are_broadcast_while_a_majority_lags():
-    network = with_leader()
+    network = idle()
     for node_id in (2, 3, 4):
         network[1].followers[name(node_id)].catch_up_index = 99
     sent_index = network[1].sent_index
@@ -378,7 +361,7 @@ def report_gap(network, node_id, index, acked_seq=None):
 
 def test_a_retransmission_carries_no_more_than_what_was_broadcast():
     """A read waits only for the highest index that was broadcast (read index rule)."""
-    network = with_leader()
+    network = idle()
     for node_id in (2, 3, 4):
         network[1].followers[name(node_id)].catch_up_index = 99
     network[1].propose(set_command(0, 1))
@@ -391,7 +374,7 @@ def test_a_retransmission_carries_no_more_than_what_was_broadcast():
 
 def test_retransmission_is_repeated_only_for_a_newer_gap_report():
     """This holds even if the old report was queued for a long time at a busy leader."""
-    network = with_leader()
+    network = idle()
     network.cut = {(1, 4)}
     network[1].propose(set_command(0, 1))
     beat(network)
@@ -407,7 +390,7 @@ def test_retransmission_is_repeated_only_for_a_newer_gap_report():
 def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
     """The next leader may replace the entries of this step before they are on flash."""
     for deposed in (False, True):
-        network = with_leader()
+        network = idle()
         leader = network[1]
         network.cut = {(1, 4)}
         leader.propose(set_command(0, 1))
@@ -416,9 +399,8 @@ def test_deposed_leader_does_not_report_unwritten_entries_as_durable():
         leader.propose(set_command(0, 2))
         leader.step(gap_report(leader, 4, 1), network.now_ms)
         if deposed:
-            beat_of_3 = make_message(APPEND, 3, leader.term + 1, seq=1, entries=[(2, NOOP, b"")])
-            beat_of_3.prev_index, beat_of_3.prev_term, beat_of_3.ack_mask = 1, 1, 0
-            leader.step(beat_of_3, network.now_ms)
+            fields = {"prev_index": 1, "prev_term": 1, "entries": [(2, NOOP, b"")], "seq": 1}
+            leader.step(make_message(APPEND, 3, leader.term + 1, **fields), network.now_ms)
         network.flush(1)
         indexes = [message.durable_index for message in sent(network, APPEND)]
         assert (max(indexes) == 3) if not deposed else indexes == []

@@ -1,7 +1,6 @@
 """Leader election (§5.2, §5.4.1; thesis 3.10, 4.2.3, 6.2, 9.6), with one test per rule."""
 
-from raftnow.firmware.store.kvstore import KeyValueStore, set_command
-from raftnow.raft.core import Raft
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
     CANDIDATE,
     FOLLOWER,
@@ -13,13 +12,12 @@ from raftnow.raft.message import (
     VOTE,
     VOTE_REQUEST,
 )
-from raftnow.raft.settings import Settings
-from raftnow.tools.sim.memory_storage import MemorySpool
 from tests.portable.network import (
     LONG_MS,
     Network,
     make_message,
     name,
+    new_core,
     raises,
     voters_of,
     with_leader,
@@ -127,8 +125,7 @@ def test_stale_leader_steps_down_on_higher_term_in_response():
     network.cut = set()
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
-    network.tick(50, [1])
-    network.settle()
+    network.run(50, [1])
     assert network[1].role == FOLLOWER and network[1].term == 2
 
 
@@ -146,8 +143,7 @@ def test_one_of_two_simultaneous_pre_candidates_defers():
     """Otherwise the vote would be split."""
     network = Network(5)
     network.cut = {(1, 4), (1, 5), (2, 3)}
-    network.tick(300, [1, 2])
-    network.settle()
+    network.run(300, [1, 2])
     assert network[1].role == LEADER and network[1].term == network[2].term == 1
     assert network[2].role == FOLLOWER
 
@@ -187,8 +183,7 @@ def test_minority_elects_no_leader_and_keeps_its_term():
     network = Network(5)
     network.isolate(1, 2)
     for _ in range(10):
-        network.tick(300, [1, 2])
-        network.settle()
+        network.run(300, [1, 2])
     assert network[1].role in (FOLLOWER, PRE_CANDIDATE) and network[1].term == network[2].term == 0
 
 
@@ -202,8 +197,7 @@ def test_pre_vote_does_not_count_as_vote():
     campaign(network, 1)
     network.frames.clear()
     network[1].term = 0  # the term that the pre-votes carry
-    for _, dst, frame in answers:
-        network.deliver(dst, frame)
+    network.deliver_all(answers)
     assert network[1].role == CANDIDATE and network[1].granted == [name(1)]
 
 
@@ -229,18 +223,16 @@ def test_leader_steps_down_without_acks_from_a_quorum():
     network.tick(50, [1])
     assert network[1].role == FOLLOWER and network[1].term == 1
     network.elect(2)
-    assert network[2].role == LEADER
 
 
 def test_duplicated_acks_do_not_keep_an_isolated_leader_in_office():
     network = with_leader()
     network.tick(50, [1])
     network.deliver_round()
-    acks = [frame for _, dst, frame in network.frames if dst == 1]
+    acks = [f for f in network.frames if f[1] == 1]
     assert acks
     for _ in range(network.settings.quorum_ms // 50 + 2):
-        for frame in acks:
-            network.deliver(1, frame)
+        network.deliver_all(acks)
         network.tick(50, [1])
     assert network[1].role != LEADER
 
@@ -322,16 +314,7 @@ def test_election_timeouts_are_randomized():
     """§5.2, §9.3: otherwise split votes would repeat indefinitely."""
     waits = set()
     for drawn in (0, 50, 99):
-        raft = Raft(
-            1,
-            1,
-            voters_of((1, 2)),
-            KeyValueStore(),
-            MemorySpool(),
-            Settings(),
-            lambda n, at=drawn: at % n,
-            1,
-        )
+        raft = new_core(1, voters_of((1, 2)), random_below=lambda n, at=drawn: at % n)
         raft.start(0)
         waits.add(raft.election_at_ms)
     assert len(waits) == 3

@@ -25,7 +25,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.settings import Settings
 from rigs.rng import Rng
-from tests.portable.network import Network, holding, make_message, with_leader, written
+from tests.portable.network import Network, drain, holding, make_message, with_leader, written
 from tests.portable.testbed import bootstrapped
 
 
@@ -93,7 +93,6 @@ def full(**settings):
     network = Network(3, Settings(**settings))
     raft = network[2]
     index = 0
-    answers = []
     while index < 5000:
         entry = (2, COMMAND, bytes(settings.get("log_bytes", 0) // 16))
         message = make_message(
@@ -102,10 +101,10 @@ def full(**settings):
         message.commit_index = 0
         message.ack_mask = 0b010
         assert raft.step(message, network.now_ms)
-        answers.clear()
-        raft.outbox.drain(lambda m: answers.append((m.type, m.flags & SUCCESS, m.index)), True)
+        answers = drain(raft, "type", "flags", "index")
         if raft.log.last_index == index:
-            assert answers == [(ACK, SUCCESS, index)], "it acks only what it has stored"
+            [(kind, flags, acked)] = answers
+            assert (kind, flags & SUCCESS, acked) == (ACK, SUCCESS, index), "only what is stored"
             return network, raft
         index += 1
     raise AssertionError("the follower's log is unbounded")
@@ -138,10 +137,8 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
     for _ in range(4):
         network[1].earlier_sent_index = 0  # as after a change of leader
         network.run_heartbeats(1, 1)
-    assert (
-        network[1].log.last_index - network[1].log.base_index > 60
-        and network[2].log.last_index == network[1].log.last_index
-    )
+    assert network[1].log.last_index - network[1].log.base_index > 60
+    assert network[2].log.last_index == network[1].log.last_index
     network.cut = set()
     network.elect(2)
     assert network[2].role == LEADER and network[2].commit_index == network[2].log.last_index

@@ -23,7 +23,7 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.network import LONG_MS, Member, Network, make_message, name
+from tests.portable.network import LONG_MS, Member, drain, make_message, name, with_leader
 
 LEASE_GRANT_MS = Settings().lease_grant_ms
 LEASE_MS = Settings().lease_ms
@@ -35,10 +35,10 @@ def at(network, ms):
     return network[1].has_lease()
 
 
-def heartbeat(network, leader=1):
+def heartbeat(network):
     """Send a heartbeat now, and return its frames without delivering them."""
-    network[leader].heartbeat_at_ms = network.now_ms
-    network.tick(0, [leader])
+    network[1].heartbeat_at_ms = network.now_ms
+    network.tick(0, [1])
     return network.take()
 
 
@@ -52,40 +52,29 @@ def answers(network, frames, *nodes):
 
 
 def deliver(network, frames):
-    for _, dst, frame in frames:
-        network.deliver(dst, frame)
-    network.frames[:] = []
+    network.deliver_all(frames)
+    network.frames.clear()
 
 
-def with_leader(n=3, settings=None):
+def lease_expired(n=3):
     """Return a network in which node 1 leads, and its lease and all grants have expired."""
-    network = Network(n, settings)
-    network.elect(1)
-    quiet(network)
+    network = with_leader(n)
+    network.wait(LONG_MS)
+    for follower in network[1].followers.values():
+        follower.last_contact_ms = network.now_ms  # so that the leader does not step down
+        follower.grants_lease = False
     assert not network[1].has_lease()
     return network
 
 
-def quiet(network):
-    """Let a long time pass without traffic, and keep node 1 the leader."""
-    network.wait(LONG_MS)
-    for follower in network[1].followers.values():
-        follower.last_contact_ms = network.now_ms
-        follower.grants_lease = False
-
-
-def grants(network, node_id, now_ms, term=9, flags=0):
-    """Request a vote from `node_id` at `now_ms`, and return whether it was granted."""
-    network[node_id].outbox.drain(lambda m: None, True)
-    asked = {"last_index": 99, "last_term": term, "flags": flags}
-    network[node_id].step(
-        make_message(VOTE_REQUEST, 2 if node_id != 2 else 3, term, **asked), now_ms
-    )
-    network.members[node_id].save()
-    network.answer(node_id)
-    seen = []
-    network[node_id].outbox.drain(lambda m: seen.append(m.flags & GRANTED), True)
-    return bool(sum(seen))
+def grants(network, now_ms, flags):
+    """Request the vote of node 2 in term 9 at `now_ms`, and return whether it was granted."""
+    raft = network[2]
+    drain(raft)
+    raft.step(make_message(VOTE_REQUEST, 3, 9, last_index=99, last_term=9, flags=flags), now_ms)
+    network.members[2].save()
+    network.answer(2)
+    return any([answer & GRANTED for (answer,) in drain(raft, "flags")])
 
 
 # Lease duration.
@@ -102,7 +91,7 @@ def test_lease_lasts_for_the_grant_minus_clock_drift():
 
 def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
     """etcd-io/raft #166: the follower's grant may have started immediately."""
-    network = with_leader()
+    network = lease_expired()
     sent_ms = network.now_ms
     frames = heartbeat(network)
     network.now_ms += 20
@@ -115,7 +104,7 @@ def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
 
 def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
     """A majority of 5 is the leader and two followers, which may have acked different ones."""
-    network = with_leader(5)
+    network = lease_expired(5)
     first_ms = network.now_ms
     deliver(network, answers(network, heartbeat(network), 2))
     assert not network[1].has_lease(), "two of five are no majority"
@@ -132,7 +121,7 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
 
 def test_only_acks_with_a_lease_grant_count():
     """Leader lease rule: a node omits the flag if it cannot honour a grant of that length."""
-    network = with_leader()
+    network = lease_expired()
     heartbeat(network)
     seq = network[1].append_seq
     ack = make_message(ACK, 2, 1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
@@ -145,7 +134,7 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
 
     See the restart vote delay and leader lease rules.
     """
-    network = with_leader()
+    network = lease_expired()
     short = Settings(election_min_ms=100, heartbeat_ms=50)
     network.members[2] = Member(2, network.voters, network.members[2].durable, short)
     network[2].start(network.now_ms - LONG_MS)
@@ -161,7 +150,7 @@ def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
 
 
 def test_response_to_a_stale_term_grants_no_lease():
-    network = with_leader()
+    network = lease_expired()
     frames = heartbeat(network)
     network[2].become_follower(network[1].term + 1, NOBODY)
     acks = answers(network, frames, 2)
@@ -175,7 +164,7 @@ def test_response_to_a_stale_term_grants_no_lease():
 
 def test_lease_is_revoked_before_timeout_now_is_sent():
     """Leader lease rule; etcd-io/raft #99: the target campaigns regardless of lease grants."""
-    network = with_leader()
+    network = lease_expired()
     deliver(network, answers(network, heartbeat(network), 2, 3))
     assert network[1].has_lease()
     network[1].transfer(3)
@@ -184,7 +173,7 @@ def test_lease_is_revoked_before_timeout_now_is_sent():
 
 def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
     """The TimeoutNow may still be in flight, and is valid for the whole term."""
-    network = with_leader()
+    network = lease_expired()
     network.cut = {(1, 3), (3, 1)}
     network[1].transfer(3)
     network.run_heartbeats(1, 8)
@@ -204,7 +193,7 @@ def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
 
 def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
     """Leader lease rule: earlier acks prove nothing about the new majority."""
-    network = with_leader(4)
+    network = lease_expired(4)
     before = heartbeat(network)
     deliver(network, answers(network, before, 2, 3))
     assert network[1].has_lease()
@@ -220,7 +209,7 @@ def test_configuration_change_revokes_lease_until_later_heartbeats_are_acked():
 
 def test_a_leader_that_is_being_removed_does_not_count_itself():
     """Thesis 4.2.2: of the three remaining voters, only node 2 has granted a lease."""
-    network = with_leader(4)
+    network = lease_expired(4)
     change_role(network[1], 1, REMOVED)
     deliver(network, answers(network, heartbeat(network), 2))
     assert network[1].role == LEADER and not network[1].has_lease()
@@ -235,14 +224,14 @@ def test_lease_grant_starts_when_heartbeat_is_received():
     The grant holds even if the follower no longer has a leader.
     """
     for flags, follows in ((0, 1), (PRE_VOTE, 1), (0, NOBODY)):
-        network = with_leader()
+        network = lease_expired()
         answers(network, heartbeat(network), 2)
         came_ms = network.now_ms
         network[2].become_follower(1, follows)
-        assert not grants(network, 2, came_ms, 9, flags)
-        assert not grants(network, 2, came_ms + LEASE_GRANT_MS - 1, 9, flags)
+        assert not grants(network, came_ms, flags)
+        assert not grants(network, came_ms + LEASE_GRANT_MS - 1, flags)
         assert network[2].term == 1
-        assert grants(network, 2, came_ms + LEASE_GRANT_MS, 9, flags)
+        assert grants(network, came_ms + LEASE_GRANT_MS, flags)
 
 
 # After a reboot.
@@ -251,18 +240,18 @@ def test_lease_grant_starts_when_heartbeat_is_received():
 def test_restarted_voter_withholds_votes_for_the_longest_lease_grant():
     """Restart vote delay rule: grants are not durable. Covers pre-votes and transfers too."""
     for flags in (0, PRE_VOTE, TRANSFER):
-        network = with_leader()
+        network = lease_expired()
         answers(network, heartbeat(network), 2)
         network.crash(2)
         boot_ms = network.now_ms
-        assert not grants(network, 2, boot_ms + LEASE_GRANT_MS - 1, 9, flags)
+        assert not grants(network, boot_ms + LEASE_GRANT_MS - 1, flags)
         assert network[2].term == 1
-        assert grants(network, 2, boot_ms + LEASE_GRANT_MS, 9, flags)
+        assert grants(network, boot_ms + LEASE_GRANT_MS, flags)
 
 
 def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
     """Restart vote delay rule: it does not vote for itself, even in a leadership transfer."""
-    network = with_leader()
+    network = lease_expired()
     network.crash(2)
     boot_ms = network.now_ms
     deliver(network, answers(network, heartbeat(network), 2))
@@ -277,18 +266,8 @@ def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
 # Lease reads.
 
 
-def read(network, node_id, level=LEASE):
-    answered = []
-
-    def done(code):
-        answered.append((code, network[node_id].state_machine.get(0)))
-
-    network.members[node_id].reads.begin(done, level)
-    return answered
-
-
 def written():
-    network = with_leader()
+    network = lease_expired()
     network.write(1, set_command(0, 5))
     return network
 
@@ -297,17 +276,15 @@ def test_lease_read_needs_no_round_trip():
     """Thesis 6.4.1."""
     network = written()
     deliver(network, answers(network, heartbeat(network), 2))
-    assert read(network, 1) == [(COMMITTED, 5)]
-    assert network[1].outbox.waiting == 0
-    assert read(network, 1, LINEARIZABLE) == [], "which does not trust clocks"
+    assert network.start_read(1, LEASE) == [(COMMITTED, 5)] and not network.frames
+    assert network.start_read(1, LINEARIZABLE) == [], "which does not trust clocks"
 
 
 def test_follower_lease_read_needs_no_extra_heartbeat():
     network = written()
     deliver(network, answers(network, heartbeat(network), 2))
     network.wait(10)
-    answered = read(network, 3)
-    network.flush(3)
+    answered = network.start_read(3, LEASE)
     sent = network[1].append_seq
     network.settle()
     assert answered == [(COMMITTED, 5)] and network[1].append_seq == sent, "no heartbeat for it"

@@ -9,7 +9,6 @@ from raftnow.raft.core import Busy
 from raftnow.raft.membership import ChangePending, Configuration, change, change_role, decode
 from raftnow.raft.message import (
     ACK,
-    APPEND,
     CONFIGURATION,
     FOLLOWER,
     GRANTED,
@@ -28,7 +27,7 @@ from raftnow.raft.message import (
     identity,
 )
 from raftnow.raft.settings import Settings
-from tests.portable.network import LONG_MS, Network, make_message, name, raises, with_leader
+from tests.portable.network import LONG_MS, Network, drain, make_message, name, raises, with_leader
 
 
 def roles(network, node_id):
@@ -55,10 +54,8 @@ def test_configuration_takes_effect_when_appended():
     network = with_leader()
     network.join(1, 4)
     change_role(network[1], 4, VOTER)
-    assert (
-        network[1].configuration.majority == 3
-        and network[1].configuration_index == network[1].log.last_index
-    )
+    assert network[1].configuration.majority == 3
+    assert network[1].configuration_index == network[1].log.last_index
     assert network[1].commit_index < network[1].log.last_index
     network.isolate(1, 2)
     network.flush(1)
@@ -95,8 +92,7 @@ def test_configuration_is_reverted_when_its_entry_is_truncated():
     network.isolate(1, 2)
     change_role(network[1], 5, REMOVED)
     network.flush(1)
-    network.tick(0, [1])
-    network.settle()
+    network.run(0, [1])
     assert roles(network, 2)[4] == (5, REMOVED) and network[2].configuration.majority == 3
     network.elect(3)
     network.cut = set()
@@ -127,8 +123,7 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
     network.isolate(1, 3)  # a majority of node 1's configuration
     network.tick(LONG_MS, [1])
     for _ in range(30):
-        network.tick(50, [1, 3])
-        network.settle()
+        network.run(50, [1, 3])
     assert network[1].role != LEADER and network[3].role != LEADER
     assert network[2].log.entry(network[2].configuration_index)[0] == 2
 
@@ -192,18 +187,11 @@ def test_delayed_ack_does_not_count_as_recent_contact():
     """
     network = with_leader(3)
     network.run_heartbeats(1)
-    network.now_ms += 50
-    network.tick(0, [1])
-    acks = []
-    while network.frames:
-        src, dst, frame = network.frames.pop(0)
-        if frame[1] == APPEND:
-            network.deliver(dst, frame)
-        elif src == 3:
-            acks.append(frame)
+    network.tick(50, [1])
+    network.deliver_round()
+    acks = [f for f in network.take() if f[:2] == (3, 1)]
     network.now_ms += network[1].settings.election_max_ms + 1
-    for frame in acks:
-        network.deliver(1, frame)
+    network.deliver_all(acks)
     assert acks and not network[1].is_recently_active(name(3))
     raises(ValueError, change_role, network[1], 2, LEARNER)
 
@@ -313,14 +301,12 @@ def test_non_voter_candidate_does_not_count_itself():
     network.cut |= {(2, 1)}
     change_role(network[1], 1, REMOVED)
     network.flush(1)
-    network.tick(0, [1])
-    network.settle()
+    network.run(0, [1])
     network[1].become_follower(1, NOBODY)
     assert membership.may_campaign(network[1]) and name(1) not in network[1].configuration.voters
     network.cut = {(1, 3), (3, 1), (2, 3), (3, 2)}
     network[1].election_at_ms = network.now_ms = network.now_ms + LONG_MS
-    network.tick(0, [1])
-    network.settle()
+    network.run(0, [1])
     assert network[1].role != LEADER, "it has only one of two votes, that of node 2"
     network.cut = set()
     network.elect(1)
@@ -372,18 +358,13 @@ def test_two_incarnations_of_one_id_do_not_share_a_vote():
     network.now_ms += LONG_MS
     network[3].step(_request(1, 1, 1), network.now_ms)
     assert network[3].vote == identity(1, 1)
-    answers = []
     network.members[3].save()
     network.answer(3)
-
-    def note(m):
-        answers.append((m.dst, m.dst_incarnation, m.flags))
-
-    network[3].outbox.drain(note, True)
+    answers = drain(network[3], "dst", "dst_incarnation", "flags")
     for incarnation in (2, 1):
         network[3].step(_request(1, incarnation, 1), network.now_ms)
         network.answer(3)
-    network[3].outbox.drain(note, True)
+    answers += drain(network[3], "dst", "dst_incarnation", "flags")
     assert answers == [(1, 1, GRANTED)] * 2
 
 
@@ -555,9 +536,8 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
     network[1].transfer(2)
     network.run_heartbeats(1, 1)
     network.run_heartbeats(2, 1)
-    network.change_role(
-        2, 3, LEARNER
-    )  # an even number of voters: a ready learner would be promoted
+    # With an even number of voters, a ready learner would be promoted.
+    network.change_role(2, 3, LEARNER)
     network.run_heartbeats(2, 4)
     assert name(4) in network[2].configuration.learners
 

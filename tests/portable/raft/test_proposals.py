@@ -18,7 +18,7 @@ from raftnow.raft.proposals import CAPACITY
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry, metadata_fence
 from raftnow.raft.settings import Settings
 from raftnow.raft.wire import COMMAND_MAX
-from tests.portable.network import LONG_MS, Network, make_message
+from tests.portable.network import LONG_MS, Network, make_message, with_leader
 
 CLIENT_ID = 0xE1
 CLIENT = client_name(CLIENT_ID, 7, 1)
@@ -34,10 +34,9 @@ def propose(network, node_id, command, fence=b""):
     return answers
 
 
-def with_leader(n=3, settings=None):
+def with_sessions(n=3, settings=None):
     """Return a network in which node 1 leads and every node has an open session."""
-    network = Network(n, settings)
-    network.elect(1)
+    network = with_leader(n, settings)
     for node_id in network.voters:
         answers = propose(network, node_id, add_command(4, 1))
         network.run_heartbeats(1, 6)
@@ -51,7 +50,7 @@ def last_of(network, node_id):
 
 
 def test_any_node_accepts_proposals():
-    network = with_leader()
+    network = with_sessions()
     for node_id in (1, 3):
         answers = propose(network, node_id, set_command(2, 30 + node_id))
         network.settle()
@@ -61,7 +60,7 @@ def test_any_node_accepts_proposals():
 
 
 def test_fence_affects_only_its_own_command():
-    network = with_leader()
+    network = with_sessions()
     holds, fails = metadata_fence(0, 0), metadata_fence(0, 1)
     fences = b"", fails, fails, holds, b"", fails
     for node_id in (1, 3):
@@ -73,13 +72,12 @@ def test_fence_affects_only_its_own_command():
 
 
 def test_fence_counts_towards_the_size_of_a_command():
-    answers = propose(with_leader(), 1, bytes(COMMAND_MAX), metadata_fence(0, 0))
+    answers = propose(with_sessions(), 1, bytes(COMMAND_MAX), metadata_fence(0, 0))
     assert answers == [(BAD_COMMAND, 0, 0, 0)]
 
 
 def test_the_first_command_of_a_node_opens_its_session():
-    network = Network()
-    network.elect(1)
+    network = with_leader()
     answers = propose(network, 3, set_command(2, 34))
     network.run_heartbeats(1, 6)
     assert answers == [(COMMITTED, 3, 1, 0)]
@@ -92,8 +90,7 @@ def test_the_first_command_of_a_node_opens_its_session():
 
 def test_command_is_numbered_only_once_its_session_is_applied():
     """Until then, another leader may open another node's session at the same index."""
-    network = Network()
-    network.elect(1)
+    network = with_leader()
     network.frames.clear()
     answers = propose(network, 1, set_command(2, 34))
     network.tick(network[1].settings.heartbeat_ms, [1])
@@ -107,8 +104,7 @@ def test_command_is_numbered_only_once_its_session_is_applied():
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
     """The new leader's log ends before the session's index, or opens another session there."""
     for is_busy in (False, True):
-        network = Network()
-        network.elect(1)
+        network = with_leader()
         network.isolate(1)
         network[1].propose(set_command(1, 7))
         answers = propose(network, 1, add_command(0, 1))
@@ -129,8 +125,7 @@ def test_a_first_command_whose_leader_is_replaced_is_applied_once():
 
 def test_command_never_uses_the_session_of_another_node():
     """The proposer is re-elected before it notices that its opening entry was replaced."""
-    network = Network(5)
-    network.elect(1)
+    network = with_leader(5)
     network.isolate(1)
     network[1].propose(set_command(1, 7))
     answers = propose(network, 1, add_command(0, 1))
@@ -156,7 +151,7 @@ def test_proposal_without_a_leader_is_rejected():
 
 def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
     """Under load, such copies took a fifth of the leader's time."""
-    network = with_leader(5)
+    network = with_sessions(5)
 
     def count_forwards():
         count = 0
@@ -177,7 +172,7 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
 
 
 def test_command_is_forwarded_again_past_a_truncated_entry_of_a_faulty_leader():
-    network = with_leader(5)
+    network = with_sessions(5)
     network.cut = {(1, 3), (1, 4), (1, 5)}
     network[1].propose(b"short", SESSION_COMMAND)
     network.replicate(1)
@@ -193,12 +188,11 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
     The first leader replicates the entry, and dies before announcing its commit. The next leader
     finds the command in its log.
     """
-    network = with_leader()
+    network = with_sessions()
     answers = propose(network, 2, add_command(0, 1))
     network.deliver(1, network.frames.pop(0)[2])
     network.tick(0, [1])
-    for _, dst, frame in [f for f in network.take() if f[1] == 3]:
-        network.deliver(dst, frame)  # node 3 appends it, but its ack is lost
+    network.deliver_all([f for f in network.take() if f[1] == 3])  # the ack of node 3 is lost
     network.frames.clear()
     network.isolate(1)
     network.elect(3)
@@ -210,7 +204,7 @@ def test_proposal_is_retried_across_leaders_and_applied_once():
 
 
 def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
-    network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
+    network = with_sessions(3, Settings(snapshot_entries=8, keep_entries=0))
     answers = propose(network, 3, add_command("ticket", -7))
     network.deliver(1, network.frames.pop(0)[2])
     network.frames.clear()
@@ -238,7 +232,7 @@ def test_cancelled_command_that_was_not_sent_is_never_applied():
 
 
 def test_too_many_at_once_is_busy():
-    network = with_leader()
+    network = with_sessions()
     network.cut = {(2, 1)}
     answers = [propose(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
     assert answers[-1] == [(BUSY, 0, 0, 0)] and answers[0] == []
@@ -272,7 +266,7 @@ def opened(network, node_id=1):
 
 
 def test_client_gets_accepted_then_committed_and_retries_change_nothing():
-    network = with_leader()
+    network = with_sessions()
     session = opened(network)
     proposals = network.members[1].proposals
     last = network[1].log.last_index
@@ -288,7 +282,7 @@ def test_client_gets_accepted_then_committed_and_retries_change_nothing():
 
 
 def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
-    network = with_leader()
+    network = with_sessions()
     command = commands_entry(opened(network), 1, 0, add_command("ticket", 5))
     network.members[1].proposals.on_forward(forward(77, command))
     network.replicate(1)
@@ -300,11 +294,9 @@ def test_client_gets_the_same_output_from_any_node_however_late_it_retries():
 
 
 def test_command_of_an_evicted_session_is_rejected_and_never_applied():
-    network = with_leader()
+    network = with_sessions()
     session = opened(network)
-    for number in range(SESSIONS_MAX):
-        network[1].propose(client_name(0xE2, number, 1), OPEN_SESSION)
-    network.run_heartbeats(1)
+    close(network, session)
     last = network[1].log.last_index
     for node_id in (1, 2):
         network.members[node_id].proposals.on_forward(
@@ -316,7 +308,7 @@ def test_command_of_an_evicted_session_is_rejected_and_never_applied():
 
 
 def test_two_copies_in_the_log_are_applied_once():
-    network = with_leader()
+    network = with_sessions()
     session = opened(network)
     for _ in range(2):
         network[1].propose(commands_entry(session, 1, 0, add_command(0, 1)), SESSION_COMMAND)
@@ -328,7 +320,7 @@ def test_two_copies_in_the_log_are_applied_once():
 
 
 def test_commands_are_batched_while_a_forward_is_in_flight():
-    network = with_leader()
+    network = with_sessions()
     first = propose(network, 2, set_command(0, 1))
     held = network.take()
     assert [frame[1] for _, _, frame in held].count(FORWARD) == 1
@@ -342,7 +334,7 @@ def test_commands_are_batched_while_a_forward_is_in_flight():
 
 def test_batched_commands_get_individual_results():
     """A failing command does not affect the others, and duplicates of the entry are harmless."""
-    network = with_leader()
+    network = with_sessions()
     propose(network, 2, set_command(0, 1))
     network.frames[:] = []
     answers = [
@@ -361,7 +353,7 @@ def test_batched_commands_get_individual_results():
 
 def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
     """The proposer resends all pending commands, including those that the leader has applied."""
-    network = with_leader()
+    network = with_sessions()
     own = network.members[2].proposals
     session, sequence = own._session, own._sequence + 1
     several = [add_command(0, 1), add_command(1, 1), add_command(1, 1)]
@@ -387,16 +379,14 @@ def close(network, session):
     for number in range(SESSIONS_MAX):
         network[1].propose(client_name(0xE9, number, 1), OPEN_SESSION)
         network[1].heartbeat_at_ms = network.now_ms
-        network.tick(0, [1])
-        network.settle()
+        network.run(0, [1])
     network.replicate(1)
     assert session not in network[1].sessions.ids()
 
 
 def test_own_command_is_not_applied_twice_after_session_eviction():
     """The node must not treat NO_SESSION as "never applied" and retry in a new session."""
-    network = Network(3, Settings(snapshot_entries=8, keep_entries=0))
-    network.elect(1)
+    network = with_leader(3, Settings(snapshot_entries=8, keep_entries=0))
     answers = propose(network, 2, add_command(0, 1))
     for _ in range(40):
         if network.members[2].proposals._sequence:
@@ -418,11 +408,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     assert network[1].log.base_index > network[1].sessions.ids()[-1], "a snapshot without it"
     network.cut = set()
     network.drop = lambda dst, frame: frame[1] == FORWARD
-    for _ in range(30):
-        network.wait(20)
-        network[1].tick(network.now_ms)
-        network.flush(1)
-        network.settle()
+    network.run_heartbeats(1, 30, 20)
     assert network[2].applied_index == network[1].applied_index
     network.drop = None
     network.run_heartbeats(1, 20)
@@ -430,7 +416,7 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
 
 
 def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arrived():
-    network = with_leader()
+    network = with_sessions()
     first = propose(network, 2, add_command(0, 1))
     network.run_heartbeats(1, 5)
     for number in range(SESSIONS_MAX - 1):
@@ -450,7 +436,7 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
 
     If the leader appended it, `replication.broadcast` would never reach the end of the log.
     """
-    network = with_leader()
+    network = with_sessions()
     session = opened(network)
     before = network[1].log.last_index
     network.members[1].proposals.on_forward(forward(77, bytes(210), OPEN_SESSION))
@@ -458,22 +444,17 @@ def test_forward_too_large_for_an_append_entries_is_rejected():
     network.members[1].proposals.on_forward(forward(78, long))
     assert network[1].log.last_index == before
     assert results(network, 1) == []
-    answers = []
-    network.members[1].proposals.propose(
-        bytes(COMMAND_MAX + 1), lambda code, *_: answers.append(code)
-    )
-    assert answers == [BAD_COMMAND]
+    assert propose(network, 1, bytes(COMMAND_MAX + 1)) == [(BAD_COMMAND, 0, 0, 0)]
 
 
 def test_unanswered_forwards_back_off_exponentially():
     """Retrying every command every 100 ms would congest the channel and crowd out the results."""
-    network = with_leader()
+    network = with_sessions()
     network.cut = {(1, 2)}
     propose(network, 2, add_command(0, 1))
     sent = []
     for passed in range(0, 2000, 50):
         network.flush(2)
         sent += [passed for f in network.take() if f[2][1] == FORWARD]
-        network.now_ms += 50
-        network[2].now_ms = network.now_ms
+        network.wait(50)
     assert sent == [0, 50] + list(range(150, 2000, 200))

@@ -22,21 +22,9 @@ from raftnow.raft.reads import CAPACITY, RESEND_MS, ReadQueue
 from tests.portable.network import LONG_MS, make_message, with_leader, written
 
 
-def start_read(network, node_id):
-    """Start a read at `node_id`, and return a list that later receives (code, value of key 0)."""
-    answers = []
-
-    def done(code):
-        answers.append((code, network[node_id].state_machine.get(0)))
-
-    network.members[node_id].reads.begin(done)
-    network.flush(node_id)
-    return answers
-
-
 def test_leader_read_completes_after_a_majority_acks():
     network = written()
-    answers = start_read(network, 1)
+    answers = network.start_read(1)
     assert answers == []
     network.tick(network[1].settings.slot_ms, [1])
     assert answers == []
@@ -62,28 +50,24 @@ def test_concurrent_reads_share_a_heartbeat():
 
 def test_throttled_leader_read_waits_for_the_next_heartbeat():
     network = written()
-    network.tick(network[1].settings.heartbeat_ms, [1])
-    network.settle()
+    network.run(network[1].settings.heartbeat_ms, [1])
     network[1].throttle(network.now_ms + 1000)
-    answers = start_read(network, 1)
+    answers = network.start_read(1)
     sent = network[1].append_seq
     network.tick(network[1].settings.heartbeat_ms - 1, [1])
     assert network[1].append_seq == sent and answers == []
-    network.tick(1, [1])
-    network.settle()
+    network.run(1, [1])
     assert answers == [(COMMITTED, 5)]
 
 
 def test_throttled_follower_delays_its_read_request():
     network = written()
     network[3].throttle(network.now_ms + 20)
-    answers = start_read(network, 3)
+    answers = network.start_read(3)
     network.tick(19, [3])
     assert network.frames == [] and answers == []
-    network.tick(1, [3])
-    network.settle()
-    network.tick(network[1].settings.heartbeat_ms, [1])
-    network.settle()
+    network.run(1, [3])
+    network.run(network[1].settings.heartbeat_ms, [1])
     assert answers == [(COMMITTED, 5)]
 
 
@@ -103,16 +87,15 @@ def test_overdue_reads_share_one_retry_rate():
     received = []
     network.members[1].reads.on_read = received.append
     for _ in range(CAPACITY):
-        start_read(network, 3)
+        network.start_read(3)
     for _ in range(0, 1000, 10):
-        network.tick(10)
-        network.settle()
+        network.run(10)
     assert len(received) == 1 + 1000 // RESEND_MS
 
 
 def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     network = written()
-    first = start_read(network, 3)
+    first = network.start_read(3)
     while not network.frames or network.frames[0][2][1] != READ_INDEX:
         if network.frames:
             network.deliver_next()
@@ -121,7 +104,7 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     _, _, response = network.frames.pop(0)
     network.isolate(3)
     network.write(1, set_command(0, 6))
-    later = [start_read(network, 3) for _ in range(3)]
+    later = [network.start_read(3) for _ in range(3)]
     network.cut = set()
     network.deliver(3, response)
     assert first == [(COMMITTED, 5)] and later == [[]] * 3
@@ -137,7 +120,7 @@ def test_renewal_needs_neither_a_place_nor_airtime():
     for node_id in (1, 3):
         network[node_id].throttle(network.now_ms + 1000)
         for _ in range(CAPACITY):
-            start_read(network, node_id)
+            network.start_read(node_id)
         network.members[node_id].reads.begin(answers.append, RENEWAL)
         network.flush(node_id)
     network.settle()
@@ -184,7 +167,7 @@ def test_single_voter_reads_without_sending():
     network = with_leader(1)
     network.write(1, set_command(0, 5))
     said = network.members[1].codec.seq
-    assert start_read(network, 1) == [(COMMITTED, 5)]
+    assert network.start_read(1) == [(COMMITTED, 5)]
     network.tick(0, [1])
     assert network.members[1].codec.seq == said
 
@@ -208,18 +191,14 @@ def test_stale_acks_do_not_confirm_a_read():
     """etcd #20418: acks of heartbeats sent before the read came in, duplicated and delayed."""
     network = written()
     network.tick(50, [1])
-    for _, dst, frame in [f for f in network.frames if f[1] != 1]:
-        network.deliver(dst, frame)
-    old = [f for f in network.frames if f[1] == 1 and f[2][1] == ACK]
-    network.frames.clear()
+    network.deliver_round()
+    old = [f for f in network.take() if f[1] == 1 and f[2][1] == ACK]
     assert len(old) == 2
-    answers = start_read(network, 1)
-    for _, dst, frame in old + old:
-        network.deliver(dst, frame)
+    answers = network.start_read(1)
+    network.deliver_all(old + old)
     assert answers == []
     network.tick(50, [1])  # this heartbeat is never delivered
-    for _, dst, frame in old:
-        network.deliver(dst, frame)
+    network.deliver_all(old)
     assert answers == []
 
 
@@ -233,11 +212,10 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
     network.write(1, set_command(0, 5))
     network.cut = {(1, 2), (1, 3), (4, 1), (5, 1)}
     network[1].propose(set_command(0, 7))
-    network.tick(0, [1])
-    network.settle()
+    network.run(0, [1])
     assert network[1].commit_index == 2 and network[4].log.last_index == 3
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
-    answers = start_read(network, 1)
+    answers = network.start_read(1)
     network.tick(50, [1])
     network.deliver_round()
     network.deliver_round()
@@ -250,7 +228,7 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
 def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
     """The new leader's shorter log has replaced the entries that the old leader had sent."""
     network = written()
-    answers = start_read(network, 3)
+    answers = network.start_read(3)
     network.frames.clear()
     index = network[1].log.last_index + 9
     message = make_message(READ_INDEX, 1, 1, dst_epoch=1, dst=3, request=1, index=index)
@@ -268,7 +246,7 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
     for node_id in (4, 5):
         network.join(1, node_id)
     network.isolate(1, 4, 5)
-    answers = start_read(network, 1)
+    answers = network.start_read(1)
     received_ms = network.now_ms
     while (
         network[1].role == LEADER
@@ -280,7 +258,7 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
 
 def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
     network = written()
-    answers = start_read(network, 3)
+    answers = network.start_read(3)
     network.frames.clear()
     for incarnation, epoch, request in ((1, 0, 1), (1, 1, 2), (2, 1, 1)):
         message = make_message(READ_INDEX, 1, dst_epoch=epoch, dst=3, request=request, index=1)
@@ -292,7 +270,7 @@ def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
 def test_too_many_at_once_is_busy():
     network = written()
     network.cut = {(3, 1)}
-    answers = [start_read(network, 3) for _ in range(CAPACITY + 1)]
+    answers = [network.start_read(3) for _ in range(CAPACITY + 1)]
     assert answers[-1] == [(BUSY, 5)] and answers[0] == []
 
 
@@ -302,4 +280,4 @@ def test_duplicate_read_request_takes_no_queue_slot():
     asked = []
     for _ in range(CAPACITY + 3):
         network.members[3].reads.begin(asked.append, LINEARIZABLE, (0xE1, 7, 1, 99))
-    assert asked == [] and start_read(network, 3) == []
+    assert asked == [] and network.start_read(3) == []

@@ -17,7 +17,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.replication import advance_commit, on_append
 from raftnow.raft.settings import Settings
-from tests.portable.network import LONG_MS, Network, make_message, name, raises, with_leader
+from tests.portable.network import LONG_MS, Network, drain, make_message, name, raises, with_leader
 
 
 def values(network, node_id):
@@ -133,16 +133,13 @@ def test_ack_reports_the_match_index_not_the_last_log_index():
     for value in (66, 67):
         follower.log.append((1, COMMAND, set_command(0, value)))
     network.members[2].save()
-    network.tick(50, [1])
-    network.settle()
+    network.run(50, [1])
     assert follower.log.last_index == 3
     assert network[1].followers[name(2)].match_index == network[1].log.last_index == 1
-    answers = []
     on_append(
         follower, make_message(APPEND, 1, 1, ack_mask=2, prev_index=1, prev_term=1, commit_index=1)
     )
-    follower.outbox.drain(lambda m: answers.append((m.flags, m.index)), True)
-    assert answers == [(SUCCESS | LEASE_GRANTED, 1)]
+    assert drain(follower, "flags", "index") == [(SUCCESS | LEASE_GRANTED, 1)]
 
 
 def test_follower_commits_only_up_to_the_matched_index():
@@ -165,8 +162,7 @@ def test_acks_of_another_term_do_not_count():
     network.crash(1)
     network[1].become_candidate()
     network[1].become_leader()
-    for _, _, frame in acks:
-        network.deliver(1, frame)
+    network.deliver_all(acks)
     assert all(f.match_index == 0 for f in network[1].followers.values())
 
 
@@ -184,8 +180,7 @@ def test_no_op_of_new_leader_commits_earlier_entries():
     network = with_leader()
     network.cut = {(2, 1), (3, 1)}
     network[1].propose(set_command(4, 44))
-    network.tick(0, [1])
-    network.settle()
+    network.run(0, [1])
     assert network[1].commit_index == 1
     network.isolate(1)
     network.elect(2)
@@ -258,8 +253,7 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
 
     def run(ms):
         for _ in range(ms // 5):
-            network.tick(5, [5, 6])
-            network.settle()
+            network.run(5, [5, 6])
 
     for value in range(2):
         network[5].propose(set_command(0, value))

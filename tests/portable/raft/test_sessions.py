@@ -228,10 +228,8 @@ def test_evicted_client_gets_a_new_session_id():
         sessions.apply(200 + number, OPEN_SESSION, client(100 + number))
     assert sessions.apply(300, OPEN_SESSION, client(1)) == COMMITTED
     assert sessions.session_of(client(1)) == 300
-    assert (
-        apply_command(sessions, 301, 2, 2) == NO_SESSION
-        and apply_command(sessions, 302, 300, 1) == COMMITTED
-    )
+    assert apply_command(sessions, 301, 2, 2) == NO_SESSION
+    assert apply_command(sessions, 302, 300, 1) == COMMITTED
 
 
 # Snapshots.

@@ -18,7 +18,15 @@ from raftnow.raft.sessions import SESSIONS_MAX, WINDOW, client_name, commands_en
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import BURST, Snapshot, snapshot_digest, take
 from raftnow.raft.wire import DST_AT, HEADER_SIZE, SNAPSHOT_DATA_MAX, TAG_SIZE
-from tests.portable.network import Network, data_of, holding, make_message, raises, with_leader
+from tests.portable.network import (
+    Network,
+    data_of,
+    drain,
+    holding,
+    make_message,
+    raises,
+    with_leader,
+)
 from tests.portable.testbed import Testbed
 
 EMPTY = b"\0\0\x20\0" + bytes(32)  # no members, no sessions, no keys
@@ -259,8 +267,7 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
     message.entries = [(1, COMMAND, set_command(0, 0))] * 3 + [follower.log.entry(base + 1)]
     on_append(follower, message)
-    answers = []
-    follower.outbox.drain(lambda m: answers.append((m.flags, m.index)), True)
+    answers = drain(follower, "flags", "index")
     # The entire log has matched before, so each ack covers all of it.
     assert [(flags & SUCCESS, i) for flags, i in answers] == [(1, last), (1, last)]
     assert (follower.log.base_index, follower.log.last_index) == (base, last)
@@ -274,9 +281,7 @@ def chunk(snapshot, offset, data, term=1, src=1, dst=2):
 
 
 def wanted(raft):
-    answers = []
-    raft.outbox.drain(lambda m: answers.append((m.type, m.last_index, m.offset)), True)
-    return answers
+    return drain(raft, "type", "last_index", "offset")
 
 
 def test_out_of_order_chunk_is_answered_with_the_expected_offset():
@@ -432,8 +437,7 @@ def test_rejection_of_a_stale_frame_is_not_a_gap_report():
 
     The leader must not take that for an empty log, and send a snapshot to an up-to-date follower.
     """
-    network = Network(3, Settings(snapshot_entries=4, keep_entries=0))
-    network.elect(1)
+    network = with_leader(3, Settings(snapshot_entries=4, keep_entries=0))
     for value in range(12):
         network.write(1, set_command(0, value))
     network.now_ms += 50

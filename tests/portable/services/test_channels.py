@@ -4,14 +4,11 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST, ANNOUNCE, DISCOVER, Code
 from raftnow.firmware.node.peers import echo
 from raftnow.firmware.node.replica import Replica
 from raftnow.firmware.services.channels import Channels
-from raftnow.firmware.store.kvstore import KeyValueStore, set_command
-from raftnow.raft.core import Raft
+from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import Configuration
 from raftnow.raft.message import LEARNER, NOBODY, VOTER
 from raftnow.raft.proposals import Proposals
-from raftnow.raft.settings import Settings
-from raftnow.tools.sim.memory_storage import MemorySpool
-from tests.portable.network import make_message
+from tests.portable.network import drain, make_message, new_core
 
 
 class ChannelNode:
@@ -24,7 +21,7 @@ class ChannelNode:
         self.kept = []
         self.seq = 0
         first = Configuration([(1, 1, VOTER, 0), (2, 1, VOTER, 0), (3, 1, LEARNER, 0)])
-        self.raft = Raft(1, 1, first, KeyValueStore(), MemorySpool(), Settings(), lambda n: 0)
+        self.raft = new_core(1, first)
         self.replica = Replica(self.raft, self.raft.state_machine, lambda: self.now)
         self.proposals = self.replica.proposals
         self.codec = Codec(1, None, 1, 1, 1)
@@ -41,7 +38,7 @@ class ChannelNode:
             self.now += 1
             self.raft.now_ms = self.now
             self.channels.tick(self.now)
-            self.raft.outbox.drain(lambda m: sent.append((m.type, m.data, m.argument)), True)
+            sent += drain(self.raft, "type", "data", "argument")
         return sent
 
     def visit(self):

@@ -24,24 +24,13 @@ STAMP = b"12345678"
 def started(n=3, step_ms=10, **settings):
     testbed = Testbed(n, step_ms=step_ms, **settings)
     testbed.boot(*testbed.nodes)
-    run_until(testbed, testbed.leader, 10_000)
+    testbed.until(testbed.leader, 10_000)
     return testbed
 
 
-def run_until(testbed, condition, limit_ms):
-    """Run until `condition()` is true, and return how long that took (ms)."""
-    began_ms = testbed.now_ms
-    while not condition():
-        assert testbed.now_ms - began_ms < limit_ms, "it is still false"
-        testbed.run(testbed.step_ms)
-    return testbed.now_ms - began_ms
-
-
 def write(testbed, command, ttl, stamp=STAMP):
-    results = []
-    replica = testbed.leader().driver.replica
-    replica.propose(with_ttl(command, ttl, stamp), lambda *result: results.append(result[0]))
-    run_until(testbed, lambda: results, 3000)
+    results = testbed.leader().propose(with_ttl(command, ttl, stamp))
+    testbed.until(lambda: results, 3000)
     return results[0]
 
 
@@ -60,7 +49,7 @@ def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
     testbed = started(1, 50)
     for ttl in (1, 2.6, 100):
         write(testbed, set_command("k", 1), ttl)
-        assert run_until(testbed, lambda: is_gone(testbed), 1010 * ttl + 1000) >= 1010 * ttl
+        assert testbed.until(lambda: is_gone(testbed), 1010 * ttl + 1000) >= 1010 * ttl
         store = testbed[1].driver.state_machine
         assert not store.snapshot() and not store.deadlines
 
@@ -109,7 +98,7 @@ def test_elections_do_not_delay_the_expiry():
     for _ in range(9):
         testbed.at_leader(Raft.transfer, testbed.other_than())
         assert not is_gone(testbed)
-    run_until(testbed, lambda: is_gone(testbed), 1200)
+    testbed.until(lambda: is_gone(testbed), 1200)
 
 
 def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
@@ -147,7 +136,7 @@ def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
     write(testbed, set_command("k", 1), 700)
     testbed.run(650_000)
     testbed.boot(1)
-    assert run_until(testbed, lambda: is_gone(testbed), 350_000) >= 50_000
+    assert testbed.until(lambda: is_gone(testbed), 350_000) >= 50_000
 
 
 def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
@@ -156,7 +145,7 @@ def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
         count += 1
     assert count > 20 and write(testbed, set_command(0, 1), 3, b"87654321") == codes.COMMITTED
     testbed.boot(1)
-    run_until(testbed, lambda: not testbed[1].driver.state_machine.snapshot(), 6000)
+    testbed.until(lambda: not testbed[1].driver.state_machine.snapshot(), 6000)
 
 
 def test_last_write_decides_whether_a_key_expires():

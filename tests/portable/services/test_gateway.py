@@ -17,7 +17,6 @@ from raftnow.firmware.services.gateway.appointer import (
 from raftnow.firmware.services.gateway.entities import identifier
 from raftnow.firmware.services.gateway.gateway import Gateway
 from raftnow.firmware.services.gateway.mqtt import MqttClient, key_of, level
-from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.text import parse_text
 from raftnow.raft.message import BUSY, COMMITTED
@@ -32,6 +31,8 @@ SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": ENTITIES}
 
 class GatewayTestbed(Testbed):
     """A testbed whose nodes are in range of a router with an MQTT broker behind it."""
+
+    check_ms = 20
 
     def __init__(self, n=3, turn_ms=5, **settings):
         super().__init__(n, gateway=SETTINGS, **settings)
@@ -59,14 +60,6 @@ class GatewayTestbed(Testbed):
         for _ in range(0, ms, 1000):
             self.frames = []  # hours of frames would not fit into MicroPython's heap
             super().run(min(ms, 1000))
-
-    def until(self, is_done, ms=20_000):
-        """Run until `is_done()`, for at most `ms`, and return the elapsed milliseconds."""
-        began_ms = self.now_ms
-        while not is_done():
-            assert self.now_ms - began_ms < ms, self.status()
-            self.run(20)
-        return self.now_ms - began_ms
 
     def gateway_id(self):
         """Return the id of the appointed gateway."""
@@ -102,8 +95,12 @@ class GatewayTestbed(Testbed):
         self.request_write(key, text)
         self.until(lambda: self.retained(topic) == text or lost in self.results(), ms)
         if self.retained(topic) != text:
-            self.request_write(key, text)
-            self.until(lambda: self.retained(topic) == text, 1000)
+            self.write_by_mqtt(key, text, 1000)
+
+    def write_by_mqtt(self, key, text, ms=20_000):
+        """Request a write once, and run until it is published."""
+        self.request_write(key, text)
+        self.until(lambda: self.retained("store/%s" % key) == text, ms)
 
     def request_write(self, key, text):
         self.broker.want("raftnow/demo/store/%s/set" % key, text)
@@ -143,9 +140,8 @@ TEMP_CONFIG = "homeassistant/number/raftnow_demo/store_temp/config"
 
 def set_ephemeral(testbed, number, value):
     """Set the ephemeral key "temp" on a node, and run until it is published."""
-    replica = testbed[number].driver.replica
-    command = replica.find_or_add(Leases).as_ephemeral(set_command("temp", value))
-    replica.propose(command, lambda *result: None)
+    node = testbed[number]
+    node.propose(node.leases.as_ephemeral(set_command("temp", value)))
     testbed.until(lambda: testbed.retained("ephemeral/temp") == str(value))
     testbed.run(200)
 
@@ -170,8 +166,7 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
 def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
     testbed = GatewayTestbed()
     owner = testbed.other_than(testbed.gateway_id())
-    testbed.request_write("temp", "21")
-    testbed.until(lambda: testbed.retained("store/temp") == "21")
+    testbed.write_by_mqtt("temp", "21")
     set_ephemeral(testbed, owner, 21)
     assert testbed.retained("store/temp") is None
     assert "ephemeral" in testbed.broker.kept[TEMP_CONFIG]
@@ -365,8 +360,7 @@ def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
 
 def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     testbed = GatewayTestbed()
-    testbed.request_write("gone", "1")
-    testbed.until(lambda: testbed.retained("store/gone") == "1")
+    testbed.write_by_mqtt("gone", "1")
     store = testbed[testbed.gateway_id()].driver.state_machine
     values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
     for node in testbed.on():  # more changes than the change log holds
@@ -401,8 +395,7 @@ def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
 
 def test_stale_retained_topics_are_cleared():
     testbed = GatewayTestbed()
-    testbed.request_write(2, "0")
-    testbed.until(lambda: testbed.retained("store/2") == "0")
+    testbed.write_by_mqtt(2, "0")
     testbed.broker.kept["raftnow/demo/store/old"] = "3"
     testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
     testbed.broker.kept["raftnow/demo/store/2"] = "on"
@@ -545,10 +538,8 @@ def test_invalid_gateway_settings_are_rejected():
         "wifi": "",
         "wife": "Home",
     }
-    for name in wrong:
-        values = dict(good)
-        values[name] = wrong[name]
-        raises(ConfigError, parse_gateway, values, "demo")
+    for name, value in wrong.items():
+        raises(ConfigError, parse_gateway, good | {name: value}, "demo")
 
 
 def test_rarely_polled_gateway_stays_active():

@@ -10,20 +10,16 @@ from raftnow.firmware.store.encoding import LEASE_SIZE, OWNER_OF, RESERVED
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
     AS_OWNER,
-    KeyValueStore,
     delete_command,
     set_command,
     swap_command,
     with_header,
 )
-from raftnow.raft.core import Raft
-from raftnow.raft.membership import Configuration
-from raftnow.raft.message import COMMITTED, VOTER
-from raftnow.raft.settings import Settings
+from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.memory_router import MemoryRouter
-from raftnow.tools.sim.memory_storage import MemorySpool
 from rigs.memory_broker import MemoryBroker
 from rigs.rng import Rng
+from tests.portable.network import new_core, voters_of
 
 BASE = "raftnow/demo/"
 EXCLUDED = {"exclude": True}
@@ -51,10 +47,9 @@ class Home:
 
     def __init__(self, entities: dict) -> None:
         self.now_ms = 0
-        self.store = KeyValueStore()
+        raft = new_core(1, voters_of([1]))
+        self.store = raft.state_machine
         self.broker = MemoryBroker(lambda: self.now_ms)
-        members = Configuration([(1, 1, VOTER, 1)])
-        raft = Raft(1, 1, members, self.store, MemorySpool(), Settings(), lambda n: 0)
         self._replica = Replica(raft, self.store, self.broker.clock)
         self.connect(entities)
 

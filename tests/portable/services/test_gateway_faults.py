@@ -34,13 +34,11 @@ def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
 
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
     testbed = GatewayTestbed(5)
-    testbed.request_write(1, "9")
-    testbed.until(lambda: testbed.retained("store/1") == "9")
+    testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, 1)
     testbed.isolate(testbed.gateway_id())
     testbed.request_write(1, "1")
-    testbed.request_write(1, "2")
-    testbed.until(lambda: testbed.retained("store/1") == "2")
+    testbed.write_by_mqtt(1, "2")
     testbed.cut = set()
     testbed.run(5000)
     assert values == [1, 2]
@@ -48,14 +46,12 @@ def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
 
 def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
     testbed = GatewayTestbed(proposal_ms=60_000)
-    testbed.request_write(1, "9")
-    testbed.until(lambda: testbed.retained("store/1") == "9")
+    testbed.write_by_mqtt(1, "9")
     values, first = record_changes(testbed, 1), testbed.gateway_id()
     testbed.drop = lambda message, to: message.type == FORWARD and message.src == first
     testbed.isolate(first)
     testbed.request_write(1, "1")
-    testbed.request_write(1, "2")
-    testbed.until(lambda: testbed.retained("store/1") == "2")
+    testbed.write_by_mqtt(1, "2")
     testbed.isolate(testbed.gateway_id())
     testbed.until(lambda: testbed.gateway_id() == first)
     testbed.drop = None
@@ -65,8 +61,7 @@ def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
 
 def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
     testbed = GatewayTestbed(proposal_ms=10_000)
-    testbed.request_write(1, "9")
-    testbed.until(lambda: testbed.retained("store/1") == "9")
+    testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, 1)
     command = set_command(1, 1)
     copies = []
@@ -233,8 +228,7 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
                 assert weight(connections[0]) < bytes_max
     finally:
         BrokerConnection.poll = turn
-    testbed.request_write(2, "7")
-    testbed.until(lambda: testbed.retained("store/2") == "7", 60_000)
+    testbed.write_by_mqtt(2, "7", 60_000)
     assert (testbed.leader().raft.term, testbed.gateway_id()) == (term, gateway)
     return testbed
 
@@ -334,7 +328,7 @@ def test_key_that_changes_all_the_time_does_not_starve_the_others():
     testbed.leader().raft.propose(set_command(4, 5))
     for value in range(2, 100):
         for key in (0, 2, 3):
-            testbed.leader().driver.replica.propose(set_command(key, value), lambda *result: None)
+            testbed.leader().propose(set_command(key, value))
         testbed.run(20)
     assert (testbed.retained("store/1"), testbed.retained("store/4")) == ("5", "5")
 
@@ -344,8 +338,7 @@ def test_3000_retained_values_are_cleared_in_batches():
     for number in range(3000):
         testbed.broker.kept[BASE + "store/junk %d" % number] = "1"
     testbed.kill(testbed.gateway_id())
-    testbed.request_write(1, "7")
-    testbed.until(lambda: testbed.retained("store/1") == "7", 30_000)
+    testbed.write_by_mqtt(1, "7", 30_000)
     testbed.run(3000)
     left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
     assert 2900 < left < 3000 and testbed.broker.disconnects == []
@@ -404,8 +397,7 @@ def test_every_key_has_a_legal_topic_of_its_own():
 def test_key_with_a_control_character_is_published_and_can_be_set():
     testbed = GatewayTestbed()
     testbed.at_leader(lambda raft: raft.propose(set_command("a\x7f", 1)))
-    testbed.request_write("a%7F", "2")
-    testbed.until(lambda: testbed.retained("store/a%7F") == "2")
+    testbed.write_by_mqtt("a%7F", "2")
     assert testbed.broker.disconnects == []
 
 

@@ -67,19 +67,16 @@ def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late
     held = Held(4000)
     testbed, driver = held.testbed, held.node.driver
     testbed.frames = []
-    while not testbed.recorded(codes.RENEW):
-        testbed.run(1)
+    testbed.until(lambda: testbed.recorded(codes.RENEW))
     read_ms, testbed.drop = testbed.now_ms, drop_reads
     step, driver.step = driver.step, lambda: 0
     testbed.run(100)  # the response waits in the receive buffer
     driver.step = step
-    while held.is_valid():
-        testbed.run(1)
-    lost_ms, index = testbed.now_ms, held.leader.raft.log.last_index
+    testbed.until(lambda: not held.is_valid())
+    index = held.leader.raft.log.last_index
     assert held.claim.renewed_ms >= read_ms, "the late response counts"
-    while held.leader.raft.log.last_index == index:
-        testbed.run(1)
-    spare_ms = testbed.now_ms - lost_ms - (CHECK_MS + MARGIN_MS + 4000 * 2 // 100)
+    expiry_ms = testbed.until(lambda: held.leader.raft.log.last_index != index)
+    spare_ms = expiry_ms - (CHECK_MS + MARGIN_MS + 4000 * 2 // 100)
     assert 0 <= spare_ms <= 10, spare_ms
 
 
@@ -163,21 +160,18 @@ def test_a_restarted_node_releases_its_lock_before_the_ttl():
 
 def test_wiped_node_takes_over_or_releases_its_ephemeral_keys_before_the_ttl():
     testbed = running()
-    node, answers = testbed[testbed.other_than()], []
+    node = testbed[testbed.other_than()]
 
     def set_ephemeral(key):
-        command = node.leases.as_ephemeral(set_command(key, 1))
-        node.driver.replica.propose(command, lambda *result: answers.append(result[0]))
+        return node.propose(node.leases.as_ephemeral(set_command(key, 1)))
 
-    set_ephemeral("again")
-    set_ephemeral("once")
+    answers = [set_ephemeral("again"), set_ephemeral("once")]
     testbed.run(300)
     testbed.lose_flash(node.number, 0)
-    while not codes.incarnation_of(node.raft.identity):
-        testbed.run(1)
-    set_ephemeral("again")
+    testbed.until(lambda: codes.incarnation_of(node.raft.identity))
+    answers.append(set_ephemeral("again"))
     testbed.run(600)
-    assert answers == [codes.COMMITTED] * 3 and testbed.leader().values == {"again": 1}
+    assert answers == [[codes.COMMITTED]] * 3 and testbed.leader().values == {"again": 1}
 
 
 def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():

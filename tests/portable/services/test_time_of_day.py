@@ -31,10 +31,6 @@ class Clocks(Nodes):
     def times(self):
         return [self[node.number].time() for node in self.testbed.on()]
 
-    def restart(self, node_id):
-        self.testbed.boot(node_id)
-        self.start_app(node_id)
-
 
 def is_time(message):
     return message.type == STATUS and message.part == admin.TIME

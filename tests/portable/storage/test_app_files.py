@@ -175,8 +175,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
     """The download uses the reserve. An aborted download releases it."""
     bundle = bundle_of(b"a", 50 * APP_CHUNK_MAX)
     with AppFolder("apps") as folder:
-        for _ in FILES.keep_reserve():
-            pass
+        list(FILES.keep_reserve())
         kept_kb = FILES.reserve_kb()
         assert kept_kb > app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024 + SPARE_KB
         for stops_after in (30, 50):
@@ -191,8 +190,7 @@ def test_download_succeeds_while_the_running_app_fills_the_flash():
         assert not folder.disk or 0 < FILES.reserve_kb() < kept_kb
         use_all_space(folder)
         app_files.remove(FILES, number_of(bundle))
-        for _ in FILES.keep_reserve():
-            pass
+        list(FILES.keep_reserve())
         assert FILES.reserve_kb() == kept_kb
 
 

@@ -7,14 +7,19 @@ from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot
 from raftnow.raft.wire import COMMAND_MAX
 from raftnow.tools.sim.memory_storage import MemoryStorage
-from tests.portable.backends import BACKENDS, Memory
+from tests.portable.backends import Memory, backends
 from tests.portable.network import raises
+
+
+def opened(storage):
+    journal = Journal(storage)
+    journal.recover()
+    return journal
 
 
 def written(backend):
     """Write records of all kinds to `backend`, and return their (begin, end) offsets."""
-    journal = Journal(backend.open())
-    journal.recover()
+    journal = opened(backend.open())
     for write in (
         lambda: journal.epoch(1),
         lambda: journal.hard_state(3, 2),
@@ -31,8 +36,7 @@ def written(backend):
 
 def begun(backend):
     """Return a journal that holds only a node identity."""
-    journal = Journal(backend.open())
-    journal.recover()
+    journal = opened(backend.open())
     journal.identity(3, 2, 77)
     return journal
 
@@ -52,8 +56,7 @@ def check_complete(found):
 
 
 def test_a_recovered_journal_can_be_continued():
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         written(backend)
         check_complete(recovered(backend))
         for term in range(5, 9):
@@ -65,8 +68,7 @@ def test_a_recovered_journal_can_be_continued():
 
 
 def test_a_rewritten_journal_replaces_the_old_one():
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         journal = begun(backend)
         for term in range(1, 40):
             journal.hard_state(term, 1)
@@ -83,8 +85,7 @@ def test_a_rewritten_journal_replaces_the_old_one():
 
 
 def test_an_empty_log_is_rewritten_without_a_snapshot():
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         journal = begun(backend)
         log = Log()
         log.append((1, NOOP, b""))
@@ -94,8 +95,7 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
 
 
 def test_a_damaged_journal_can_be_reset():
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         backend.flip(written(backend)[1][0] + 12, 0)
         journal = Journal(backend.open())
         raises(JournalDamaged, journal.recover)
@@ -106,8 +106,7 @@ def test_a_damaged_journal_can_be_reset():
 
 def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
     """A flip in the marker byte is tolerated: its other bits decide, and the CRC still matches."""
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         records = written(backend)
         for begin, end in records:
             for at in range(begin, end):
@@ -123,8 +122,7 @@ def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
 
 
 def test_a_missing_record_is_damage():
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         records = written(backend)
         backend.remove(*records[1])
         raises(JournalDamaged, recovered, backend)
@@ -135,8 +133,7 @@ def test_records_that_the_firmware_never_writes_are_damage():
         (lambda journal: journal.entry(2, (1, NOOP, b"")), "gap"),
         (lambda journal: journal.snapshot(Snapshot(0, 3, [b"x"])), "replaces no entries"),
     ):
-        for make in BACKENDS:
-            backend = make()
+        for backend in backends():
             journal = begun(backend)
             write(journal)
             journal.sync()
@@ -145,8 +142,7 @@ def test_records_that_the_firmware_never_writes_are_damage():
 
 def test_growing_journal_requests_compaction():
     """Even if there are only elections and no snapshot."""
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         journal = begun(backend)
         for term in range(1, 4000):
             journal.hard_state(term, 1)
@@ -181,8 +177,7 @@ def test_torn_tail_is_truncated_and_the_journal_stays_writable():
     backend = Memory()
     written(backend)
     torn = MemoryStorage(backend.storage.image[:-3])
-    journal = Journal(torn)
-    journal.recover()
+    journal = opened(torn)
     journal.hard_state(8, 1)
     journal.sync()
     assert recovered_from(torn.image)[0].term == 8
@@ -197,20 +192,18 @@ def test_a_snapshot_discards_entries_of_another_leader():
     """Figure 13, 6 and 7: later entries stay only if the log has the snapshot's last entry."""
     for term, left in ((3, 2), (4, 0)):
         storage = MemoryStorage()
-        journal = Journal(storage)
-        journal.recover()
+        journal = opened(storage)
         for index in range(1, 10):
             journal.entry(index, (3, COMMAND, b"x"))
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.sync()
-        found = Journal(MemoryStorage(storage.image)).recover()
+        found = recovered_from(storage.image)[0]
         assert found.snapshot.index == 7 and len(found.entries) == left
 
 
 def test_applied_index_beyond_the_log_is_damage():
-    for make in BACKENDS:
-        backend = make()
+    for backend in backends():
         journal = begun(backend)
         journal.entry(1, (1, COMMAND, b"x"))
         journal.applied(1)

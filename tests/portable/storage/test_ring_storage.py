@@ -18,10 +18,15 @@ def opened(chip):
     return journal, journal.recover()
 
 
+def blank(kind=MemoryFlash):
+    """Return (an erased flash chip of class `kind`, its journal)."""
+    chip = blank_flash(kind)
+    return chip, opened(chip)[0]
+
+
 def begun():
     """Return (flash chip, journal), where the journal holds only a node identity."""
-    chip = blank_flash()
-    journal, _ = opened(chip)
+    chip, journal = blank()
     journal.identity(3, 2, 77)
     return chip, journal
 
@@ -38,8 +43,7 @@ def fill(journal, terms, every=0):
 
 def filled(end, kind=MemoryFlash):
     """Return (flash chip, journal), with the terms from 1 to `end` - 1 written."""
-    chip = blank_flash(kind)
-    journal, _ = opened(chip)
+    chip, journal = blank(kind)
     fill(journal, range(1, end))
     return chip, journal
 
@@ -69,8 +73,7 @@ def test_after_a_torn_record_the_next_sector_is_used():
     chip.image[last : last + 42] = ERASED[:42]
     assert opened(chip)[1].term == 3
     at = first * SECTOR + 32 + 2 * 21
-    for i in range(at, at + 21):
-        chip.image[i] = 0xFF
+    chip.image[at : at + 21] = ERASED[:21]
     raises(JournalDamaged, opened, chip)
 
 
@@ -127,8 +130,7 @@ def test_a_lost_header_is_damage_not_an_empty_journal():
 def test_wear_is_levelled_and_counted():
     chip, journal = begun()
     for term in range(1, 5000):
-        journal.hard_state(term, 1)
-        journal.sync()
+        fill(journal, [term])
         if term % 150 == 0:
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
         journal.storage.background_erase()
@@ -154,8 +156,7 @@ def test_storage_requests_background_erase_before_a_write_would_block():
     for term in range(1, 2000):
         needed_erase = journal.storage.needs_erase()
         before = journal.storage.forced
-        journal.hard_state(term, 1)
-        journal.sync()
+        fill(journal, [term])
         if journal.needs_compaction():
             journal.rewrite(term, 1, NO_SNAPSHOT, Log())
         if journal.storage.forced > before:
@@ -191,13 +192,11 @@ def test_an_unreadable_sector_is_damage_if_it_is_in_use():
 
 
 def test_a_full_storage_raises_an_error_and_loses_nothing():
-    chip = blank_flash()
-    journal, _ = opened(chip)
+    chip, journal = blank()
     term = 0
     try:
         while term < 10_000:
-            journal.hard_state(term + 1, 1)
-            journal.sync()
+            fill(journal, [term + 1])
             term += 1
     except OSError as error:
         assert error.args[0] == 28
@@ -229,8 +228,7 @@ def test_a_failed_write_is_noticed():
     chip, journal = filled(4)
     storage = journal.storage
     at = storage._newest * SECTOR + storage._at
-    for i in range(at, at + 21):
-        chip.image[i] = 0
+    chip.image[at : at + 21] = bytes(21)
     journal.hard_state(4, 1)
     assert raises(OSError, journal.sync).args[0] == 5
 
@@ -296,8 +294,7 @@ class HalfErasing(MemoryFlash):
 
 
 def test_a_half_erased_sector_is_not_taken_for_an_erased_one():
-    chip = blank_flash(HalfErasing)
-    journal, _ = opened(chip)
+    chip, journal = blank(HalfErasing)
     journal.identity(3, 2, 77)
     while journal.storage.dirty:
         journal.storage.background_erase()
@@ -365,8 +362,7 @@ def test_incomplete_rewrite_is_erased_newest_sector_first():
 def test_erase_counts_survive_a_power_cut():
     """Even if it comes between an erase and the write of the new count."""
     chip, journal = filled(4)
-    for at in range(12):
-        chip.image[7 * SECTOR + at] = 0xFF
+    chip.image[7 * SECTOR : 7 * SECTOR + 12] = ERASED[:12]
     storage = RingStorage(chip)
     storage.find()
     assert min(storage._erases) > 0
@@ -393,8 +389,7 @@ def test_weak_bit_is_resolved_at_the_next_boot():
     """Found by make powercuts: a record was torn at one start, and complete at the next."""
     for where in ("record", "header"):
         for before, after in ((True, False), (False, True)):
-            chip = blank_flash()
-            journal, _ = opened(chip)
+            chip, journal = blank()
             while journal.storage.dirty:
                 journal.storage.background_erase()
             fill(journal, range(1, 250))
