@@ -40,6 +40,7 @@ LEADER_CHANGE = const(4)  # the term or the known leader has changed
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
+_NEVER_MS = const(-1_000_000)  # the clock starts at 0, so 0 would count as recent after a boot
 
 
 class Replica:
@@ -73,7 +74,8 @@ class Replica:
     in_sync_until_ms = logs_polled_ms = 0
     # This node has committed all that its leader had appended by `_committed_ms`, and waits for the
     # commit of `_awaited_index`, which was the leader's last index at `_awaited_ms`.
-    _committed_ms = _awaited_index = _awaited_ms = 0
+    _committed_ms = _awaited_ms = _NEVER_MS
+    _awaited_index = 0
     admits_read: "Callable[[int], bool] | None" = None
 
     def __init__(
