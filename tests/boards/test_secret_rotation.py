@@ -9,12 +9,11 @@ import pytest
 from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import SerialBoard
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
-from tests.support.cli import run_cli
+from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -48,9 +47,10 @@ class BackgroundWriter(Thread):
         self.join()
 
 
-def rotate_secret(demo, *ports, lost=()):
+def rotate_secret(demo, *ports, lost=(), code=0):
     words = [word for port in ports for word in ("--port", demo.boards.port(port))]
-    return run_cli("cluster", "rotate-secret", *words, *("--lost=%s" % n for n in lost), on=demo)
+    words += ["--lost=%s" % node for node in lost]
+    return output_of("cluster", "rotate-secret", *words, on=demo, code=code)
 
 
 def test_secret_is_rotated_without_downtime():
@@ -58,20 +58,17 @@ def test_secret_is_rotated_without_downtime():
         boards, file = demo.boards, demo.boards.directory / "cluster.toml"
         old = ClusterConfig.load(file)
         replace(old, boards=old.boards[1:]).save(file)
-        assert "the cluster file lacks node 1" in str(rotate_secret(demo, "node2").exception)
+        assert "the cluster file lacks node 1" in rotate_secret(demo, "node2", code=1)
         old.save(file)
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
             for ports, left in (
                 (["node1"], "new secret yet: 2, 3."),
                 (["node2", "node3"], "plug in the collector"),
             ):
-                done = rotate_secret(demo, *ports)
-                assert isinstance(done.exception, BoardError) and left in str(done.exception)
+                assert left in rotate_secret(demo, *ports, code=1)
                 with Link.to(old) as link:
                     assert link.set(link.wait_leader(WAIT_S), 1, 6, WAIT_S).state == "committed"
-            done = rotate_secret(demo, "collector")
-            assert done.exit_code == 0, done.output
-            assert "all boards use the new secret" in done.output
+            assert "all boards use the new secret" in rotate_secret(demo, "collector")
             changed = time.monotonic()
             wait_until(lambda: writer.written[-1] > changed + 1)
         with Link(old.host, old.port, old.network_name, old.secret) as link:
@@ -91,25 +88,24 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         boards, file = demo.boards, demo.boards.directory / "cluster.toml"
         own = ClusterConfig.load(file)
         replace(own, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
-        assert run_cli("config", "push", "--yes", on=demo).exit_code == 0
+        output_of("config", "push", "--yes", on=demo)
         own.save(file)
-        assert run_cli("app", "push", tmp_path / "spy.py", on=demo).exit_code == 0
+        output_of("app", "push", tmp_path / "spy.py", on=demo)
         own.begin_secret_rotation()  # node 3 may have that secret too
         own.boards[2].name = "shed"
         own.revision = 2**30 - 1  # as after a push on top of the thief's
         own.save(file)
-        assert "new secret yet: 2," in str(rotate_secret(demo, "node1", lost=["shed"]).exception)
-        assert "leave out --lost" in rotate_secret(demo, "node2", lost=["shed"]).output
+        assert "new secret yet: 2," in rotate_secret(demo, "node1", lost=["shed"], code=1)
+        assert "leave out --lost" in rotate_secret(demo, "node2", lost=["shed"], code=1)
         time.sleep(5)  # the others would send their app
-        done = rotate_secret(demo, "node2", "collector")
-        assert done.exit_code == 0, done.exception
+        rotate_secret(demo, "node2", "collector")
         cluster = ClusterConfig.load(file)
         assert cluster.secret not in (own.secret, own.next_secret) and not cluster.is_compromised
         with Link.to(cluster) as link:
             assert link.present().keys() == {1, 2}
             assert link.run(lambda: link.client.wrong_secret_frames, WAIT_S), "node 3 is in range"
             assert link.read(1, WAIT_S, part=APP_STATUS).values.desired_app == 0
-        assert "all nodes have the settings" in run_cli("config", "push", on=demo).output
+        assert "all nodes have the settings" in output_of("config", "push", on=demo)
         for name in ("node1", "node2"):
             assert cluster.secret.hex() not in boards.log(name).read_text("latin1")
             with SerialBoard(boards.port(name)) as board:

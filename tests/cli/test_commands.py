@@ -19,7 +19,6 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client import link
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.recording import Note, RecordingWriter, header, pack
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli import apps, faults, store, view
@@ -27,7 +26,7 @@ from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.image import images
-from tests.support.cli import run_cli
+from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster, is_forward
 
 
@@ -41,20 +40,11 @@ def garden(tmp_path, monkeypatch):
         yield one
 
 
-def raftnow(*words):
-    """Run a command, and return (exit code, output)."""
-    done = run_cli(*words)
-    if isinstance(done.exception, UserError):
-        return 1, done.output + str(done.exception)
-    return done.exit_code, done.output
-
-
 def test_no_arguments_prints_a_few_valid_examples():
-    code, output = raftnow()
-    examples = re.findall(r"^raftnow (\w+)", output, re.M)
-    assert code == 0 and 5 <= len(examples) <= 7
+    examples = re.findall(r"^raftnow (\w+)", output_of(), re.M)
+    assert 5 <= len(examples) <= 7
     for name in examples:
-        assert raftnow(name, "--help")[0] == 0
+        output_of(name, "--help")
 
 
 @pytest.mark.parametrize(
@@ -81,8 +71,7 @@ def test_no_arguments_prints_a_few_valid_examples():
     ],
 )
 def test_a_likely_mistake_is_answered_with_the_command_that_was_meant(typed, meant):
-    code, output = raftnow(*typed.split())
-    assert code == 2 and "'raftnow %s'" % meant in output
+    assert "'raftnow %s'" % meant in output_of(*typed.split(), code=2)
 
 
 @pytest.mark.parametrize(
@@ -95,24 +84,20 @@ def test_a_likely_mistake_is_answered_with_the_command_that_was_meant(typed, mea
 )
 def test_a_missing_key_is_answered_with_the_keys_that_may_be_meant(garden, words, hint):
     for key in ("event/a", "event/b"):
-        assert raftnow("set", key, "1")[0] == 0
-    code, output = raftnow(*words.split())
-    assert code == 1 and hint in output
+        output_of("set", key, "1")
+    assert hint in output_of(*words.split(), code=1)
 
 
 def test_an_unknown_option_is_not_taken_for_a_missing_argument():
-    code, output = raftnow("delete", "--force", "goal")
-    assert code == 2 and "No such option" in output
+    assert "No such option" in output_of("delete", "--force", "goal", code=2)
 
 
 def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_path, monkeypatch):
     """A running demo takes precedence, so that experiments cannot change a real store."""
-    code, output = raftnow("get", "--json")
-    assert code == 0 and json.loads(output) == dict.fromkeys("01234", 0)
+    assert json.loads(output_of("get", "--json")) == dict.fromkeys("01234", 0)
     (tmp_path / "below").mkdir()
     monkeypatch.chdir(tmp_path / "below")
-    code, output = raftnow("get", "1")
-    assert (code, output) == (0, "0\n")
+    assert output_of("get", "1") == "0\n"
     monkeypatch.setattr(commands, "is_running", lambda path: True)
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     assert commands.find_cluster("") == str(commands.CLUSTER_FILE)
@@ -121,8 +106,8 @@ def test_commands_default_to_the_cluster_of_the_working_directory(garden, tmp_pa
 
 @pytest.mark.parametrize("words", ["get 99", "lesson nowhere"])
 def test_a_missing_key_or_lesson_gives_an_error(garden, words):
-    code, output = raftnow(*words.split())
-    assert code == 1 and "there is no " in output and words.split()[1] in output
+    output = output_of(*words.split(), code=1)
+    assert "there is no " in output and words.split()[1] in output
 
 
 def test_get_prints_the_value_and_nothing_else(garden):
@@ -148,16 +133,16 @@ def write_after(garden, ms, command):
 def test_watch_follows_one_key(garden):
     write_after(garden, 1000, set_command("level", 2.5))
     options = "--seconds", "2"
-    assert raftnow("watch", "level", *options) == (0, "nothing\n2.5\n")
-    assert raftnow("watch", "level", "--json", *options) == (0, '{"key": "level", "value": 2.5}\n')
+    assert output_of("watch", "level", *options) == "nothing\n2.5\n"
+    assert output_of("watch", "level", "--json", *options) == '{"key": "level", "value": 2.5}\n'
 
 
 def test_watch_prints_one_json_line_per_change(garden):
     write_after(garden, 1500, set_command("raw", b"\1"))
-    code, output = raftnow("watch", "--json", "--seconds", "3")
+    output = output_of("watch", "--json", "--seconds", "3")
     changes = [{"key": key, "value": 0} for key in "01234"]
     changes.append({"key": "raw", "value": {"bytes": "01"}})
-    assert code == 0 and list(map(json.loads, output.splitlines())) == changes
+    assert list(map(json.loads, output.splitlines())) == changes
 
 
 LOOKS = "status", "get", "set 1 2", "fault mute 3", "app", "watch --plain --seconds 2"
@@ -180,17 +165,16 @@ def test_unreachable_cluster_is_diagnosed(garden, monkeypatch, words, why):
     else:
         known.name = "another"
     known.save()
-    code, output = raftnow(*words.split())
-    assert why in output and "down: no leader" not in output and code == ("watch" not in words)
+    output = output_of(*words.split(), code=0 if "watch" in words else 1)
+    assert why in output and "down: no leader" not in output
 
 
 def test_an_integer_that_becomes_a_string_is_explained(garden):
     """After 'set light dim', 'set light 0' stores the string "0", which is truthy in an app."""
-    assert "holds a string" not in raftnow("set", "light", "dim")[1]
-    code, output = raftnow("set", "light", "0")
-    assert code == 0 and "for an integer, delete it first" in output
-    assert raftnow("delete", "light")[0] == 0
-    assert "holds a string" not in raftnow("set", "light", "0")[1]
+    assert "holds a string" not in output_of("set", "light", "dim")
+    assert "for an integer, delete it first" in output_of("set", "light", "0")
+    output_of("delete", "light")
+    assert "holds a string" not in output_of("set", "light", "0")
 
 
 @pytest.mark.parametrize(
@@ -200,30 +184,25 @@ def test_an_integer_that_becomes_a_string_is_explained(garden):
 )
 def test_every_value_can_be_set(garden, text, value):
     for _ in ("a new key", "an existing key"):
-        code, output = raftnow("set", "pin", text)
-        assert code == 0 and repr(garden.world.stores()[1]["pin"]) == repr(value), output
+        output_of("set", "pin", text)
+        assert repr(garden.world.stores()[1]["pin"]) == repr(value)
 
 
 def test_key_with_a_ttl_is_left_out_of_backups_and_expires(garden):
-    code, output = raftnow("set", "heat", "true", "--ttl", "-1")
-    assert code == 1 and "ttl must be 1 to" in output
-    for arguments in (
-        ("set", "heat", "true"),
-        ("set", "a", "1", "--if", "nothing"),
-        ("add", "n", "1"),
-    ):
-        code, output = raftnow(*arguments, "--ttl", "10")
-        assert code == 0, output
-    assert raftnow("backup", "saved.json")[0] == 0 and "heat" not in Path("saved.json").read_text()
-    assert "nothing to restore" in raftnow("restore", "saved.json")[1]
+    assert "ttl must be 1 to" in output_of("set", "heat", "true", "--ttl", "-1", code=1)
+    for words in "set heat true", "set a 1 --if nothing", "add n 1":
+        output_of(*words.split(), "--ttl", "10")
+    output_of("backup", "saved.json")
+    assert "heat" not in Path("saved.json").read_text()
+    assert "nothing to restore" in output_of("restore", "saved.json")
     assert garden.world.stores()[1]["heat"] is True
     garden.world.run(11_000)
     assert not garden.world.stores()[1].keys() & {"heat", "a", "n"}
 
 
 def test_leading_zero_is_not_dropped_from_a_new_key(garden):
-    code, output = raftnow("set", "pin", "0123")
-    assert code == 1 and '"0123"' in output and "pin" not in garden.world.stores()[1]
+    output = output_of("set", "pin", "0123", code=1)
+    assert '"0123"' in output and "pin" not in garden.world.stores()[1]
 
 
 def test_text_files_have_an_encoding():
@@ -270,7 +249,7 @@ def test_control_characters_in_untrusted_text_are_escaped(garden, tmp_path, monk
 def test_output_survives_a_legacy_code_page(garden, tmp_path):
     """Redirected output on Windows before Python 3.15 uses a code page that lacks ✔."""
     record = tmp_path / "one.raftlog"
-    raftnow("watch", "--seconds", "1", "--record", str(record))
+    output_of("watch", "--seconds", "1", "--record", str(record))
     command = [sys.executable, "-m", "raftnow", "check", record]
     environment = os.environ | {"PYTHONIOENCODING": "cp1252"}
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
@@ -279,8 +258,8 @@ def test_output_survives_a_legacy_code_page(garden, tmp_path):
 
 def test_check_of_a_recording_without_frames_fails(tmp_path):
     RecordingWriter(tmp_path / "empty.raftlog", [header(1, 1)]).close()
-    code, output = raftnow("check", str(tmp_path / "empty.raftlog"))
-    assert code == 1 and "nothing was checked" in output and "✔" not in output
+    output = output_of("check", str(tmp_path / "empty.raftlog"), code=1)
+    assert "nothing was checked" in output and "✔" not in output
 
 
 @pytest.mark.parametrize("extra, package", [("web", "aiohttp"), ("flash", "esptool")])
@@ -291,22 +270,21 @@ def test_missing_optional_package_gives_an_install_hint(garden, monkeypatch, ext
             monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, package, None)
     monkeypatch.setattr(sys, "prefix", str(ROOT / "build" / "venv"))
-    code, output = raftnow(extra)  # the command has the same name
-    assert code == 1 and re.search(package + r"\S* is not installed", output)
+    output = output_of(extra, code=1)  # the command has the same name
+    assert re.search(package + r"\S* is not installed", output)
     assert "'make setup FOR=%s'" % extra in output
 
 
 def test_help_lists_every_command_on_one_screen():
-    code, output = raftnow("--help")
-    assert code == 0 and len(output.splitlines()) <= 23 and max(map(len, output.splitlines())) <= 80
+    output = output_of("--help")
+    assert len(output.splitlines()) <= 23 and max(map(len, output.splitlines())) <= 80
     modules = [import_module("raftnow.tools.cli." + name) for name in set(cli.MODULES.values())]
     defined = {name for module in modules for name in typer.main.get_group(module.group).commands}
     assert set(re.findall(r"(?:^  |:  +|, )([a-z]+)(?=  |,|$)", output, re.M)) >= defined
 
 
 def test_a_misspelled_command_gets_a_suggestion():
-    code, output = raftnow("stauts")
-    assert code == 2 and "'status'" in output
+    assert "'status'" in output_of("stauts", code=2)
 
 
 @pytest.mark.parametrize(
@@ -328,15 +306,13 @@ def test_without_a_screen_a_lesson_can_be_played_as_text(monkeypatch):
     for name in ("DISPLAY", "WAYLAND_DISPLAY"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("sys.platform", "linux")
-    code, output = raftnow("lesson", "split_vote")
-    assert code == 1
-    code, output = raftnow(*re.search("'raftnow (.+?)'", output)[1].split())
-    assert code == 0 and "leads" in output
+    advice = output_of("lesson", "split_vote", code=1)
+    assert "leads" in output_of(*re.search("'raftnow (.+?)'", advice)[1].split())
 
 
 def test_unplugged_collector_gives_a_one_line_error(garden):
-    code, output = raftnow("bridge", "--port", "/dev/ttyNONE")
-    assert (code, output) == (1, "cannot open /dev/ttyNONE: No such file or directory")
+    output = output_of("bridge", "--port", "/dev/ttyNONE", code=1)
+    assert output == "cannot open /dev/ttyNONE: No such file or directory"
 
 
 def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
@@ -345,8 +321,7 @@ def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
 
     monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
     monkeypatch.setattr(images, "CACHE", tmp_path)
-    code, output = raftnow("flash", "--all", "--dry-run")
-    assert code == 0
+    output = output_of("flash", "--all", "--dry-run")
     for kind in images.KINDS:
         assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
 
@@ -356,8 +331,7 @@ def test_get_reports_an_error_if_no_node_answers(monkeypatch):
     with DemoCluster(nodes=1) as one:
         one.kill(1)
         one.sleep(1)
-        code, output = raftnow("get", "--cluster", str(one.cluster.path))
-    assert code == 1 and "no node answers" in output
+        assert "no node answers" in output_of("get", on=one, code=1)
 
 
 @pytest.mark.parametrize("is_there", [True, False])
@@ -389,7 +363,7 @@ def test_every_command_that_a_message_or_document_advises_exists():
     found = subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=True).stdout
     advised = {tuple(line.split()[1:]) for line in found.splitlines()}
     assert ("cluster", "remove") in advised
-    assert [words for words in advised if raftnow(*words, "--help")[0] != 0] == []
+    assert [words for words in advised if run_cli(*words, "--help").exit_code] == []
 
 
 def test_help_and_version_are_also_commands(monkeypatch, capsys):
@@ -406,7 +380,7 @@ def test_help_and_version_are_also_commands(monkeypatch, capsys):
 
 def test_help_shows_no_type_for_a_flag():
     for words in (["get"], ["cluster", "destroy"]):
-        assert "bool" not in raftnow(*words, "--help")[1]
+        assert "bool" not in output_of(*words, "--help")
 
 
 @pytest.mark.parametrize("dead", [1, 3])
@@ -414,7 +388,7 @@ def test_get_does_not_wait_for_a_dead_node(garden, dead):
     garden.kill(dead)
     garden.sleep(1)
     began_ms = garden.world.now_ms
-    assert raftnow("get", "1") == (0, "0\n")
+    assert output_of("get", "1") == "0\n"
     assert garden.world.now_ms - began_ms < 500  # in simulated time
 
 
@@ -426,9 +400,9 @@ def test_get_does_not_wait_for_a_dead_node(garden, dead):
 def test_restore_of_a_backup_that_does_not_fit_changes_nothing(garden, tmp_path, values):
     (tmp_path / "large.json").write_text(json.dumps({"values": values}))
     before = garden.world.stores()
-    code, output = raftnow("restore", "large.json", "--yes")
+    output = output_of("restore", "large.json", "--yes", code=1)
     assert garden.world.stores() == before
-    assert code == 1 and "does not fit" in output and "Nothing was changed" in output
+    assert "does not fit" in output and "Nothing was changed" in output
 
 
 @pytest.mark.parametrize("key, why", [("other", "does not fit"), ("alive", "is ephemeral")])
@@ -440,19 +414,17 @@ def test_restore_considers_the_ephemeral_keys_that_stay(tmp_path, key, why):
         one.world.touch(1, lambda _: replica.propose(write, lambda *_: None))
         one.sleep(1)
         before = one.world.stores()
-        words = "restore", str(tmp_path / "backup.json"), "--yes"
-        code, output = raftnow(*words, "--cluster", str(one.cluster.path))
+        assert why in output_of("restore", tmp_path / "backup.json", "--yes", on=one, code=1)
         assert one.world.stores() == before
-    assert code == 1 and why in output
 
 
 def test_command_never_uses_real_boards_because_the_demo_is_slow(garden, tmp_path, monkeypatch):
     slow = Demo(nodes=1, file=tmp_path / "demo" / "cluster.toml")  # it never answers
     monkeypatch.setattr(commands, "CLUSTER_FILE", slow.cluster.path)
     before = garden.world.stores()
-    code, output = raftnow("set", "1", "2")
+    output = output_of("set", "1", "2", code=1)
     assert garden.world.stores() == before
-    assert code == 1 and "--cluster %s" % slow.cluster.path in output, "nobody would read a hint"
+    assert "--cluster %s" % slow.cluster.path in output, "nobody would read a hint"
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     assert commands.find_cluster("") == str(slow.cluster.path)
     slow.close()
@@ -460,13 +432,13 @@ def test_command_never_uses_real_boards_because_the_demo_is_slow(garden, tmp_pat
 
 
 def test_cluster_option_is_not_ignored_before_a_subcommand(garden):
-    code, output = raftnow("app", "--cluster", "other.toml", "rollback")
-    assert code == 1 and "raftnow app rollback --cluster other.toml" in output
+    output = output_of("app", "--cluster", "other.toml", "rollback", code=1)
+    assert "raftnow app rollback --cluster other.toml" in output
 
 
 def test_subcommand_that_names_its_cluster_ignores_the_demo(garden, monkeypatch):
     monkeypatch.setattr(commands, "is_running", lambda path: True)
-    assert "no previous app" in raftnow("app", "rollback", "--cluster", "cluster.toml")[1]
+    assert "no previous app" in output_of("app", "rollback", "--cluster", "cluster.toml", code=1)
 
 
 def test_interrupted_write_says_that_its_result_is_unknown(garden):
@@ -475,18 +447,17 @@ def test_interrupted_write_says_that_its_result_is_unknown(garden):
             raise KeyboardInterrupt
 
     garden.network.loses = interrupt
-    code, output = raftnow("add", "n", "1")
-    assert code == 1 and "may or may not be committed" in output
+    assert "may or may not be committed" in output_of("add", "n", "1", code=1)
 
 
 def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkeypatch):
-    assert "set by a host" in raftnow("status")[1], "the demo starts with the host's time"
+    assert "set by a host" in output_of("status"), "the demo starts with the host's time"
     for action in garden.kill, garden.revive:
         for node in garden.nodes:
             action(node)
     garden.kill(2)
     garden.kill(3)  # it needs no quorum
-    assert "the time of day is unknown: 'raftnow time set'" in raftnow("status")[1]
+    assert "the time of day is unknown: 'raftnow time set'" in output_of("status", code=1)
 
     garden.cluster.timezone = "Europe/Berlin"
     garden.cluster.save("cluster.toml")
@@ -497,10 +468,9 @@ def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkey
         datagram[protocol.CONTENT_AT + 1 :][:1] == bytes([ADMIN_REQUEST])
         and time.monotonic() < began_s + 4
     )
-    code, output = raftnow("time", "set")
-    assert code == 0 and output.startswith("the time is 2026-06-01 14:00:04 CEST, set by a host")
-    assert abs(json.loads(raftnow("status", "--json")[1])["time"]["ahead_s"]) <= 1
+    output = output_of("time", "set")
+    assert output.startswith("the time is 2026-06-01 14:00:04 CEST, set by a host")
+    assert abs(json.loads(output_of("status", "--json", code=1))["time"]["ahead_s"]) <= 1
 
     monkeypatch.setattr(time, "time", lambda: 946684800)
-    code, output = raftnow("time", "set")
-    assert code == 1 and "this host's clock is not in the years 2025 to 2058" in output
+    assert "this host's clock is not in the years 2025 to 2058" in output_of("time", "set", code=1)

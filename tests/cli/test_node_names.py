@@ -8,7 +8,7 @@ from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.scene import SceneBuilder
 from raftnow.tools.cluster import radio, status
-from tests.support.cli import run_cli
+from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
 NAMES = ["house", "shed", "gate"]
@@ -74,21 +74,17 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         if not is_in_file:  # as after the install page
             demo.cluster.boards = []
         demo.cluster.save(tmp_path / "cluster.toml")
-
-        def run(*words):
-            done = run_cli(*words, on=demo)
-            return done.exit_code, done.output + str(done.exception or "")
-
-        assert run("set", "x", "1", "--node", "to-do")[0] == 0
-        assert run("app")[1].splitlines()[1].startswith("to-do    no app")
-        assert run("transfer", "2 gates") == (0, "2 gates is the leader\n")
+        output_of("set", "x", "1", "--node", "to-do", on=demo)
+        assert output_of("app", on=demo).splitlines()[1].startswith("to-do    no app")
+        assert output_of("transfer", "2 gates", on=demo) == "2 gates is the leader\n"
         assert demo.world.leader() == 3
-        assert run("transfer", "node2")[0] == 0 and demo.world.leader() == 2
-        assert run("fault", "cut", "to-do", "to", "2", "gates", "for", "1", "s")[0] == 0
+        output_of("transfer", "node2", on=demo)
+        assert demo.world.leader() == 2
+        output_of("fault", "cut", "to-do", "to", "2", "gates", "for", "1", "s", on=demo)
         demo.kill(1)
         demo.sleep(2)
         for words in (["get", "--node", "shed"], ["transfer", "shed"], ["fault", "mute", "shed"]):
-            code, output = run(*words)
-            assert code == 1 and "'shed'" in output and "to-do" in output
+            output = output_of(*words, on=demo, code=1)
+            assert "'shed'" in output and "to-do" in output
         if is_in_file:  # a dead node cannot tell its name
-            assert run("cluster", "remove", "house")[0] == 0
+            output_of("cluster", "remove", "house", on=demo)

@@ -13,7 +13,7 @@ from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.world import World
 from rigs.bench.viewer import POLL_US, Viewer
 from tests.harness.marks import slow_except
-from tests.support.cli import run_cli
+from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
 # Lines of 40 characters, with the boot's random number and a count.
@@ -279,8 +279,7 @@ def test_ended_app_is_a_problem_until_it_is_restarted(demo):
     source = "import sys\nasync def main(c):\n  if await c.add(c.node.name) == 1: sys.exit()"
     demo.world.own_app = {"app": source.encode()}
     demo.sleep(2)
-    done = run_cli("app", "restart", "fan", "3", on=demo)
-    assert done.exit_code == 0, done.output
+    output_of("app", "restart", "fan", "3", on=demo)
     done = run_cli("status", on=demo)
     assert done.exit_code == 3 and "! shed: app.py has ended" in done.stdout
     assert [row.split()[1] for row in done.stdout.splitlines() if "app error" in row] == ["shed"]

@@ -14,16 +14,20 @@ from raftnow.tools.app import chips
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cluster import settings
 from raftnow.tools.demo.gateway import gateway_settings
-from tests.cli.test_commands import raftnow
+from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 
 
 class Garden(DemoCluster):
-    def run_command(self, *words):
-        return raftnow(*words, "--cluster", str(self.cluster.path))
+    def push(self, code=0):
+        return output_of("config", "push", "--yes", on=self, code=code)
 
-    def push(self):
-        return self.run_command("config", "push", "--yes")
+    def preview(self):
+        """Return what a push says before its question, which nobody answers."""
+        return output_of("config", "push", on=self, code=1)
+
+    def problems(self):
+        return output_of("status", on=self, code=3)
 
     def edit(self, change):
         cluster = ClusterConfig.load(self.cluster.path)
@@ -46,22 +50,21 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden):
         cluster.boards[0].name, cluster.boards[1].txpower = "barn", 8
 
     garden.edit(change)
-    code, output = garden.run_command("status")
-    assert code == 3 and "settings of barn, node 2, node 3 differ from the cluster file" in output
-    code, output = garden.run_command("config", "push")
-    assert code == 1 and "--yes" in output and garden.each("pushed") == [0, 0, 0]
+    assert "settings of barn, node 2, node 3 differ from the cluster file" in garden.problems()
+    output = garden.preview()
+    assert "--yes" in output and garden.each("pushed") == [0, 0, 0]
     assert 'name: "shed" -> "barn"  (barn)' in output and '-> "Asia/Tokyo"  (all nodes)' in output
     assert "txpower: (not set) -> 8  (node 2)" in output
-    code, output = garden.push()
-    assert code == 0 and output.endswith("all nodes have the new settings\n"), output
+    output = garden.push()
+    assert output.endswith("all nodes have the new settings\n")
     assert garden.each("txpower") == [20, 8, 20] and garden.each("name") == ["barn", "", ""]
     assert garden.each("zone_rules") == [b"\0\0\x24"] * 3
-    assert garden.run_command("status")[0] == 0
-    assert "all nodes have the settings of the file" in garden.push()[1]
+    output_of("status", on=garden)
+    assert "all nodes have the settings of the file" in garden.push()
     assert [node.boots for node in garden.nodes.values()] == [2, 2, 2]
     garden.cluster.save(garden.cluster.path)  # a copy from before the push
-    for words in (["status"], ["config", "push"]):
-        assert "from another copy of the cluster file" in garden.run_command(*words)[1]
+    for output in garden.problems(), garden.preview():
+        assert "from another copy of the cluster file" in output
 
 
 def test_setting_that_needs_usb_stops_the_whole_push(garden):
@@ -69,12 +72,11 @@ def test_setting_that_needs_usb_stops_the_whole_push(garden):
         cluster.rate, cluster.settings["led"] = "far", 2
 
     garden.edit(change)
-    code, output = garden.push()
-    assert code == 1 and 'rate: "fast" -> "far"  (all nodes)' in output and "needs USB" in output
-    assert "these settings need USB" in garden.run_command("status")[1]
+    output = garden.push(code=1)
+    assert 'rate: "fast" -> "far"  (all nodes)' in output and "needs USB" in output
+    assert "these settings need USB" in garden.problems()
     garden.edit(lambda cluster: setattr(cluster, "secret", bytes(32)))
-    code, output = garden.push()
-    assert code == 1 and "A new secret or cluster name cannot be pushed" in output
+    assert "A new secret or cluster name cannot be pushed" in garden.push(code=1)
     assert not any(node.files.names() for node in garden.nodes.values())
 
 
@@ -83,14 +85,14 @@ def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
         cluster.boards[1].vote, cluster.settings["app_wifi"] = False, True
 
     garden.edit(change)
-    output = garden.run_command("config", "push")[1]
+    output = garden.preview()
     assert "warning: only shed, node 3 may vote" in output and "writes pause" not in output
     assert "warning: an app may then hold only %s on" % str(chips.WIFI_APP_KB) in output
     garden.kill(3)
-    assert "writes pause" in garden.run_command("config", "push")[1]
+    assert "writes pause" in garden.preview()
     garden.edit(lambda cluster: [setattr(board, "vote", False) for board in cluster.boards])
-    code, output = garden.push()
-    assert code == 1 and "no node could vote" in output and garden.nodes[1].boots == 1
+    output = garden.push(code=1)
+    assert "no node could vote" in output and garden.nodes[1].boots == 1
 
 
 def test_edit_during_the_question_is_not_overwritten(garden, monkeypatch):
@@ -99,7 +101,8 @@ def test_edit_during_the_question_is_not_overwritten(garden, monkeypatch):
 
     monkeypatch.setattr(ConsoleReporter, "confirm", confirm)
     garden.edit(lambda cluster: cluster.settings.update(led=4))
-    assert garden.push()[0] == 0 and garden.each("led") == [4, 4, 4]
+    garden.push()
+    assert garden.each("led") == [4, 4, 4]
     saved = ClusterConfig.load(garden.cluster.path)
     assert (saved.settings["led"], saved.revision) == (2, 1)
 
@@ -124,10 +127,9 @@ def mute_at_the_lowest_power(garden):
 def test_failure_of_one_node_is_reported(garden):
     mute_at_the_lowest_power(garden)
     garden.edit(lambda cluster: setattr(cluster.boards[0], "txpower", 2))
-    code, output = garden.push()
-    assert code == 1 and "failed on shed, so the nodes went back" in output
+    assert "failed on shed, so the nodes went back" in garden.push(code=1)
     assert garden.each("pushed") == [0, 0, 0]
-    assert "a push has failed on shed" in garden.run_command("status")[1]
+    assert "a push has failed on shed" in garden.problems()
 
 
 @pytest.mark.slow
@@ -141,12 +143,10 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
     monkeypatch.setattr(settings_files, "_merged", merged_badly)
     monkeypatch.setattr(ConsoleReporter, "confirm", lambda *_: world.nodes[3].kill(25))
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", 4))
-    code, output = garden.push()
-    assert code == 1 and "failed on node 3, so only the others have them" in output
+    assert "failed on node 3, so only the others have them" in garden.push(code=1)
     assert world.now_ms < 60_000
     garden.edit(lambda cluster: setattr(cluster.boards[2], "led", None))
-    code, output = garden.push()
-    assert code == 0 and "withdraw the last push  (node 3)" in output
+    assert "withdraw the last push  (node 3)" in garden.push()
     assert len(set(garden.each("pushed"))) == 1
 
 
@@ -155,7 +155,8 @@ def test_single_node_keeps_new_settings_only_if_the_host_reaches_it():
         mute_at_the_lowest_power(garden)
         for txpower, code in (8, 0), (2, 1):
             garden.edit(lambda cluster, dbm=txpower: cluster.settings.update(txpower=dbm))
-            assert garden.push()[0] == code and garden.each("txpower") == [8]
+            garden.push(code)
+            assert garden.each("txpower") == [8]
 
 
 @pytest.mark.slow
@@ -165,12 +166,12 @@ def test_sleeping_node_stays_awake_for_its_change(garden):
         b"    if cluster.node.id == 3:\n        machine.deepsleep(40_000)\n"
     }
     garden.edit(lambda cluster: setattr(cluster.boards[2], "vote", False))
-    assert garden.push()[0] == 0
+    garden.push()
     garden.world.reset(3)
     garden.sleep(5)
     garden.edit(lambda cluster: setattr(cluster.boards[2], "name", "well"))
-    code, output = garden.push()
-    assert code == 0 and "no answer from well" in output and "not reached yet: well" in output
+    output = garden.push()
+    assert "no answer from well" in output and "not reached yet: well" in output
     sleeper = garden.nodes[3]
     assert garden.world.run_until_true(lambda: sleeper.config.name == "well", 45_000)
     assert garden.world.run_until_true(lambda: not sleeper.alive, 3000)
@@ -180,9 +181,9 @@ def test_sleeping_node_stays_awake_for_its_change(garden):
 def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
     garden.edit(lambda cluster: setattr(cluster, "revision", 2**30 - 2))
     garden.edit(lambda cluster: cluster.settings.update(ephemeral_s=9))
-    assert garden.push()[0] == 0
+    garden.push()
     garden.cluster.save(garden.cluster.path)
-    assert "rotate-secret --lost" in garden.push()[1]
+    assert "rotate-secret --lost" in garden.push(code=1)
     assert ClusterConfig.load(garden.cluster.path).revision == 0
 
 
@@ -194,9 +195,9 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     gateway = gateway_settings("10.0.0.1", 1883, user="me", password="hunter2", ntp_server="")
     gateway["entities"] = {"t": {"component": "sensor", "unit_of_measurement": "°C"}}
     garden.edit(lambda cluster: cluster.gateway.update(gateway))
-    code, output = garden.push()
+    output = garden.push(code=3)
     assert 'gateway.entities.t.unit_of_measurement: (not set) -> "°C"' in output
-    assert code == 3 and "the router rejects the password" in output
+    assert "the router rejects the password" in output
     assert "cannot join the Wi-Fi (status 202)" in output  # on the console
     assert [each.wifi_password for each in garden.each("gateway")] == ["at the door"] * 3
 
@@ -206,7 +207,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
 
     write(None)
     garden.edit(lambda cluster: cluster.gateway.update(password="hunter3"))
-    output += garden.run_command("config", "push")[1]
+    output += garden.preview()
     assert output.count("gateway.password: a new password  (all nodes)") == 2
     data = "".join(str(frames.fields(frame).get("data")) for frame in received)
     assert b"settings 1\n".hex() in data

@@ -2,6 +2,7 @@
 
 from typer.testing import CliRunner, Result
 
+from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.cli.main import app
 
 
@@ -11,8 +12,8 @@ def run_cli(*words: object, on=None) -> Result:
     return CliRunner().invoke(app, [str(word) for word in (*words, *options)])
 
 
-def output_of(*words: object, on=None) -> str:
-    """Like `run_cli`, for a command that must succeed. Return its output."""
+def output_of(*words: object, on=None, code: int = 0) -> str:
+    """Like `run_cli`, for a command that must exit with `code`. Return all that it tells."""
     done = run_cli(*words, on=on)
-    assert done.exit_code == 0, done.output + str(done.exception)
-    return done.output
+    assert done.exit_code == code, done.output + str(done.exception)
+    return done.output + (str(done.exception) if isinstance(done.exception, UserError) else "")

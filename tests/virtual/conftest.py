@@ -2,10 +2,28 @@
 
 import pytest
 
+from raftnow.host_ui.client.link import Link
 from rigs.virtual.boards import VirtualBoards
+from rigs.virtual.mqtt import Mosquitto
+from tests.harness.waiting import WAIT_S
 
 
 @pytest.fixture
 def boards(tmp_path):
     with VirtualBoards(tmp_path, seed=1) as boards:
         yield boards
+
+
+@pytest.fixture
+def broker(tmp_path):
+    broker = Mosquitto(tmp_path)
+    yield broker
+    broker.kill()
+
+
+@pytest.fixture
+def link(demo):
+    """A link to the `demo` cluster of the test's module, once that has a leader."""
+    with Link.to(demo.cluster) as link:
+        link.wait_leader(WAIT_S)
+        yield link

@@ -11,7 +11,7 @@ import pytest
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
 from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.link import LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.build import ROOT
 from raftnow.tools.image import partitions
@@ -33,17 +33,9 @@ def demo():
         yield running
 
 
-@pytest.fixture
-def link(demo):
-    with Link.to(demo.cluster) as link:
-        link.wait_leader(WAIT_S)
-        yield link
-
-
 def committed(link, node, index, value):
     command = link.set(node, index, value, WAIT_S)
     assert command.state == "committed", command.text
-    return command
 
 
 def wait_equal(link, demo, values):
@@ -51,19 +43,7 @@ def wait_equal(link, demo, values):
         stores = link.stores()
         return all(n in stores and stores[n][1] == values for n in demo.cluster.nodes)
 
-    values = (
-        values
-        if isinstance(values, dict)
-        else {str(key): value for key, value in enumerate(values)}
-    )
-
     assert link.run(equal, WAIT_S), link.stores()
-
-
-def reset_values(link, demo, values):
-    for index, value in enumerate(values):
-        committed(link, link.wait_leader(WAIT_S), index, value)
-    wait_equal(link, demo, values)
 
 
 def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
@@ -71,9 +51,9 @@ def test_node_that_was_down_for_long_receives_a_snapshot(demo, link):
     leader = link.wait_leader(WAIT_S)
     sleeper = next(n for n in demo.cluster.nodes if n != leader)
     demo.boards.kill(demo.board(sleeper))
-    values = [0, 0, 0, 0, 0]
+    values = {}
     for n in range(110):
-        values[n % 5] = 1000 + n
+        values[str(n % 5)] = 1000 + n
         committed(link, link.wait_leader(WAIT_S), n % 5, 1000 + n)
     chunks = []
 
@@ -110,7 +90,10 @@ def flip_a_bit_of_the_journal(path):
 
 def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     """It may have forgotten a vote, so it is a learner until an admin request promotes it."""
-    reset_values(link, demo, [3, 3, 3, 3, 3])
+    values = dict.fromkeys("01234", 3)
+    for key, value in values.items():
+        committed(link, link.wait_leader(WAIT_S), key, value)
+    wait_equal(link, demo, values)
     leader = link.wait_leader(WAIT_S)
     victim = next(n for n in demo.cluster.nodes if n != leader)
     board = demo.board(victim)
@@ -122,11 +105,11 @@ def test_node_with_a_damaged_journal_rejoins_as_learner(demo, link):
     demo.boards.wait_for(board, "damaged", WAIT_S, begin)
     assert link.run(lambda: members(link, leader)[victim] == (2, LEARNER), WAIT_S)
     committed(link, leader, 0, 30)
-    wait_equal(link, demo, [30, 3, 3, 3, 3])
+    wait_equal(link, demo, values | {"0": 30})
     admin.request(link, ADMIN_PROMOTE, victim, WAIT_S)
     assert link.run(lambda: members(link, victim)[victim] == (2, VOTER), WAIT_S)
     demo.boards.restart(board)
-    wait_equal(link, demo, [30, 3, 3, 3, 3])
+    wait_equal(link, demo, values | {"0": 30})
     assert members(link, victim)[victim] == (2, VOTER), "the new incarnation is persisted"
 
 

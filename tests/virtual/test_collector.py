@@ -35,13 +35,6 @@ def demo():
         yield running
 
 
-@pytest.fixture
-def link(demo):
-    with Link.to(demo.cluster) as link:
-        link.wait_leader(WAIT_S)
-        yield link
-
-
 def add_collector(demo, name, link, **options):
     """Start an additional collector for the cluster, and return its UDP port."""
     config = demo.cluster.collector_config() | {"link": link, "udp_port": free_port()}
@@ -77,15 +70,12 @@ def test_nodes_follow_a_collector_whose_router_changes_channel(demo, link):
         assert routed.client.subscription.channel == 1
         routed.run(lambda: False, 2)
         demo.boards.move_router(6)
-        began = time.monotonic()
         client = routed.client
         assert routed.run(lambda: client.subscription.channel == 6, WAIT_S)
         there_ms = clock_ms()
         assert routed.run(
             lambda: max(b.last_seen_ms for b in client.nodes.values()) > there_ms, WAIT_S
         )
-        took_s = time.monotonic() - began
-        print("reachable on the new channel after %.1f s" % took_s)
         write(routed, 2)
     # The other collector is an access point, so it follows the nodes.
     assert link.run(lambda: link.client.subscription.channel == 6 and link.leader(), WAIT_S)

@@ -9,17 +9,10 @@ from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import STALE
 from raftnow.tools.cluster import status
 from rigs.virtual.cluster import VirtualCluster
-from rigs.virtual.mqtt import Mosquitto, MqttUser, until
+from rigs.virtual.mqtt import MqttUser, until
 from tests.harness.waiting import REAL_WAIT_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "broker")]
-
-
-@pytest.fixture
-def broker(tmp_path):
-    broker = Mosquitto(tmp_path)
-    yield broker
-    broker.kill()
 
 
 def test_writes_flow_both_ways_and_survive_gateway_and_broker_failures(broker):

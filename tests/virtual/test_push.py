@@ -17,7 +17,8 @@ from raftnow.tools.cluster.push import send
 from rigs.clock import call_later
 from rigs.virtual.cluster import COLLECTOR, VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
-from tests.support.cli import run_cli
+from tests.support.app_folder import write
+from tests.support.cli import output_of, run_cli
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -74,22 +75,10 @@ class PushSite(VirtualCluster):
         super().__init__("test-push", nodes=3)
         self.folder = folder
 
-    def run(self, *words):
-        """Run `raftnow`, and return (exit code, output)."""
-        done = run_cli(*words, on=self)
-        return done.exit_code, done.output
-
-    def push(self, files):
-        """Push an app, given as source code or as {file name: source code}."""
-        path = self.folder / "example.py"
-        if isinstance(files, dict):
-            path = self.folder / "house"
-            path.mkdir()
-            for name, text in files.items():
-                (path / name).write_text(text)
-        else:
-            path.write_text(files)
-        return self.run("app", "push", path)
+    def push(self, source, code=0):
+        """Push an app that is one file, and return the output."""
+        (self.folder / "example.py").write_text(source)
+        return output_of("app", "push", self.folder / "example.py", on=self, code=code)
 
     def consoles(self):
         return [self.console(node) for node in self.cluster.nodes]
@@ -102,65 +91,58 @@ def site(tmp_path):
 
 
 def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
-    code, output = site.push(FIRST)
-    assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
+    output = site.push(FIRST)
+    assert len(re.findall(r"node \d  example\.py  for", output)) == 3
     for bad, error in (
         ("async def main(cluster):\n    await cluster.set('', 1)\n", "line 2: ValueError: a key"),
         (HOARDS, r"line \d ran out of memory and was stopped"),
     ):
-        code, output = site.push(bad)
-        assert code == 1 and "went back to the previous app" in output
+        output = site.push(bad, code=1)
+        assert "went back to the previous app" in output
         # Once it has failed on two nodes, the third may roll back before it fails there too.
         failed = " ".join(re.findall(r"(.*nodes?.*): example\.py " + error, output))
         assert failed == "all nodes" or len(re.findall(r"\d", failed)) >= 2, output
         why = r"the new app failed \(example\.py %s.*\), so the nodes went back to example.py"
-        wait_until(lambda why=why % error: re.search(why, site.run("app")[1]))
+        wait_until(lambda why=why % error: re.search(why, run_cli("app", on=site).output))
     begun = ["BEGINS", "ENDS", "BEGINS", "ENDS", "BEGINS"]
     wait_until(lambda: [re.findall("BEGINS|ENDS", one) for one in site.consoles()] == [begun] * 3)
-    code, output = site.push(BLOCKS_ON_ONE)
-    assert code == 1 and len(re.findall(r"node \d  house\.py  for", output)) == 3, output
+    output = output_of("app", "push", write(site.folder / "house", BLOCKS_ON_ONE), on=site, code=1)
+    assert len(re.findall(r"node \d  house\.py  for", output)) == 3, output
     assert re.search(r"rooms\.py line \d blocked this node for too long and was stopped", output)
     site.boards.restart(site.board(3))
     wait_until(lambda: site.consoles()[2].count("WARM") == 2)
-    code, output = site.run("app", "rollback")
-    assert code == 0 and output.count("example.py  for") == 3, output
+    assert output_of("app", "rollback", on=site).count("example.py  for") == 3
     assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
     (site.folder / "main.py").write_text(FIRST)
     port = site.boards.directory / "node1" / "port"
-    code, output = site.run("flash", "--port", port, "--app", site.folder / "main.py")
-    assert code == 0 and "that takes precedence: 'raftnow app push" in output, output
+    output = output_of("flash", "--port", port, "--app", site.folder / "main.py", on=site)
+    assert "that takes precedence: 'raftnow app push" in output, output
 
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
-    site.push(FILLS)
+    run_cli("app", "push", write(site.folder, {"example.py": FILLS}) / "example.py", on=site)
     wait_until(lambda: all("FULL" in one for one in site.consoles()))
     assert all("NVS_NOT_ENOUGH_SPACE" in one for one in site.consoles())
-    output = site.run("app")[1]
+    output = run_cli("app", on=site).output
     why = r"node 1: example\.py line \d+: OSError: the flash is full, so delete old files"
     assert re.search(why, output), output
-    code, output = site.push("TEXT = %r\n" % ("long" * 2000) + FIRST)
-    assert code == 0 and len(re.findall(r"node \d  example\.py  for", output)) == 3, output
+    output = site.push("TEXT = %r\n" % ("long" * 2000) + FIRST)
+    assert len(re.findall(r"node \d  example\.py  for", output)) == 3
     wait_until(lambda: all("BEGINS" in one for one in site.consoles()))
 
 
 def test_app_that_blocks_on_shutdown_is_not_blamed_on_its_successor(site):
     """Otherwise the nodes would roll back to the app that blocks."""
-    assert (
-        site.push(FIRST.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))[0]
-        == 0
-    )
-    code, output = site.push(FIRST)
-    assert code == 0, output
+    site.push(FIRST.replace('print("ENDS")', "while True: __import__('time').ticks_ms()"))
+    site.push(FIRST)
 
 
 def test_no_app_disables_a_node_permanently(site):
     """Covers an app that resets the board twice in a minute, and a damaged bundle."""
-    assert site.push(FIRST)[0] == 0
+    site.push(FIRST)
     for attempt in (1, 2):
-        code, output = site.push(
-            "import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST
-        )
-        assert code == 1 and "has called machine.reset" in output, output
+        source = "import machine\nmachine.reset()\nATTEMPT = %d\n" % attempt + FIRST
+        assert "has called machine.reset" in site.push(source, code=1)
     with Link.to(site.cluster) as link:
         bundle = b"my lamp 12\n" + bytes(12)
         bad = PackedApp("my lamp.py", bundle, number_of(sha256(bundle).digest()))
@@ -200,7 +182,7 @@ def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies)
         left[:] = [kind] * count
         with monkeypatch.context() as patch:
             patch.setattr(Client, "_send", send_and_die)
-            code, output = site.push("DATA = %r\n" % (bytes([65 + count]) * 1300) + FIRST)
-        assert not left and code == (9 if dies == "client" else 0), output
-        code, output = site.push("NUMBER = %d\n" % count + FIRST)
-        assert code == 0 and output.count("example.py  for") == 3, output
+            source = "DATA = %r\n" % (bytes([65 + count]) * 1300) + FIRST
+            site.push(source, code=9 if dies == "client" else 0)
+        assert not left
+        assert site.push("NUMBER = %d\n" % count + FIRST).count("example.py  for") == 3

@@ -9,9 +9,9 @@ from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import LINEARIZABLE
 from raftnow.tools.cluster import status
 from rigs.virtual.cluster import VirtualCluster
-from rigs.virtual.mqtt import Mosquitto, MqttUser, until
-from tests.cli.test_commands import raftnow
+from rigs.virtual.mqtt import MqttUser, until
 from tests.harness.waiting import WAIT_S, wait_until
+from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -26,18 +26,16 @@ async def main(cluster):
 """
 
 
-def push(running, old, new):
-    """Replace text in the cluster file, and push it. Return (exit code, output)."""
+def push(running, old, new, code=0):
+    """Replace text in the cluster file, and push it. Return the output."""
     file = running.cluster.path
     assert old in file.read_text()
     file.write_text(file.read_text().replace(old, new, 1))
-    return raftnow("config", "push", "--yes", "--cluster", str(file))
+    return output_of("config", "push", "--yes", on=running, code=code)
 
 
 @pytest.mark.needs("broker")
-def test_new_wifi_password_and_unit_take_effect(tmp_path, request):
-    broker = Mosquitto(tmp_path)
-    request.addfinalizer(broker.kill)
+def test_new_wifi_password_and_unit_take_effect(broker):
     gateway = broker.settings(t={"component": "sensor", "unit_of_measurement": "°C"})
     router = {"ssid": gateway["wifi"], "key": "a new password", "channel": 1}
     with VirtualCluster("test-settings-gateway", 3, gateway=gateway, wifi=router) as running:
@@ -55,11 +53,10 @@ def test_new_wifi_password_and_unit_take_effect(tmp_path, request):
                 user.until(lambda: unit in units())
 
         until(lambda: "rejects the password" in str(status.collect(running.cluster)["problems"]))
-        code, output = push(running, gateway["wifi_password"], router["key"])
-        assert code == 0 and "is the gateway to 127.0.0.1" in output, output
+        output = push(running, gateway["wifi_password"], router["key"])
+        assert "is the gateway to 127.0.0.1" in output
         await_unit("°C")
-        code, output = push(running, "°C", "°F")
-        assert code == 0 and 't.unit_of_measurement: "°C" -> "°F"  (all nodes)' in output, output
+        assert 't.unit_of_measurement: "°C" -> "°F"  (all nodes)' in push(running, "°C", "°F")
         await_unit("°F")
 
 
@@ -69,12 +66,10 @@ def test_names_change_and_an_led_that_the_chip_lacks_rolls_back():
         def names():
             return link.read(link.wait_leader(WAIT_S), WAIT_S, LINEARIZABLE).values
 
-        code, output = push(running, 'name = ""', 'name = "shed"')
-        assert code == 0, output
+        push(running, 'name = ""', 'name = "shed"')
         named = {"node/1": "shed", "node/2": "node2"}
         wait_until(lambda: names() == named)
-        code, output = push(running, 'name = "shed"', 'name = "barn"\nled = 48')
-        assert code == 1 and "failed on barn" in output, output
+        assert "failed on barn" in push(running, 'name = "shed"', 'name = "barn"\nled = 48', code=1)
         link.run(lambda: False, 2)
         assert names() == named
         running.kill(1)
