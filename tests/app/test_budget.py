@@ -9,10 +9,9 @@ from raftnow.testing import Simulation
 from raftnow.tools.app import chips, packing
 from raftnow.tools.app.budget import Footprint, Target
 from raftnow.tools.boards import provision
-from tests.support.app_folder import write
+from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 
-MAIN = "async def main(cluster):\n    pass\n"
 ESP32 = chips.MODELS[chips.ESP32]
 MOST_KB = ESP32.app_kb().ordinary
 FONT = "DATA = b'%s'" % ("x" * 1024 * MOST_KB)  # it takes no heap if it is frozen

@@ -9,9 +9,9 @@ from raftnow.tools.app import subset
 from raftnow.tools.app.packing import load
 from raftnow.tools.boards import provision
 from raftnow.tools.build import ROOT
+from tests.support.app_folder import MAIN
 from tests.support.cli import run_cli
 
-MAIN = "async def main(cluster):\n    pass\n"
 CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for key in 'ab'])\n"
 
 

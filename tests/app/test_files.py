@@ -16,9 +16,8 @@ from raftnow.tools.app.budget import Footprint
 from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
-from tests.support.app_folder import write
+from tests.support.app_folder import MAIN, write
 
-MAIN = "async def main(cluster):\n    pass\n"
 FOLDER = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()
 
 

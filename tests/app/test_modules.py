@@ -14,10 +14,9 @@ from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules
 from raftnow.tools.app.packing import load
 from raftnow.tools.boards import provision
-from tests.support.app_folder import FILES, PRINTS, write
+from tests.support.app_folder import FILES, MAIN, PRINTS, write
 from tests.support.cli import run_cli
 
-MAIN = "async def main(cluster):\n    pass\n"
 USED = """main crc drivers/bus drivers/sensor rooms/names web/__init__ web/defaults
     web/util/__init__ web/util/numbers web/web web/wsgi""".split()
 

@@ -13,12 +13,11 @@ from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import FAKES, FakeChip, Modules
 from rigs import libraries, snippets, subset_table
-from tests.support.app_folder import write
+from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
 
 SECTIONS = snippets.load()
 ALL = [*sum(SECTIONS.values(), []), *(each.snippet for each in snippets.DIFFERENCES)]
-MAIN = "async def main(cluster):\n    pass\n"
 # The check only warns of a module that is imported like this, so all its snippets get to run.
 OPTIONAL = "try:\n    import cases\nexcept ImportError:\n    pass\n"
 OPTIONAL += "async def main(cluster):\n    await cases.main(cluster)\n"

@@ -96,10 +96,11 @@ class DeployTestbed(Testbed):
         assert not push.problem
         yield from self.activate(bundle)
 
-    def deploy(self, bundle, within_ms=20_000):
-        """Push and activate `bundle`."""
-        push = self.pushes(bundle)
-        assert self.run(within_ms, lambda: next(push))
+    def deploy(self, *bundles):
+        """Push and activate each bundle in turn, and wait until all nodes that are on run it."""
+        for bundle in bundles:
+            assert self.run(9000, self.pushes(bundle).__next__)
+            assert self.run(500, self.is_one)
 
     def apps(self):
         return {node.apps.running_app for node in self.on()}
@@ -116,6 +117,9 @@ def number_of(bundle):
 
 def bundle_of(letter, size=SIZE):
     return (b"lamp %d\n" % size + letter * size)[:size]
+
+
+OLD, NEW = bundle_of(b"a", 500), bundle_of(b"b", 500)
 
 
 @pytest.fixture
@@ -268,38 +272,34 @@ def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
 
 
 def test_replayed_and_forged_chunks_install_no_app(testbed):
-    old, new = bundle_of(b"a", 500), bundle_of(b"b", 500)
     sent = []
-    for bundle in (old, new):
-        testbed.deploy(bundle, within_ms=9000)
-        assert testbed.run(500, testbed.is_one)
+    for bundle in (OLD, NEW):
+        testbed.deploy(bundle)
         sent.append([frame for frame in testbed.from_client if frame[1] == APP_CHUNK])
         testbed.from_client.clear()
     outsider = Client(
         "demo", b"another secret, of 32 bytes or more", lambda size: bytes([8] * size)
     )
-    outsider.send_app_chunk(number_of(old), old, 0, testbed.now_ms)
+    outsider.send_app_chunk(number_of(OLD), OLD, 0, testbed.now_ms)
     forged = outsider.outgoing()[-1][protocol.CONTENT_AT : -TAG_SIZE]
     for number in testbed.nodes:
-        app_files.remove(testbed[number].files, number_of(old))
+        app_files.remove(testbed[number].files, number_of(OLD))
         testbed.boot(number)  # after a restart, it knows no peers
         for frame in (*sent[0], forged):
             testbed[number].radio.inbox.append(frame)
     testbed.run(1000)
-    assert [app_files.numbers(node.files) for node in testbed.on()] == 3 * [[number_of(new)]]
-    assert testbed.apps() == {number_of(new)}
+    assert [app_files.numbers(node.files) for node in testbed.on()] == 3 * [[number_of(NEW)]]
+    assert testbed.apps() == {number_of(NEW)}
 
 
 def test_replayed_admin_requests_do_not_bring_back_an_earlier_app(testbed):
-    for letter in b"ab":
-        bundle = bundle_of(bytes([letter]), 500)
-        testbed.deploy(bundle)
+    testbed.deploy(OLD, NEW)
     recorded = [frame for frame in testbed.from_client if frame[1] == ADMIN_REQUEST]
     assert len(recorded) >= 2
     for node in testbed.on():
         node.radio.inbox.extend(recorded[:-1])
     testbed.run(2000)
-    assert testbed.apps() == {number_of(bundle)}
+    assert testbed.apps() == {number_of(NEW)}
 
 
 def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
@@ -320,41 +320,34 @@ def test_replayed_chunk_does_not_suppress_chunk_requests(testbed):
 
 
 def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
-    good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
-    for bundle in (good, bad):
-        testbed.deploy(bundle, within_ms=9000)
-        assert testbed.run(500, testbed.is_one)
+    testbed.deploy(OLD, NEW)
     testbed[1].apps.give_up()
     testbed.run(5000)
-    assert testbed.apps() == {number_of(bad)}, "it fails on only one of three nodes"
+    assert testbed.apps() == {number_of(NEW)}, "it fails on only one of three nodes"
     testbed[2].apps.give_up()
-    assert testbed.run(3000, lambda: testbed.apps() == {number_of(good)})
+    assert testbed.run(3000, lambda: testbed.apps() == {number_of(OLD)})
     for number in testbed.nodes:
         testbed[number].apps.give_up()
     testbed.run(5000)
-    assert testbed.apps() == {number_of(good)}, "there is nothing to go back to"
+    assert testbed.apps() == {number_of(OLD)}, "there is nothing to go back to"
 
 
 def test_rollback_reason_is_reported_until_the_next_push(testbed):
-    good, bad = bundle_of(b"a", 500), bundle_of(b"b", 500)
-
     def app_error():
         reading = testbed.client.read(1, testbed.now_ms, STALE, APP_STATUS)
         assert testbed.run(1000, lambda: reading.finished)
         return reading.values.app_error
 
-    for bundle in (good, bad):
-        testbed.deploy(bundle, within_ms=9000)
-        assert testbed.run(500, testbed.is_one)
+    testbed.deploy(OLD, NEW)
     for number in (1, 2):
         testbed[number].apps.failed("t.py line 8: NameError: x")
         testbed[number].apps.give_up()
-    assert testbed.run(3000, lambda: testbed.apps() == {number_of(good)})
+    assert testbed.run(3000, lambda: testbed.apps() == {number_of(OLD)})
     testbed[1].apps.started("door")
     why = "the new app failed (t.py line 8: NameError: x), so the nodes went back to door.py"
     testbed.run(70_000)
     assert app_error() == why
-    push = testbed.push(good)
+    push = testbed.push(OLD)
     assert testbed.run(9000, lambda: push.step(testbed.now_ms))
     assert app_error() == "", "the user has pushed the old app again"
 
@@ -362,8 +355,7 @@ def test_rollback_reason_is_reported_until_the_next_push(testbed):
 def test_stable_app_is_not_rolled_back(testbed):
     """It may later fail on all nodes at once, for example when there is no leader."""
     bundle = bundle_of(b"a", 500)
-    push = testbed.pushes(bundle)
-    assert testbed.run(9000, lambda: next(push) and testbed.is_one())
+    testbed.deploy(bundle)
     for number in testbed.nodes:
         testbed[number].apps.mark_stable()
         testbed[number].apps.give_up()
@@ -397,14 +389,11 @@ def test_fetch_moves_on_from_a_peer_with_a_corrupt_copy(testbed):
     assert testbed.run(20_000, testbed.is_one)
 
 
-def test_node_stops_asking_for_a_previous_app_that_no_node_has(make_testbed, monkeypatch):
+def test_node_stops_asking_for_a_previous_app_that_no_node_has(testbed, monkeypatch):
     monkeypatch.setattr(deploy, "_PREFETCH_MS", 2000)
-    testbed = make_testbed(n=3)
-    for letter in b"a", b"b":
-        push = testbed.pushes(bundle_of(letter, 500))
-        assert testbed.run(9000, lambda push=push: next(push) and testbed.is_one())
+    testbed.deploy(OLD, NEW)
     for node in testbed.on():
-        app_files.remove(node.files, number_of(bundle_of(b"a", 500)))
+        app_files.remove(node.files, number_of(OLD))
     testbed.boot(*testbed.nodes)
     testbed.run(20_000)
     assert testbed.recorded(CHUNK_REQUEST)
@@ -456,11 +445,10 @@ def test_corrupt_app_file_does_not_crash_a_node(testbed):
 
 
 @pytest.mark.parametrize("operation", ["names", "open", "rename", "remove", "free_kb"])
-def test_node_survives_and_reports_an_error_of_its_file_system(make_testbed, operation):
+def test_node_survives_and_reports_an_error_of_its_file_system(testbed, operation):
     def fail(*arguments):
         raise OSError(5)
 
-    testbed = make_testbed(n=3)
     for letter in (b"a", b"b", b"c", b"d"):
         if letter == b"b":
             setattr(testbed[2].files, operation, fail)

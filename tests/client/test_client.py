@@ -338,9 +338,8 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
     copy = [message for message in sent(client) if message.type == FORWARD][1]
 
     def reject():
-        to = {"dst_incarnation": client.codec.incarnation, "dst_epoch": client.codec.epoch}
-        fields = {"request": copy.request, "code": NO_SESSION, "data": bytes([used_index, 0, 0, 0])}
-        client.datagram(node.says(RESULT, client.id, **to, **fields), RESEND_MS)
+        data = bytes([used_index, 0, 0, 0])
+        client.datagram(result(node, client, copy, NO_SESSION, data=data), RESEND_MS)
 
     reject()
     assert command.finished == (used_index > 30)

@@ -4,6 +4,7 @@ import json
 import time
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,7 +12,6 @@ from raftnow.collector import protocol
 from raftnow.firmware.node.admin import MEMBERS
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
-from raftnow.host_ui.client import requests as client_requests
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
@@ -33,7 +33,7 @@ from raftnow.tools.cluster import backup, radio, status
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
 from tests.portable.network import holding
-from tests.support.cli import run_cli
+from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster
 
 VALUES = {"2": 34.0, "lamp": True, "visitors": -3, "ä": "ö", "raw": b"\xff", "t": 21.1}
@@ -51,45 +51,29 @@ def test_restore_into_a_full_store_deletes_old_keys_first():
     assert dict(store.items()) == VALUES and backup.changes(VALUES, VALUES) == []
 
 
-class FakeLink:
-    """A fake link to one node, which fails after `commands` commands."""
-
-    def __init__(self, values, commands=0):
-        self.store = holding(values)
-        self.commands = commands
-
-    @property
-    def values(self):
-        return dict(self.store.items())
-
-    def change(self, node, data, timeout_s):
-        if not self.commands:
-            raise LinkError("the cable was pulled")
-        self.commands -= 1
-        assert self.store.apply(data) == COMMITTED
-        return client_requests.Command(0, 1, 0, "", data, state=client_requests.DONE)
-
-
 @pytest.fixture
-def reads(monkeypatch):
-    monkeypatch.setattr(backup, "read", lambda link: (12, link.values))
+def demo():
+    with DemoCluster(3) as running:
+        yield running
 
 
-def saved(path, values):
-    backup.save(backup.take(FakeLink(values), ClusterConfig("garden", b"k" * 32, [1])), path)
+def saved(demo, path, values):
+    with demo.link() as link:
+        backup.restore(link, values, lambda: None)
+        backup.save(backup.take(link, demo.cluster), path)
     return path
 
 
-def test_a_backup_is_read_back(tmp_path, reads):
-    path = saved(tmp_path / "x", VALUES)
+def test_a_backup_is_read_back(demo, tmp_path):
+    path = saved(demo, tmp_path / "x", VALUES)
     assert repr(sorted(backup.load(path).items())) == repr(sorted(VALUES.items()))
     assert path.stat().st_mode & 0o777 == 0o600
     with pytest.raises(UserError, match="already exists: choose another name"):
-        saved(path, VALUES)
+        saved(demo, path, VALUES)
 
 
-def test_damaged_backup_is_rejected(tmp_path, reads):
-    path = saved(tmp_path / "x", [1, 2, 3])
+def test_damaged_backup_is_rejected(demo, tmp_path):
+    path = saved(demo, tmp_path / "x", {"0": 1, "1": 2, "2": 3})
     whole = path.read_text()
     for broken in (
         whole[: len(whole) // 2],
@@ -111,15 +95,20 @@ def test_damaged_backup_is_rejected(tmp_path, reads):
     assert backup.load(path) == {"0": 1, "1": 2, "2": 4}, "edited, as Notepad saves it"
 
 
-def test_interrupted_restore_resumes(reads):
-    wanted = dict.fromkeys(map(str, range(30)), 1)
-    node, output = FakeLink(dict.fromkeys(range(10, 40), 0), 11), []
-    with pytest.raises(LinkError):
-        backup.restore(node, wanted, lambda: output.append(1))
-    assert len(output) == 11 and node.values != wanted
-    node.commands = 100
-    backup.restore(node, wanted, lambda: output.append(1))
-    assert node.values == wanted and len(output) == 40
+def test_interrupted_restore_resumes(demo):
+    wanted, progress = dict.fromkeys(map(str, range(2, 12)), 1), Mock()
+
+    def go_down_after_five():
+        progress()
+        demo.network.is_down = progress.call_count == 5
+
+    with demo.link() as link, pytest.raises(LinkError):
+        backup.restore(link, wanted, go_down_after_five)
+    assert progress.call_count == 5 and demo.world.stores()[1] != wanted
+    demo.network.is_down = False
+    with demo.link() as link:
+        backup.restore(link, wanted, progress)
+    assert demo.world.stores()[1] == wanted and progress.call_count == 2 + 10, "deleted and set"
 
 
 # --- status ---
@@ -195,11 +184,10 @@ def test_frames_that_a_serial_collector_drops_are_shown_and_are_no_problem_of_a_
     assert "the collector dropped 60 overheard frames" in "\n".join(status.lines(found))
 
 
-def test_node_that_restarts_often_is_named():
-    with DemoCluster(nodes=3) as cluster:
-        for node, count in (2, status.RESTARTS_HIGH), (3, status.RESTARTS_HIGH - 1):
-            cluster.world.nodes[node].identity.numbers.set(nvs.RESTARTS, count)
-        (problem,) = status.collect(cluster.cluster)["problems"]
+def test_node_that_restarts_often_is_named(demo):
+    for node, count in (2, status.RESTARTS_HIGH), (3, status.RESTARTS_HIGH - 1):
+        demo.world.nodes[node].identity.numbers.set(nvs.RESTARTS, count)
+    (problem,) = status.collect(demo.cluster)["problems"]
     assert problem["what"].startswith("node 2 restarts often: 5 times in a row")
     assert "cable or supply, or a lower txpower" in problem["do"]
 
@@ -265,11 +253,10 @@ def test_cluster_without_a_quorum_is_down():
     assert "cluster recover" in problem["do"]
 
 
-def test_leader_that_has_lost_its_followers_is_not_reported_as_leader():
-    with DemoCluster(nodes=3) as cluster:
-        cluster.world.at(cluster.world.now_us + 300_000, cluster.kill, 2)
-        cluster.kill(3)
-        found = status.collect(cluster.cluster)
+def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
+    demo.world.at(demo.world.now_us + 300_000, demo.kill, 2)
+    demo.kill(3)
+    found = status.collect(demo.cluster)
     assert (found["state"], found["leader"]) == (status.DOWN, None)
     assert "1 of 3 voters are reachable, 2 are needed" in found["problems"][0]["what"]
 
@@ -344,8 +331,7 @@ def write_and_read(demo):
         (("set", "k" * 33, "1"), "must have 1 to 32 bytes"),
         (("delete", "x"), "committed as entry"),
     ):
-        done = run_cli(*words, on=demo)
-        assert output in done.output and done.exit_code == ("committed" not in output), done.output
+        assert output in output_of(*words, on=demo, code=0 if "committed" in output else 1)
     read = json.loads(run_cli("get", "2", "--node", "2", "--json", on=demo).stdout)
     assert read == -4
     watched = run_cli("watch", "--seconds", "2", on=demo)
@@ -356,55 +342,35 @@ def write_and_read(demo):
 @pytest.mark.needs("virtual boards")
 def test_backup_destroy_restore(tmp_path):
     """A backup of one cluster is restored on another."""
-    lives = []
     saved = tmp_path / "saved.json"
-    for life in range(2):
-        with VirtualCluster("operations", 3) as demo:
-            with Link.to(demo.cluster) as link:
-                link.wait_leader(WAIT_S)
-                if life == 0:
-                    write_and_read(demo)
-                    backup.restore(link, VALUES, lambda: None)
-                    done = run_cli("backup", str(saved), on=demo)
-                    assert done.exit_code == 0, done.stderr
-                else:
-                    rejected = run_cli("restore", str(saved), on=demo)
-                    assert "pass --yes" in str(rejected.exception)
-                    for output in ("has the values of the backup", "has these values already"):
-                        done = run_cli("restore", str(saved), "--yes", on=demo)
-                        assert done.exit_code == 0 and output in done.stderr, done.stderr
-                values = backup.read(link)[1]
-                lives.append(values)
-            reported = run_cli("status", "--json", on=demo)
-            assert reported.exit_code == 0, reported.stdout
-            assert json.loads(reported.stdout)["voters_reachable"] == 3
-            if life == 0:
-                port = str(demo.boards.directory / "node2" / "port")
-                done = run_cli("update", "--port", port, on=demo)
-                assert done.exit_code == 0 and "node 2 is back" in done.stderr, done.stderr
-                done = run_cli("logs", "--port", port, on=demo)
-                assert done.exit_code == 0 and "never crashed" in done.stdout, done.stderr
-            if life == 1:
-                demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
-                output = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
-                losses = {(sender, to): loss for sender, to, _, loss in output["links"]}
-                assert losses[2, 3] > 0.2 and losses[3, 2] < 0.1, output
-                assert (
-                    0 < output["airtime"] < 0.2
-                    and "interference on channel 1" in output["advice"][0]
-                )
-                assert output["rate"] == output["allows"] == "fast"
-    assert lives == [VALUES, VALUES]
-
-
-class FakeBoard:
-    """A fake board on USB that has only a config."""
-
-    def __init__(self, **config):
-        self.config = config
-
-    def read(self, path):
-        return json.dumps(self.config).encode()
+    with VirtualCluster("operations", 3) as demo:
+        with Link.to(demo.cluster) as link:
+            link.wait_leader(WAIT_S)
+            write_and_read(demo)
+            backup.restore(link, VALUES, lambda: None)
+            output_of("backup", saved, on=demo)
+            assert backup.read(link)[1] == VALUES
+        assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
+        port = demo.boards.directory / "node2" / "port"
+        done = run_cli("update", "--port", port, on=demo)
+        assert done.exit_code == 0 and "node 2 is back" in done.stderr, done.stderr
+        done = run_cli("logs", "--port", port, on=demo)
+        assert done.exit_code == 0 and "never crashed" in done.stdout, done.stderr
+    with VirtualCluster("operations", 3) as demo:
+        with Link.to(demo.cluster) as link:
+            link.wait_leader(WAIT_S)
+            assert "pass --yes" in output_of("restore", saved, on=demo, code=1)
+            for output in ("has the values of the backup", "has these values already"):
+                done = run_cli("restore", saved, "--yes", on=demo)
+                assert done.exit_code == 0 and output in done.stderr, done.stderr
+            assert backup.read(link)[1] == VALUES
+        assert json.loads(output_of("status", "--json", on=demo))["voters_reachable"] == 3
+        demo.boards.air.call("set_loss", 0.5, *map(demo.boards.mac, ("node2", "node3")))
+        found = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
+    losses = {(sender, to): loss for sender, to, _, loss in found["links"]}
+    assert losses[2, 3] > 0.2 and losses[3, 2] < 0.1, found
+    assert 0 < found["airtime"] < 0.2 and "interference on channel 1" in found["advice"][0]
+    assert found["rate"] == found["allows"] == "fast"
 
 
 def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
@@ -412,8 +378,9 @@ def test_recovery_requires_the_node_with_the_most_up_to_date_log(tmp_path):
     found = recovery.Survivors({2: (7, 12)}, (2, 1, 99), [1, 2, 3])
     assert found.missing == [1, 3]
     for config in ({"id": 1, "cluster": "garden"}, {"id": 2, "cluster": "house"}):
+        board = Mock(**{"read.return_value": json.dumps(config).encode()})
         with pytest.raises(BoardError, match="connect node 2"):
-            recovery.recover(cluster, tmp_path / "file", found, FakeBoard(**config))
+            recovery.recover(cluster, tmp_path / "file", found, board)
     assert not (tmp_path / "file").exists(), "no generation was used up"
 
 
@@ -468,13 +435,12 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
         (False, "drift_percent=0", "drift_percent = 0 instead of 2"),
     ],
 )
-def test_status_says_why_the_others_refuse_a_node(is_wiped, word, difference):
-    with DemoCluster(3) as cluster:
-        if is_wiped:
-            cluster.world.wipe(3)
-        cluster.world.configure(3, [word])
-        cluster.world.restart(3)
-        found = status.collect(cluster.cluster)
+def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, word, difference):
+    if is_wiped:
+        demo.world.wipe(3)
+    demo.world.configure(3, [word])
+    demo.world.restart(3)
+    found = status.collect(demo.cluster)
     assert found["state"] == status.DEGRADED and found["may_fail"] == 0
     assert found["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
 
@@ -489,13 +455,12 @@ def test_status_says_why_a_21st_node_cannot_join():
     assert "'raftnow cluster remove'" in problem["do"]
 
 
-def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one():
-    with DemoCluster(3) as cluster:
-        cluster.world.wipe(3)
-        cluster.nodes[3].identity.chip += 1
-        cluster.world.restart(3)
-        cluster.sleep(2)
-        found = status.collect(cluster.cluster)
+def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
+    demo.world.wipe(3)
+    demo.nodes[3].identity.chip += 1
+    demo.world.restart(3)
+    demo.sleep(2)
+    found = status.collect(demo.cluster)
     assert found["problems"][0]["what"] == "node 3 cannot join, because another board has its id"
     assert "'raftnow cluster remove 3'" in found["problems"][0]["do"] and found["may_fail"] == 0
 
@@ -506,10 +471,9 @@ def test_cluster_file_of_twenty_founders_accepts_a_replacement(tmp_path):
     assert len(ClusterConfig.load(tmp_path / "file").boards) == NODES_MAX
 
 
-def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect():
-    with DemoCluster(3) as cluster:
-        cluster.cluster.settings["bytes_max"] = 6000
-        [problem] = status.collect(cluster.cluster)["problems"]
+def test_status_says_that_the_capacity_in_the_cluster_file_is_not_in_effect(demo):
+    demo.cluster.settings["bytes_max"] = 6000
+    [problem] = status.collect(demo.cluster)["problems"]
     assert "the store was created with 4500" in problem["what"]
 
 
@@ -593,16 +557,15 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead():
 
 
 @pytest.mark.parametrize("listed", [[(3, 1, VOTER, 99)], []], ids=["its predecessor", "nobody"])
-def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(listed):
+def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(demo, listed):
     """Its log may list another chip with its id. With that, the last node discarded its data."""
-    with DemoCluster(3) as demo:
-        time.sleep(2)
-        earlier = Configuration([*demo.nodes[3].raft.configuration.members[:2], *listed])
-        demo.world.wipe(3)
-        demo.revive(3)
-        time.sleep(10)
-        demo.kill(1)
-        demo.kill(2)
-        time.sleep(2)
-        demo.nodes[3].raft.configuration = earlier
-        assert recovery.examine(demo.cluster).seed == (3, 2, demo.nodes[3].identity.chip)
+    time.sleep(2)
+    earlier = Configuration([*demo.nodes[3].raft.configuration.members[:2], *listed])
+    demo.world.wipe(3)
+    demo.revive(3)
+    time.sleep(10)
+    demo.kill(1)
+    demo.kill(2)
+    time.sleep(2)
+    demo.nodes[3].raft.configuration = earlier
+    assert recovery.examine(demo.cluster).seed == (3, 2, demo.nodes[3].identity.chip)

@@ -2,6 +2,7 @@
 
 import itertools
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -39,11 +40,16 @@ def events_of(air, until_us=None):
     return found
 
 
+def receivers(air, until_us=None):
+    """Return the stations that receive each of the pending frames."""
+    return [[mac for mac, _ in deliveries] for _, _, deliveries, _ in events_of(air, until_us)]
+
+
 def receivers_of(air, src, now_us=0):
     """Send one frame at `now_us`, and return the stations that receive it."""
     events_of(air, now_us)
     air.submit(now_us, src, 50)
-    return [mac for _, _, deliveries, _ in events_of(air) for mac, _ in deliveries]
+    return sum(receivers(air), [])
 
 
 # Airtime.
@@ -122,20 +128,9 @@ def test_full_transmit_queue_drops_the_newest_frame(air):
 # Carrier sense.
 
 
-class Draws(random.Random):
-    """A random source that returns the given backoffs in order."""
-
-    def __init__(self, *slots):
-        super().__init__(1)
-        self._slots = list(slots)
-
-    def randrange(self, stop):
-        return self._slots.pop(0) if self._slots else 0
-
-
 def test_an_interrupted_backoff_continues():
     air = stations("radio")
-    air.rng = Draws(10, 2)
+    air.rng.randrange = Mock(side_effect=[10, 2])  # the backoffs, in slots
     air.submit(0, A, 50)  # would begin after DIFS and 10 slots
     air.submit(2 * SLOT_US, B, 50)  # begins when four of A's slots are over
     (b, a) = [frame for _, frame, _, _ in events_of(air)]
@@ -148,12 +143,10 @@ def test_an_interrupted_backoff_continues():
 )
 def test_frames_that_begin_within_one_slot_collide(apart_us, collide):
     air = stations("radio")
-    air.rng = Draws(3, 3, 0)
+    air.rng.randrange = Mock(side_effect=[3, 3])
     air.submit(0, A, 50)
     air.submit(apart_us, B, 50)
-    assert [len(deliveries) for _, _, deliveries, _ in events_of(air)] == (
-        [0, 0] if collide else [2, 2]
-    )
+    assert receivers(air) == ([[], []] if collide else [[B, C], [A, C]])
     assert air.lost["collision"] == air.lost["deaf"] == (2 if collide else 0)
 
 
@@ -184,11 +177,11 @@ def test_hidden_terminals_collide_at_a_third_station():
     air = stations("radio", positions=HIDDEN)
     air.submit(0, A, 250)
     air.submit(900, B, 250)  # long after A has begun
-    assert [deliveries for _, _, deliveries, _ in events_of(air)] == [[], []]
+    assert receivers(air) == [[], []]
     air.place(B, (100, 0))
     air.submit(1_000_000, A, 250)
     air.submit(1_000_900, B, 250)
-    assert [len(deliveries) for _, _, deliveries, _ in events_of(air)] == [2, 2]
+    assert receivers(air) == [[B, C], [A, C]]
 
 
 @pytest.mark.parametrize("metres, received", [(90, True), (100, False)])
@@ -234,7 +227,7 @@ def test_loss_can_be_set_for_all_links_or_for_one(air):
 def test_a_cut_affects_one_direction_and_only_later_frames(air):
     air.submit(0, A, 50)
     air.cut(A, B)
-    assert [len(deliveries) for _, _, deliveries, _ in events_of(air)] == [2]
+    assert receivers(air) == [[B, C]]
     assert receivers_of(air, A, 10_000) == [C]
     assert receivers_of(air, B, 20_000) == [A, C]
     air.heal(A, B)
@@ -279,9 +272,7 @@ def test_jamming_destroys_frames_and_defers_senders(profile):
     air.submit(0, A, 250)
     events_of(air, 1000)
     air.jam(1000, 50_000)
-    assert [deliveries for _, _, deliveries, _ in events_of(air, 5000)] == [[]] and air.lost[
-        "jammed"
-    ] == 2
+    assert receivers(air, 5000) == [[]] and air.lost["jammed"] == 2
     air.submit(10_000, A, 50)
     assert events_of(air)[0][1].begin_us >= 50_000
 
@@ -309,7 +300,7 @@ def test_a_station_receives_a_frame_only_if_it_listens_until_the_end(air):
     air.submit(0, A, 50)
     events_of(air, 500)
     air.station(B, on=False)
-    assert [mac for _, _, deliveries, _ in events_of(air, 5000) for mac, _ in deliveries] == []
+    assert not any(receivers(air, 5000))
     air.station(C, channel=6)
     assert events_of(air) == []
 
@@ -321,10 +312,7 @@ def test_waiting_frames_follow_their_station_to_another_channel(air):
     events_of(air, 100)
     air.submit(200, A, 50)
     air.station(A, channel=6, on=False)
-    assert [[mac for mac, _ in deliveries] for _, _, deliveries, _ in events_of(air)] == [
-        [B, C],
-        [D],
-    ]
+    assert receivers(air) == [[B, C], [D]]
 
 
 # In the simulator.

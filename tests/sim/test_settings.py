@@ -145,6 +145,14 @@ class Site(Observer):
         return [node for node in self.world.nodes.values() if node.id != self.world.leader()]
 
 
+@pytest.fixture
+def site():
+    """Three nodes that have the settings of revision 1."""
+    pushed = Site()
+    assert pushed.roll_out(1) == [1, 1, 1]
+    return pushed
+
+
 def test_each_node_restarts_once_and_the_leadership_changes_once():
     site = Site(nodes=5)
     term = site.world.nodes[1].raft.term
@@ -167,9 +175,7 @@ def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
     assert site.roll_out(3, learners | {1: MUTE}) == [2, 2, 2]
 
 
-def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push():
-    site = Site()
-    site.roll_out(1)
+def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
     last = site.world.nodes[site.world.leader()]
     assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
     assert (
@@ -239,9 +245,7 @@ def test_delayed_request_does_not_take_the_turn_from_another_node():
     assert second.boots == 1
 
 
-def test_flash_overrules_earlier_pushes_but_not_later_ones():
-    site = Site()
-    site.roll_out(1)
+def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
     node = site.followers()[0]
     site.world.crash(node.id)
     node.flash(node.first_settings | marks_of(1) | {"txpower": 8})
@@ -252,9 +256,7 @@ def test_flash_overrules_earlier_pushes_but_not_later_ones():
     assert site.roll_out(3) == [3, 3, 3] and node.config.txpower == 20
 
 
-def test_node_that_a_push_leaves_out_keeps_its_pushed_settings():
-    site = Site()
-    site.roll_out(1)
+def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
     older_copy = {node.id: node.first_settings | marks_of(2) for node in site.followers()}
     left_out = site.world.nodes[site.world.leader()]
     site.world.push(bundle_of(older_copy), ADMIN_CONFIGURE)
@@ -262,9 +264,7 @@ def test_node_that_a_push_leaves_out_keeps_its_pushed_settings():
     assert sorted(site.settled()) == [1, 2, 2] and left_out.revisions == [0, 1, 1]
 
 
-def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_ones():
-    site = Site()
-    site.roll_out(1)
+def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_ones(site):
     site.roll_out(2)
     site.world.run(PROVEN_MS)
     flashed, crashing = site.followers()
@@ -278,9 +278,7 @@ def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_on
     assert site.roll_out(3) == [3, 3, 3]
 
 
-def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back():
-    site = Site()
-    site.roll_out(1)
+def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back(site):
     site.world.join(4)
     site.world.run_until_true(lambda: site.world.nodes[4].boots == 2, 10_000)
     site.world.partition([[1, 2, 3], [4]])
@@ -289,9 +287,7 @@ def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back():
     assert site.settled() == [1, 1, 1, 0]
 
 
-def test_node_whose_file_is_lost_fetches_its_settings_again():
-    site = Site()
-    site.roll_out(1)
+def test_node_whose_file_is_lost_fetches_its_settings_again(site):
     node = site.followers()[0]
     for name in node.files.names():
         node.files.remove(name)

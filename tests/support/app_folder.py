@@ -5,6 +5,7 @@ from random import Random
 
 from raftnow.tools import build
 
+MAIN = "async def main(cluster):\n    pass\n"  # the smallest app
 PRINTS = "RESULT 1 7 21 5 lamp"
 FILES = {
     "main.py": """

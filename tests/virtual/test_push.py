@@ -76,7 +76,7 @@ class PushSite(VirtualCluster):
         self.folder = folder
 
     def push(self, source, code=0):
-        """Push an app that is one file, and return the output."""
+        """Push an app that is one file, require the exit status `code`, and return the output."""
         (self.folder / "example.py").write_text(source)
         return output_of("app", "push", self.folder / "example.py", on=self, code=code)
 
@@ -120,7 +120,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
 
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):
-    run_cli("app", "push", write(site.folder, {"example.py": FILLS}) / "example.py", on=site)
+    run_cli("app", "push", write(site.folder / "fills", {"example.py": FILLS}), on=site)
     wait_until(lambda: all("FULL" in one for one in site.consoles()))
     assert all("NVS_NOT_ENOUGH_SPACE" in one for one in site.consoles())
     output = run_cli("app", on=site).output

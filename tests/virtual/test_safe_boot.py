@@ -35,6 +35,11 @@ def add(boards, planted=None, files=None, **settings):
     boards.add("board", config, files=start_files() | (files or {}), modules=frozen(planted))
 
 
+def start(boards, planted=None, files=None, **settings):
+    add(boards, planted, files, **settings)
+    boards.start("board")
+
+
 def frozen(planted=None):
     """Return all firmware modules, with overrides from `planted`, {"raft/core.py": source}."""
     return modules() | {
@@ -43,9 +48,9 @@ def frozen(planted=None):
     }
 
 
-def prompt(boards, start=0):
-    """Wait for the REPL prompt, and return the console output from byte `start` on."""
-    return boards.wait_for("board", PROMPT, WAIT_S, start)
+def prompt(boards, begin=0):
+    """Wait for the REPL prompt, and return the console output from byte `begin` on."""
+    return boards.wait_for("board", PROMPT, WAIT_S, begin)
 
 
 def log(boards):
@@ -92,8 +97,7 @@ BROKEN = {
 @pytest.mark.parametrize("what", BROKEN)
 def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(boards, what):
     planted, why = BROKEN[what]
-    add(boards, planted)
-    boards.start("board")
+    start(boards, planted)
     console = prompt(boards)
     assert boards.boots("board") == CRASHES_MAX + 1
     assert (
@@ -116,8 +120,7 @@ def test_three_crashes_end_pushed_settings_instead_of_the_firmware(boards, name,
     """That holds during their trial, and after it."""
     text = "import esp32\nnvs = esp32.NVS('raftnow')\nif nvs.get_i32('starts') == 1:\n"
     text += "    nvs.set_i32(%r, 7)\n    nvs.commit()\nassert nvs.get_i32(%r) == %d"
-    add(boards, raising(text % (name, name, given_up)), files)
-    boards.start("board")
+    start(boards, raising(text % (name, name, given_up)), files)
     boards.wait_for("board", "node 1, up", WAIT_S)
     assert boards.boots("board") == CRASHES_MAX + 1 and "without the last change" in log(boards)
 
@@ -182,8 +185,7 @@ def test_a_broken_config_stays_at_the_prompt(boards, config, says):
 def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     """Older entries are deleted. If there are none, the reason is only printed."""
     files = {"/main.py": FILL} | ({"/" + OLD_LOG: "x" * 5000} if is_log_there else {})
-    add(boards, raising("1/0"), files)
-    boards.start("board")
+    start(boards, raising("1/0"), files)
     begin = len(prompt(boards))
     assert "full 28" in boards.log("board").read_text()
     boards.kill("board")
@@ -258,8 +260,7 @@ def test_ctrl_c_and_power_cuts_are_not_crashes(boards):
     ],
 )
 def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
-    add(boards, in_step(text), watchdog_s=2)
-    boards.start("board")
+    start(boards, in_step(text), watchdog_s=2)
     console = prompt(boards)
     assert console.count("watchdog got triggered") == CRASHES_MAX == boards.boots("board") - 1
     assert "safe mode: %d crashes" % CRASHES_MAX in console
@@ -272,8 +273,7 @@ def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
 
 
 def test_the_watchdog_is_fed_and_does_not_disturb_the_prompt(boards):
-    add(boards, watchdog_s=2)
-    boards.start("board")
+    start(boards, watchdog_s=2)
     boards.wait_for("board", "node 1, up")
     time.sleep(2.5)
     boards.type("board", "\x03")
@@ -312,8 +312,7 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
                 except MemoryError:
                     if size == 8: raise
                     size //= 2"""
-    add(boards, in_step(grab), watchdog_s=10)
-    boards.start("board")
+    start(boards, in_step(grab), watchdog_s=10)
     console = prompt(boards)
     assert "safe mode: %d crashes" % CRASHES_MAX in console and "triggered" not in console
     entries = log(boards)
@@ -337,8 +336,7 @@ def levels(boards, seconds):
 
 @pytest.mark.parametrize("led_low,shines", [(False, 1), (True, 0)])
 def test_the_led_shows_the_leader_and_is_off_at_the_prompt(boards, led_low, shines):
-    add(boards, led=2, led_low=led_low)
-    boards.start("board")
+    start(boards, led=2, led_low=led_low)
     boards.wait_for("board", "node 1, up")
     wait_until(lambda: levels(boards, 1) == {shines})  # it has become the leader
     assert levels(boards, 2.2) == {shines}
@@ -357,8 +355,7 @@ class Odd:
 async def main(cluster):
     raise ValueError(Odd())
 """
-    add(boards, files={"/app.py": app})
-    boards.start("board")
+    start(boards, files={"/app.py": app})
     boards.wait_for("board", "restarts in 2 s")
 
 
@@ -366,8 +363,7 @@ def test_node_runs_its_app_and_says_so_if_the_file_system_fails(boards):
     source = (ROOT / "firmware/board/files.py").read_text()
     failing = "def open(*arguments):\n    raise OSError(5)\n" + source
     app = b"async def main(cluster):\n    await cluster.set('k', 1)\n    print('written')\n"
-    add(boards, {"firmware/board/files.py": failing}, {"app.py": app})
-    boards.start("board")
+    start(boards, {"firmware/board/files.py": failing}, {"app.py": app})
     boards.wait_for("board", "the file system fails", WAIT_S)
     boards.wait_for("board", "written", WAIT_S)
     assert boards.boots("board") == 1

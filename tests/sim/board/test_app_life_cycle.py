@@ -74,8 +74,7 @@ def boots(world):
 
 @pytest.mark.parametrize("statement", ["pass", "while True: time.sleep(1)"])
 def test_every_finally_runs_before_the_next_app_starts(statement):
-    world, output = runs(app_endings.SOURCE % statement)
-    world.run(500)
+    world, output = runs(app_endings.SOURCE % statement, for_ms=500)
     push(world, "idle", IDLE)
     world.run(2000)
     assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
@@ -94,8 +93,7 @@ def test_app_reactivated_while_stopping_starts_again():
 
 @pytest.mark.parametrize("statement", ["pass", "time.sleep(100)"])
 def test_no_finally_runs_when_the_power_is_cut(statement):
-    world, output = runs(app_endings.SOURCE % statement)
-    world.run(500)
+    world, output = runs(app_endings.SOURCE % statement, for_ms=500)
     world.nodes[1].kill()
     world.nodes[1].start()
     world.run(500)
@@ -112,8 +110,7 @@ async def main(cluster):
     finally:
         print(await cluster.add(cluster.node.id, 1))
 """
-    world, output = runs(source, 3)
-    world.run(500)
+    world, output = runs(source, 3, for_ms=500)
     push(world, "idle", IDLE)
     world.run(5000)
     assert sorted(texts(output)) == 3 * ["1"] + 3 * ["idle"]
@@ -149,8 +146,7 @@ async def main(cluster):
         except:
             pass
 """
-    world, output = runs(source)
-    world.run(500)
+    world, output = runs(source, for_ms=500)
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: output, 2000) == [(1, "idle")]
     world.run(100)
@@ -232,16 +228,14 @@ def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, st
     ],
 )
 def test_any_exception_is_reported_and_the_node_stays_up(statement):
-    world, _ = runs("async def main(cluster):\n    " + statement)
-    world.run(500)
+    world, _ = runs("async def main(cluster):\n    " + statement, for_ms=500)
     (report,) = reports(world)
     assert report.error.startswith("app.py") and not report.failed and boots(world) == [1]
 
 
 @pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
 def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(source):
-    world, output = runs(source, 3)
-    world.run(5000)
+    world, output = runs(source, 3, for_ms=5000)
     assert boots(world) == [3, 3, 3]
     assert ["app.py is disabled" in report.error for report in reports(world)] == 3 * [True]
     push(world, "idle", IDLE)
@@ -252,16 +246,14 @@ def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(sourc
 
 def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
     monkeypatch.setattr(runner, "_PAUSE_MS", 20_000)
-    world, _ = runs(CRASHES_THE_NODE)
-    world.run(20_000)
+    world, _ = runs(CRASHES_THE_NODE, for_ms=20_000)
     assert boots(world) == [3]
     world.run(5000)
     assert boots(world) == [5] and "app.py is disabled" in reports(world)[0].error
 
 
 def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled():
-    world, output = runs(RESETS)
-    world.run(20_000)
+    world, output = runs(RESETS, for_ms=20_000)
     pauses = [text for text in texts(output) if "restarts in" in text]
     assert pauses == ["app.py restarts in %d s" % seconds for seconds in (1, 2, 4, 8, 16)]
     assert reports(world)[0].error == "app.py has called machine.reset"
@@ -316,8 +308,7 @@ async def main(cluster):
     sys.stdout.write("one, ")
     sys.stderr.write("two\\nthree\\n")
 """
-    world, output = runs(source)
-    world.run(500)
+    world, output = runs(source, for_ms=500)
     assert texts(output) == ["one, two", "three"] and capsys.readouterr() == ("", "")
 
 

@@ -6,11 +6,13 @@ from raftnow.tools.demo.live import LiveCluster
 from tests.demo.test_world import LEADER_MS, lives
 
 
-def runs(source, nodes=1):
-    """Return (a world with a leader whose nodes run the app `source`, its output list)."""
+def runs(source, nodes=1, for_ms=0):
+    """Return (a world with a leader whose nodes have run `source` for `for_ms`, its output)."""
     world, output = lives(nodes)
     assert world.run_until_true(world.leader, LEADER_MS)
     world.own_app = {"app": source.encode()}
+    if for_ms:
+        world.run(for_ms)
     return world, output
 
 
@@ -47,8 +49,7 @@ def shown(world, kind="lamp", what="level"):
     ],
 )
 def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what):
-    world, output = runs(source)
-    world.run(500)
+    world, output = runs(source, for_ms=500)
     assert output[0][1].startswith("app.py " + what)
     assert output[1:] == [(1, "app.py restarts in 1 s")]
     world.run(1000)
@@ -60,8 +61,7 @@ def test_an_app_that_fails_is_reported_with_its_line_and_restarted(source, what)
 @pytest.mark.parametrize("busy", ["pass", "time.sleep_us(100_000)"])
 def test_an_app_that_blocks_is_stopped_with_its_line_and_restarted(busy, slow_chip):
     source = "import time\nasync def main(c):\n  while True: " + busy
-    world, output = runs(source)
-    world.run(9000)
+    world, output = runs(source, for_ms=9000)
     stopped = "blocked this node for too long and was stopped: use await"
     assert output == [(1, "app.py line 3 " + stopped), (1, "app.py restarts in 8 s")]
     assert world.leader()
@@ -70,8 +70,7 @@ def test_an_app_that_blocks_is_stopped_with_its_line_and_restarted(busy, slow_ch
 def test_slow_import_causes_no_warning_as_on_a_board():
     source = "import time\ntime.sleep_us(150_000)\nasync def main(c):\n  time.sleep_us(%d)"
     for main_us, warnings in ((0, []), (120_000, ["app.py line 4 blocked this node for 120 ms"])):
-        world, output = runs(source % main_us)
-        world.run(500)
+        world, output = runs(source % main_us, for_ms=500)
         assert [text.partition(":")[0] for _, text in output] == warnings
 
 

@@ -174,8 +174,7 @@ def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopp
 
 
 def test_every_finally_runs_before_the_firmware_restarts():
-    world, output = runs(app_endings.SOURCE % "pass")
-    world.run(500)
+    world, output = runs(app_endings.SOURCE % "pass", for_ms=500)
     world.reset(1)
     assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
 

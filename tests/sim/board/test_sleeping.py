@@ -102,8 +102,7 @@ def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, mo
 
 
 def test_app_that_sleeps_in_a_bare_except_is_replaced():
-    world, output = runs(sleeping_apps.BARE_EXCEPT)
-    world.run(500)
+    world, output = runs(sleeping_apps.BARE_EXCEPT, for_ms=500)
     push(world, "idle", IDLE)
     assert world.run_until_true(lambda: "idle" in texts(output), 5000), output
 
@@ -123,8 +122,7 @@ def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
 
 
 def test_app_may_block_for_seconds_while_the_cluster_goes_on():
-    world, output = runs(BLOCKS % (3, "cluster.node.id == 1", 5000), 3)
-    world.run(5000)
+    world, output = runs(BLOCKS % (3, "cluster.node.id == 1", 5000), 3, for_ms=5000)
     assert world.leader() in (2, 3)
     world.run(12_000)
     assert "stopped" not in str(output) and boots(world) == [1, 1, 1]
@@ -141,8 +139,7 @@ def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
 
 
 def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():
-    world, output = runs(BLOCKS % (0.01, True, 3000))
-    world.run(10_000)
+    world, output = runs(BLOCKS % (0.01, True, 3000), for_ms=10_000)
     assert "app.py line 7 blocked this node for too long and was stopped" in str(output)
 
 
