@@ -59,13 +59,17 @@ def _show(link: Link | None, title: str, seconds: float = 0, **options: Any) -> 
         app.setStyle("Fusion")
         app.setApplicationName(title)
         window = Window(link, title, preferences=Preferences.of_user(), **options)
+
+        def close_after(ms: float) -> None:
+            QTimer.singleShot(round(min(ms, TIMER_MAX_MS)), app.closeAllWindows)
+
         for number in (signal.SIGINT, signal.SIGTERM):
-            # Python runs the handler between two ticks of the frame timer.
-            before[number] = signal.signal(number, lambda *_: app.closeAllWindows())
+            # Python may run the handler in the middle of a paint event, so it only schedules this.
+            before[number] = signal.signal(number, lambda *_: close_after(0))
         not_null(app.styleHints()).colorSchemeChanged.connect(window.appearance.follow_system)
         window.show()
         if seconds > 0:
-            QTimer.singleShot(round(min(1000 * seconds, TIMER_MAX_MS)), app.closeAllWindows)
+            close_after(1000 * seconds)
         return app.exec()
     finally:
         for number, handler in before.items():

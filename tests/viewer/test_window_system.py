@@ -43,9 +43,9 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
     assert len(colours) > 20, "an empty window has few colours"
 
 
-# Runs the demo, then closes the window or sends SIGINT after a delay.
+# Runs the demo, then closes the window, or sends SIGINT while the window is being painted.
 USER = """
-import os, signal, sys
+import signal, sys
 from PyQt6.QtCore import QTimer
 from raftnow.host_ui.viewer import app
 from raftnow.tools.cli import main
@@ -55,9 +55,10 @@ shown = app.Window.showEvent
 
 def show_event(window, event):
     shown(window, event)
-    end = window.close if how == "close" else lambda: os.kill(os.getpid(), signal.SIGINT)
+    def interrupt():
+        window.topology.paintEvent = lambda _: signal.raise_signal(signal.SIGINT)
     if how != "--seconds":
-        QTimer.singleShot(2500, end)
+        QTimer.singleShot(2500, window.close if how == "close" else interrupt)
 
 app.Window.showEvent = show_event
 sys.argv[0] = "raftnow"
@@ -73,5 +74,5 @@ def test_demo_exits_when_its_window_closes(how):
         command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=REAL_WAIT_S
     )
     assert done.returncode == 0, done.stderr
-    assert "Traceback" not in done.stderr
+    assert "Traceback" not in done.stderr and "QBackingStore" not in done.stderr
     assert not is_running(CLUSTER_FILE)
