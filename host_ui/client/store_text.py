@@ -179,7 +179,7 @@ def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
     if not lease:
         return "release " + what
     owner = owner_of(lease) & 0xFF
-    return "%s acquires %s" % (node_label(owner, names.get(owner)), what)
+    return "%s acquires %s if it is free" % (node_label(owner, names.get(owner)), what)
 
 
 def _ttl_text(timer: bytes) -> str:

@@ -115,7 +115,7 @@ def test_events_call_a_node_by_its_name(garden, capsys):
     garden.world.at(garden.world.now_us + 3_000_000, garden.kill, 1)
     watch(garden.cluster, 6, plain=True)
     out = capsys.readouterr().out
-    assert 'shed acquires lock "shed"' in out and "node 2 acquires" in out
+    assert 'shed acquires lock "shed" if it is free' in out and "node 2 acquires" in out
     assert "node 1" not in out.split("shed acquires")[1]
 
 
