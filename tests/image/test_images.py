@@ -6,7 +6,7 @@ from urllib.error import URLError
 
 import pytest
 
-from raftnow.tools.image import ImageError, images, partitions
+from raftnow.tools.image import ImageError, firmware, images, partitions
 
 pytestmark = pytest.mark.needs("images")
 
@@ -44,12 +44,17 @@ def test_the_official_release_is_downloaded_once(online):
     online[url] = b"a page of the hotel's Wi-Fi"
     assert images.get(ESP32).data == IMAGE.read_bytes()
     (images.CACHE / IMAGE.name).write_bytes(IMAGE.read_bytes()[:-1])
-    with pytest.raises(ImageError, match="go online, or fetch ESP32_GENERIC-.*--image"):
+    with pytest.raises(ImageError, match="go online, or fetch ESP32_GENERIC-.* put it in .*cache"):
         images.get(ESP32)
     text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
     online[url] = URLError(ssl.SSLCertVerificationError(1, text))  # common on Macs
     with pytest.raises(ImageError, match="local issuer.*open 'Install Certificates.command'"):
         images.get(ESP32)
+
+
+def test_building_the_images_offline_ends_with_advice(online):
+    with pytest.raises(SystemExit, match="go online"):
+        firmware.main(["raftnow"])
 
 
 def test_download_succeeds_even_if_the_cache_is_not_writable(online, monkeypatch, tmp_path):

@@ -1,10 +1,6 @@
-"""Official MicroPython images with the raftnow firmware frozen in.
+"""Official MicroPython images with the raftnow firmware frozen in. As a script, it writes them."""
 
-    python -m raftnow.tools.image.firmware build/release/raftnow-0.1.0
-
-writes one file per chip model, such as build/release/raftnow-0.1.0-esp32.bin.
-"""
-
+import argparse
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +8,7 @@ from pathlib import Path
 from raftnow.firmware.storage.app_files import FROZEN
 from raftnow.tools import build
 from raftnow.tools.app import packing
-from raftnow.tools.image import images, partitions
+from raftnow.tools.image import ImageError, images, partitions
 from raftnow.tools.image.application import Application
 from raftnow.tools.image.freeze import freeze
 from raftnow.tools.image.images import KINDS, Image
@@ -99,6 +95,17 @@ def describe_dry_run() -> Iterator[str]:
             yield text % (kind.name, version)
 
 
+def main(arguments: list[str]) -> None:
+    """Write one image file per chip model."""
+    parser = argparse.ArgumentParser(description=main.__doc__)
+    parser.add_argument("prefix", help="such as raftnow, for raftnow-esp32.bin and so on")
+    prefix = parser.parse_args(arguments).prefix
+    try:
+        for kind in KINDS.values():
+            Path(file_name(prefix, kind)).write_bytes(firmware_image(images.get(kind)).data)
+    except (ImageError, OSError) as error:
+        sys.exit("error: %s" % error)
+
+
 if __name__ == "__main__":
-    for kind in KINDS.values():
-        Path(file_name(sys.argv[1], kind)).write_bytes(firmware_image(images.get(kind)).data)
+    main(sys.argv[1:])

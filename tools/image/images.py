@@ -160,7 +160,7 @@ def _official(kind: Kind) -> bytes:
             advice = "on a Mac, open 'Install Certificates.command' in Python's folder"
         raise ImageError(
             "MicroPython cannot be downloaded from micropython.org (%s)" % why,
-            "%s, or fetch %s elsewhere and pass it with --image" % (advice, path.name),
+            "%s, or fetch %s elsewhere and put it in %s" % (advice, path.name, CACHE),
         )
     with contextlib.suppress(OSError):  # if the disk is full, the next run downloads it again
         path.parent.mkdir(parents=True, exist_ok=True)
