@@ -96,10 +96,12 @@ class CorruptionCheck:
                 self._notify_outliers()
 
     def _notify_outliers(self) -> None:
-        configuration, digests = self._raft.configuration, self._digests
-        witnesses = configuration.voters
+        raft, digests = self._raft, self._digests
+        witnesses = list(raft.configuration.voters)
         if len(witnesses) < 3:  # too few to tell which of them is wrong
-            witnesses = witnesses + configuration.learners
+            for peer in raft.configuration.learners:
+                if peer in digests or raft.is_recently_active(peer):  # not one that sleeps
+                    witnesses.append(peer)
         for peer, digest in digests.items():
             differing = [digests.get(witness, digest) != digest for witness in witnesses]
             if sum(differing) <= len(witnesses) // 2 or peer in self._notified:

@@ -339,13 +339,13 @@ class Owner:
         return is_repaired
 
     def do_repair(self) -> bool:
-        """Damage a store, if most voters can tell. Repair it now, or leave that for later."""
+        """Damage a store, if the other nodes can tell. Repair it now, or leave that for later."""
         self._house.await_calm()
         world, damaged = self._world, self._invariants.damaged
         voters = world.checks.configuration.voters
         nodes = [node for node in self._house.nodes() if node.alive and node.raft.is_current()]
-        nodes = [node for node in nodes if node.raft.identity in voters]
-        if damaged or not 3 <= len(nodes) == len(voters) or not world.checks.store.get(SERIAL):
+        can_tell = len(nodes) >= 3 and {node.raft.identity for node in nodes} >= set(voters)
+        if damaged or not can_tell or not world.checks.store.get(SERIAL):
             return False
         # A damaged leader could send its snapshot to another node before the damage is found.
         node = self.random.choice([node for node in nodes if node.id != world.leader()])

@@ -1,4 +1,4 @@
-"""The corruption check (firmware.node.corruption), on three nodes."""
+"""The corruption check (firmware.node.corruption)."""
 
 from raftnow.firmware.frame_types import POLL
 from raftnow.firmware.node import admin
@@ -43,6 +43,18 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
         assert diverged(testbed) == [node.number] and not node.driver.replica.is_current()
         assert testbed.leader() is not node and testbed.members()[node.number] == (1, LEARNER)
         assert node.values == {"0": -1}
+
+
+def test_learners_that_are_awake_decide_between_two_voters():
+    testbed = bootstrapped(5)
+    for number in (3, 4, 5):
+        testbed[number].raft.renounce_vote()
+    testbed.run(3000)
+    testbed[4].off()
+    testbed[5].off()
+    damage(testbed[2])
+    testbed.run(3000)
+    assert diverged(testbed) == [2]
 
 
 def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
