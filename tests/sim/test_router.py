@@ -63,6 +63,15 @@ def test_leader_stays_if_a_voter_dies_while_another_scans():
     assert world.leader() and len(world.checks.leaders) == 1
 
 
+def test_node_whose_cluster_moves_during_its_scan_ends_on_the_new_channel():
+    world, wifi = with_a_gateway(1)
+    wifi.set_router(6)
+    assert world.run_until_true(world.nodes[1].radio.is_away, 70_000)
+    world.nodes[1].running.replica.find(Channels).propose_move(6)
+    world.run(10_000)
+    assert wifi.has_gateway() and not world.nodes[1].radio.is_away()
+
+
 def test_leader_without_a_majority_steps_down_once_a_scan_must_have_ended():
     world, _ = with_a_gateway()
     for node_id in sorted(set(world.nodes) - {world.leader()}):

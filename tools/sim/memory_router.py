@@ -44,6 +44,7 @@ class MemoryRouter:
     Attributes:
         tries: The number of scans.
         ssid: The name that was last scanned for.
+        follow: `follow(channel)` tunes the node's radio, after joining and after leaving.
     """
 
     def __init__(self, network: MemoryNetwork, channel: int = 1) -> None:
@@ -51,6 +52,7 @@ class MemoryRouter:
         self.channel = channel
         self.tries = 0
         self.ssid = ""
+        self.follow: Callable[[int], object] = lambda channel: None
         self._since_ms: float | None = None  # when the scan began, while it lasts
         self._is_joined = False
 
@@ -83,10 +85,12 @@ class MemoryRouter:
         return self.network.rejection or _NOT_FOUND
 
     def settle(self) -> int:
+        self.follow(self.channel)
         return self.channel
 
     def leave(self, channel: int) -> None:
         self._since_ms, self._is_joined, self.channel = None, False, channel
+        self.follow(channel)
 
     def make_room(self) -> None:
         pass

@@ -436,6 +436,7 @@ class SimulatedNode:
 
     def new_router(self) -> MemoryRouter:
         self.radio.router = MemoryRouter(self.world.network, self.radio.channel)
+        self.radio.router.follow = self.radio.tune
         return self.radio.router
 
     def random_below(self, n: int) -> int:
