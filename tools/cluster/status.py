@@ -307,7 +307,7 @@ def build_summary(  # noqa: C901
         for node in nodes
     }
     for what in app_error_texts(app_errors, _names(nodes)):
-        advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or 'raftnow app rollback'"
+        advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
         problems.append((printable(what), advice))
     if leader and len(voters) == 1 and len(nodes) > 1:
         what = "only %s can vote, so everything depends on it" % _label(nodes, leader)
