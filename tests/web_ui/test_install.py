@@ -156,24 +156,16 @@ def test_chip_with_native_usb_must_be_selected_again_after_flashing(page, bench,
 
 
 @pytest.mark.parametrize("bench", [1], indirect=True)
-def test_board_without_reset_lines_is_flashed_with_its_buttons(page, usb):
+@pytest.mark.parametrize("has_high_speed", [True, False])
+def test_board_without_reset_lines_is_flashed_with_its_buttons(page, usb, has_high_speed):
     page.click("#create")
-    usb.cut_reset("board1")
-    assert "hold the board's BOOT" in install(page, usb, "board1")
-    usb.press_reset("board1", boot=True)
-    page.click("#go")
-    page.locator("#log").get_by_text("press RESET").wait_for()
-    usb.press_reset("board1")
-    page.wait_for_selector("#go:enabled")
-    assert "The board is up" in page.inner_text("#result"), page.inner_text("#error")
-
-
-@pytest.mark.parametrize("bench", [1], indirect=True)
-def test_an_adapter_without_high_speed_or_reset_lines_works(page, usb):
-    page.click("#create")
-    usb.limit("board1")
-    usb.press_reset("board1", boot=True)
-    assert "115200 baud" in install(page, usb, "board1")
+    if has_high_speed:
+        usb.cut_reset("board1")
+        assert "hold the board's BOOT" in install(page, usb, "board1")
+    else:
+        usb.limit("board1")
+        usb.press_reset("board1", boot=True)
+        assert "115200 baud" in install(page, usb, "board1")
     usb.press_reset("board1", boot=True)
     page.click("#go")
     page.locator("#log").get_by_text("press RESET").wait_for()
