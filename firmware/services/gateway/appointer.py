@@ -79,7 +79,7 @@ class Appointer:
         self.reported_ms = 0  # when it last reported
         self.last_report = None  # its last report
         self._last = CONNECTING  # the last report from any node
-        self._tries = 0  # appointments since a gateway was last active
+        self._tries = 0  # appointments and transfers since a gateway was active, or another led
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
         replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
 
@@ -88,6 +88,8 @@ class Appointer:
         raft = self.replica.raft
         if raft.role != codes.LEADER:
             self.appointee = None
+            if raft.leader != codes.NOBODY:
+                self._tries = 0
         elif raft.is_current():
             self._appoint(raft, now_ms)
         return now_ms + _REVIEW_MS
@@ -106,10 +108,11 @@ class Appointer:
         if self.appointee is None:  # newly elected: assume that the gateway is active
             self.appointee, self.last_report = appointee, ACTIVE
             self.last_contact_ms = self.reported_ms = now_ms
-            self._appointed_ms = now_ms - _JOIN_MS
-            self._tries = 0
             self._last = CONNECTING
-            if appointee == raft.id:
+            if not self._tries:  # otherwise no other node has led since, and perhaps none can
+                self._appointed_ms = now_ms - _JOIN_MS
+            if not self._tries and appointee == raft.id:
+                self._tries = 1
                 self.replica.transfer_leadership()  # an ESP32's heap is too small for both jobs
         members = raft.configuration.voters + raft.configuration.learners
         reachable = sorted([codes.id_of(peer) for peer in members if raft.is_recently_active(peer)])

@@ -228,6 +228,15 @@ def test_election_does_not_disturb_the_active_gateway():
     assert testbed.broker.connection is connection and testbed.routers[first].tries == 1
 
 
+def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
+    testbed = GatewayTestbed(5)
+    others = [number for number in testbed.nodes if number != testbed.gateway_id()]
+    testbed.leader().off()
+    testbed.cut = {(one, other) for one in others for other in others}
+    testbed.run(10_000)
+    assert max(node.raft.term for node in testbed.on()) < 8
+
+
 def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
     testbed = GatewayTestbed()
     testbed[testbed.gateway_id()].driver.replica.find(Gateway)._since_ms -= 60 * 86_400_000
