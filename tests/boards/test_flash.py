@@ -620,8 +620,11 @@ def test_flashing_several_nodes_as_collectors_converts_none(file):
 
 
 def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, port, reporter):
-    assert not flash.Flasher(file, reporter).run([port])
-    assert "no board is left that remembers this cluster" in reporter.lines[-1]
+    old_copy = file.read_bytes()
+    for _ in range(2):  # the second time, only the board knows that it was erased
+        file.write_bytes(old_copy)
+        assert not flash.Flasher(file, reporter).run([port])
+        assert "no board is left that remembers this cluster" in reporter.lines[-1]
     # Simulate that the node has since been admitted to the cluster.
     with serial.SerialBoard(port.name) as board:
         board.run("import esp32; n = esp32.NVS('raftnow'); n.set_i32('joined', 1); n.commit()")

@@ -327,8 +327,10 @@ class Flasher:
                 raise BoardError("another board is at %s now: run this again" % port.name)
             if not entry.is_ready:
                 self._leave_other_cluster(port, board)
-            elif entry.role == NODE and not provision.config_of(board):
-                entry.was_erased = True
+            elif entry.role == NODE:
+                own, voters = provision.config_of(board), _config(cluster, entry)["voters"]
+                # The second case: it was erased after this copy of the cluster file was made.
+                entry.was_erased |= not own or bool(voters) and not own.get("voters")
             config = _config(self._save_entry(entry), entry)
             if entry.was_erased:
                 config["voters"] = []
