@@ -343,7 +343,8 @@ class Owner:
         self._house.await_calm()
         world, damaged = self._world, self._invariants.damaged
         voters = world.checks.configuration.voters
-        nodes = [node for node in self._house.nodes() if node.alive and node.raft.is_current()]
+        nodes = [node for node in self._house.nodes() if node.alive]
+        nodes = [node for node in nodes if node.running.replica.is_current()]
         can_tell = len(nodes) >= 3 and {node.raft.identity for node in nodes} >= set(voters)
         if damaged or not can_tell or not world.checks.store.get(SERIAL):
             return False
