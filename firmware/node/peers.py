@@ -376,7 +376,7 @@ class Peers:
                 for (src, epoch), (seq, asks) in echoes.items()
             ]
         )
-        if len(echoes) == 1:
+        if len(echoes) == 1 and not self._is_hello_forced:  # a forced HELLO is for all nodes
             only_src = hello.data[0]
             if only_src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
                 hello.dst = only_src  # other nodes can skip it

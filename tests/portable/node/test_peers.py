@@ -3,7 +3,7 @@
 from raftnow.firmware.frame_types import HELLO, POLL, Codec
 from raftnow.firmware.node.peers import Peers, echo, find_echo
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, FORWARD, VOTE_REQUEST
+from raftnow.raft.message import ACK, APPEND, EVERYONE, FIRST_CLIENT_ID, FORWARD, VOTE_REQUEST
 from raftnow.raft.sessions import commands_entry
 from raftnow.raft.wire import BODY_MAX, BODY_SIZES
 from rigs.rng import Rng
@@ -186,6 +186,14 @@ def of_client(number, kind=POLL, seq=100, **fields):
 
 def client_hello(number, received_ms):
     return of_client(number, HELLO, data=echo(make_message(ACK, 1, epoch=7, seq=received_ms)))
+
+
+def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
+    peers, hello = Pair().peers, make_message(HELLO, 1, dst=EVERYONE)
+    peers.drop_reason(of_client(0), 100)
+    peers.schedule_hello(100)
+    peers.fill(hello, 100)
+    assert hello.data and hello.dst == EVERYONE
 
 
 def test_hello_fits_into_a_frame_despite_a_replay_flood():
