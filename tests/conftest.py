@@ -87,6 +87,17 @@ def simulated_time():
 
 
 @pytest.fixture
+def app_file(tmp_path):
+    """Provide `app_file(source)`, which writes an app of one file and returns its path."""
+
+    def write(source, name="app.py"):
+        (tmp_path / name).write_text(source)
+        return tmp_path / name
+
+    return write
+
+
+@pytest.fixture
 def slow_chip(monkeypatch):
     """Let a simulated app's busy loop reach the limit for blocking after fewer lines."""
     monkeypatch.setattr("raftnow.tools.sim.board.fake_chip._LINE_US", 250)

@@ -33,10 +33,9 @@ CPYTHON_ONLY = "async def main(cluster):\n    print([await cluster.get(key) for 
     ],
 )
 @pytest.mark.parametrize("is_source", [False, True])
-def test_an_app_that_boards_could_not_run_is_rejected(tmp_path, source, why, is_source):
-    (tmp_path / "lamp.py").write_text(source)
+def test_an_app_that_boards_could_not_run_is_rejected(app_file, source, why, is_source):
     with pytest.raises(UserError, match=re.escape(why) if "\\" not in why else why):
-        load(tmp_path / "lamp.py", is_source)
+        load(app_file(source, "lamp.py"), is_source)
 
 
 @pytest.mark.parametrize(
@@ -63,11 +62,10 @@ def test_an_app_that_boards_could_not_run_is_rejected(tmp_path, source, why, is_
         ),
     ],
 )
-def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(tmp_path, line, why):
-    (tmp_path / "lamp.py").write_text("async def main(cluster):\n    %s\n    pass\n" % line)
+def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(app_file, line, why):
     for check in (load, provision.compiled_app):
         with pytest.raises(UserError, match=re.escape("lamp.py, line 2: " + why)):
-            check(tmp_path / "lamp.py")
+            check(app_file("async def main(cluster):\n    %s\n    pass\n" % line, "lamp.py"))
 
 
 def test_other_ways_to_await_are_accepted(tmp_path):
@@ -143,7 +141,6 @@ def test_examples_can_be_pushed():
 
 
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
-def test_commands_reject_an_app_that_only_cpython_compiles(tmp_path, command):
-    (tmp_path / "lamp.py").write_text(CPYTHON_ONLY)
-    done = run_cli(*command.split(), "--app", tmp_path / "lamp.py")
+def test_commands_reject_an_app_that_only_cpython_compiles(app_file, command):
+    done = run_cli(*command.split(), "--app", app_file(CPYTHON_ONLY, "lamp.py"))
     assert done.exit_code == 1 and "lamp.py, line 2: SyntaxError" in str(done.exception)

@@ -11,7 +11,7 @@ from raftnow.tools.sim.air import airtime_us
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
-from tests.support.cli import run_cli
+from tests.support.cli import output_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
@@ -25,8 +25,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
         with Link.to(demo.cluster) as link:
             assert link.set(link.wait_leader(WAIT_S), 2, 34, WAIT_S).state == "committed"
             words = [word for name in boards for word in ("--port", demo.boards.port(name))]
-            done = run_cli("measure", *words)
-            assert done.exit_code == 0, done.output
+            output_of("measure", *words)
             reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
             assert reading.values["2"] == 34, "the journal is unchanged"
     (file,) = (tmp_path / measure.SAVED).glob("measured-*.json")

@@ -38,9 +38,8 @@ class Cable:
         self.steps -= 1
 
 
-def test_config_is_written_only_after_all_other_files(tmp_path):
-    (tmp_path / "app.py").write_text("async def main(cluster):\n    assert cluster\n")
-    files = START | compiled_app(tmp_path / "app.py")
+def test_config_is_written_only_after_all_other_files(app_file):
+    files = START | compiled_app(app_file("async def main(cluster):\n    assert cluster\n"))
     for steps in range(10):
         board = Cable({"/app.py": b"older", "/notes.txt": b"mine"}, steps)
         try:
@@ -54,12 +53,9 @@ def test_config_is_written_only_after_all_other_files(tmp_path):
     assert json.loads(board.content[CONFIG]) == {"id": 2}
 
 
-def test_invalid_app_is_rejected_with_its_line(tmp_path):
+def test_missing_or_oversized_app_is_rejected(tmp_path):
     path = tmp_path / "lamp.py"
     with pytest.raises(UserError, match="cannot read .*lamp.py: No such file"):
-        compiled_app(path)
-    path.write_text("async def main(cluster):\n    lamp = = 1\n")
-    with pytest.raises(UserError, match="lamp.py, line 2: SyntaxError"):
         compiled_app(path)
     path.write_text("async def main(cluster):\n    return %r\n" % ("long" * 14000))
     with pytest.raises(UserError, match="KB when compiled, and boards accept 52 KB"):

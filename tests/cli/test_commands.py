@@ -25,7 +25,6 @@ from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.image import images
 from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster, is_forward
 
@@ -86,6 +85,25 @@ def test_a_missing_key_is_answered_with_the_keys_that_may_be_meant(garden, words
     for key in ("event/a", "event/b"):
         output_of("set", key, "1")
     assert hint in output_of(*words.split(), code=1)
+
+
+@pytest.mark.parametrize(
+    "options, error",
+    [
+        ("--nodes fan,fan", "cannot both have the name 'fan'"),
+        ("--nodes fan,,shed", "1 to 16 bytes"),
+        ("--nodes 1,2", "looks like a node's id"),
+        ("--nodes 0", "1 to 20 nodes"),
+        ("--nodes 21", "1 to 20 nodes"),
+        *[("--nodes=hall --learners=" + each, "--learners: ") for each in ("-1", "20", "hall")],
+        *[
+            ("--nodes 3 --cut " + link, "name two of the nodes 1 to 3")
+            for link in ("1-4", "2-2", "1", "a-b")
+        ],
+    ],
+)
+def test_demo_rejects_bad_nodes_learners_and_links(options, error):
+    assert error in output_of("demo", "--plain", *options.split(), code=1)
 
 
 def test_an_unknown_option_is_not_taken_for_a_missing_argument():
@@ -315,17 +333,6 @@ def test_unplugged_collector_gives_a_one_line_error(garden):
     assert output == "cannot open /dev/ttyNONE: No such file or directory"
 
 
-def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
-    def urlopen(url, timeout):
-        raise OSError("no such host")
-
-    monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
-    monkeypatch.setattr(images, "CACHE", tmp_path)
-    output = output_of("flash", "--all", "--dry-run")
-    for kind in images.KINDS:
-        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
-
-
 def test_get_reports_an_error_if_no_node_answers(monkeypatch):
     monkeypatch.setattr(store, "ANSWER_S", 0.4)
     with DemoCluster(nodes=1) as one:
@@ -455,8 +462,7 @@ def test_time_is_unknown_after_a_power_cut_until_the_host_sets_it(garden, monkey
     for action in garden.kill, garden.revive:
         for node in garden.nodes:
             action(node)
-    garden.kill(2)
-    garden.kill(3)  # it needs no quorum
+    garden.kill(2, 3)  # it needs no quorum
     assert "the time of day is unknown: 'raftnow time set'" in output_of("status", code=1)
 
     garden.cluster.timezone = "Europe/Berlin"

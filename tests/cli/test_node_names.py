@@ -8,7 +8,7 @@ from raftnow.host_ui.model import observe
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.scene import SceneBuilder
 from raftnow.tools.cluster import radio, status
-from tests.support.cli import output_of, run_cli
+from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 
 NAMES = ["house", "shed", "gate"]
@@ -37,21 +37,6 @@ def test_status_takes_the_name_of_a_dead_node_from_the_cluster_file():
         assert "gate, a voter, is silent" in "\n".join(
             status.lines(status.collect(demo.cluster, 1))
         )
-
-
-@pytest.mark.parametrize(
-    ("nodes", "error"),
-    [
-        ("fan,fan", "cannot both have the name 'fan'"),
-        ("fan,,shed", "1 to 16 bytes"),
-        ("1,2", "looks like a node's id"),
-        ("0", "1 to 20 nodes"),
-        ("21", "1 to 20 nodes"),
-    ],
-)
-def test_demo_rejects_bad_nodes(nodes, error):
-    result = run_cli("demo", "--plain", "--nodes", nodes)
-    assert result.exit_code != 0 and error in result.output + str(result.exception)
 
 
 def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):

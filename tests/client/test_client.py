@@ -44,9 +44,9 @@ NAME = "test"
 SECRET = bytes(range(32))
 
 
-def make_client(seed=1, secret=SECRET, skips_handshake=True):
+def make_client(seed=1, skips_handshake=True):
     """Create a client. With `skips_handshake`, it treats all frames as fresh."""
-    client = Client(NAME, secret, random.Random(seed).randbytes)
+    client = Client(NAME, SECRET, random.Random(seed).randbytes)
     if skips_handshake:
         client._handshake.drop_reason = lambda message, now_ms: None
     return client
@@ -124,11 +124,14 @@ def opened(client, node, session=6, now_ms=0):
     client.finished()
 
 
-def in_session():
-    """Return a client that has a session, and the node 3 through which it has opened it."""
-    client, node = make_client(), FakeNode(3)
-    opened(client, node)
-    return client, node
+@pytest.fixture
+def client():
+    return make_client()
+
+
+@pytest.fixture
+def node():
+    return FakeNode(3)
 
 
 def test_a_client_has_an_id_in_the_client_range():
@@ -137,8 +140,7 @@ def test_a_client_has_an_id_in_the_client_range():
     assert all(make_client(seed).codec.incarnation >= 1 for seed in range(200))
 
 
-def test_subscription_renews_each_second_and_faster_before_the_first_response():
-    client = make_client()
+def test_subscription_renews_each_second_and_faster_before_the_first_response(client):
     times = []
     for now_ms in range(0, 3500, 10):
         if now_ms == 120:
@@ -173,9 +175,9 @@ def test_command_passes_handshake_and_session_setup_and_commits():
     assert client.finished() == [command] and client.finished() == []
 
 
-def test_command_is_retransmitted_until_its_result_arrives():
+def test_command_is_retransmitted_until_its_result_arrives(client, node):
     """ACCEPTED only means that the command is in the log; it is not the result."""
-    client, node = in_session()
+    opened(client, node)
     command = client.set(3, 0, 1, 0)
     sent(client)
     times = []
@@ -187,9 +189,8 @@ def test_command_is_retransmitted_until_its_result_arrives():
     assert times == [250, 500, 750, 1000, 1250, 1500, 1750]
 
 
-def test_a_command_that_no_node_accepted_is_certainly_rejected():
+def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
     """A write times out before it has a session, and an admin request before the handshake."""
-    client = make_client()
     command, admin_request = client.set(3, 0, 1, 0), client.admin_request(4, ADMIN_TRANSFER, 5, 0)
     client._introduced(3, 1, 10)
     late = client.admin_request(3, ADMIN_TRANSFER, 4, 10)
@@ -201,8 +202,8 @@ def test_a_command_that_no_node_accepted_is_certainly_rejected():
     assert late.state == requests.STATE_INDETERMINATE
 
 
-def test_an_unanswered_command_is_indeterminate():
-    client, node = in_session()
+def test_an_unanswered_command_is_indeterminate(client, node):
+    opened(client, node)
     command = client.set(3, 0, 1, 0)
     client.tick(5000)
     assert (
@@ -269,8 +270,7 @@ def test_write_accepted_by_the_leader_does_not_fail_over():
         assert [m.dst for m in sent(client) if m.type == FORWARD][-1] == 3
 
 
-def test_write_goes_through_a_follower_if_the_leader_is_out_of_range():
-    client, node = make_client(), FakeNode(3)
+def test_write_goes_through_a_follower_if_the_leader_is_out_of_range(client, node):
     command = client.set(None, 0, 1, 0)
     for now_ms in range(0, 300, 50):
         client.datagram(node.says(ACK, 5, term=1), now_ms)
@@ -278,8 +278,7 @@ def test_write_goes_through_a_follower_if_the_leader_is_out_of_range():
     assert command.node == 3
 
 
-def test_write_for_any_node_waits_for_a_leader():
-    client, node = make_client(), FakeNode(3)
+def test_write_for_any_node_waits_for_a_leader(client, node):
     client.datagram(node.says(APPEND, EVERYONE, term=1), 0)
     opened(client, node)
     command = client.set(None, 0, 1, 2000)
@@ -290,9 +289,8 @@ def test_write_for_any_node_waits_for_a_leader():
     assert not [m for m in sent(client) if m.type == FORWARD]
 
 
-def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate():
+def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate(client, node):
     """Found by the simulator: the node had appended the command before it lost power."""
-    client, node = make_client(), FakeNode(3)
     command = client.set(3, 0, 1, 0)
     (opening,) = sent(client)
     client._introduced(3, 1, 5)
@@ -305,8 +303,8 @@ def test_if_a_restarted_node_rejects_a_command_the_result_is_indeterminate():
     assert first.state == requests.STATE_REJECTED
 
 
-def test_session_retains_the_result_of_a_retryable_command():
-    client, node = in_session()
+def test_session_retains_the_result_of_a_retryable_command(client, node):
+    opened(client, node)
     client.set(3, 0, 1, 0)
     client.tick(5000)
     sent(client)
@@ -315,8 +313,8 @@ def test_session_retains_the_result_of_a_retryable_command():
     assert forward.data[:9] == commands_entry(6, 3, 1)
 
 
-def test_expired_session_is_reopened_and_the_command_resent():
-    client, node = in_session()
+def test_expired_session_is_reopened_and_the_command_resent(client, node):
+    opened(client, node)
     command = client.set(3, 0, 7, 0)
     sent(client)
     client.datagram(result(node, client, command, NO_SESSION), 10)
@@ -331,7 +329,8 @@ def test_expired_session_is_reopened_and_the_command_resent():
 
 @pytest.mark.parametrize("used_index", [30, 31])
 def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_applied(used_index):
-    client, node = in_session()
+    client, node = make_client(), FakeNode(3)
+    opened(client, node)
     client.datagram(node.says(ACK, 1, applied_index=30), 0)
     command = client.set(3, 0, 7, 0)
     client.tick(RESEND_MS)
@@ -351,8 +350,8 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
         assert not sent(client) and command.session == 60
 
 
-def test_commands_in_flight_are_limited_to_the_session_window():
-    client, node = in_session()
+def test_commands_in_flight_are_limited_to_the_session_window(client, node):
+    opened(client, node)
     commands = [client.set(3, 0, n, 0) for n in range(WINDOW + 3)]
     assert len(sent(client)) == WINDOW
     client.datagram(result(node, client, commands[0], COMMITTED, 9, 1), 10)
@@ -371,23 +370,23 @@ def test_commands_in_flight_are_limited_to_the_session_window():
         (INDETERMINATE, requests.STATE_INDETERMINATE),
     ],
 )
-def test_final_result_codes_finish_the_command(code, state):
-    client, node = in_session()
+def test_final_result_codes_finish_the_command(client, node, code, state):
+    opened(client, node)
     command = client.set(3, 500, 1, 0)
     client.datagram(result(node, client, command, code), 10)
     assert command.state == state and command.text
 
 
-def test_result_carries_the_output_of_the_command():
-    client, node = in_session()
+def test_result_carries_the_output_of_the_command(client, node):
+    opened(client, node)
     command = client.change(3, add_command("ticket", -2), 0)
     client.datagram(result(node, client, command, COMMITTED, 7, 1, data=b"\xfe\xff\xff\xff"), 10)
     assert command.state == requests.DONE and command.output == -2
 
 
 @pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
-def test_result_for_another_client_is_ignored(fields):
-    client, node = in_session()
+def test_result_for_another_client_is_ignored(client, node, fields):
+    opened(client, node)
     command = client.set(3, 0, 1, 0)
     client.datagram(result(node, client, command, COMMITTED, 9, 4, **fields), 10)
     assert command.state == requests.SENT
@@ -399,16 +398,15 @@ def test_result_for_another_client_is_ignored(fields):
     "node, key, value, word",
     [(0, 0, 0, "node"), (224, 0, 0, "node"), (1, 10**32, 0, "a key"), (1, 0, 1 << 31, "2147")],
 )
-def test_a_number_out_of_range_is_explained_and_not_sent(node, key, value, word):
-    client = make_client()
+def test_a_number_out_of_range_is_explained_and_not_sent(client, node, key, value, word):
     with pytest.raises(ValueError, match=f"^{word}"):
         client.set(node, key, value, 0)
     assert sent(client) == []
 
 
-def test_id_collision_makes_the_client_pick_a_new_id():
+def test_id_collision_makes_the_client_pick_a_new_id(client, node):
     """A write continues in its session, and a pending admin request becomes indeterminate."""
-    client, node = in_session()
+    opened(client, node)
     before = client.id
     command = client.set(3, 0, 1, 0)
     admin_request = client.admin_request(3, ADMIN_TRANSFER, 4, 0)
@@ -420,9 +418,8 @@ def test_id_collision_makes_the_client_pick_a_new_id():
     assert command.state == requests.DONE
 
 
-def test_challenge_from_the_collector_counts_as_contact():
+def test_challenge_from_the_collector_counts_as_contact(client):
     """The host was busy for a minute, so its subscription expired and the collector sends PROVE."""
-    client = make_client()
     client.tick(0)
     client.datagram(welcome(client), 0)
     client.datagram(protocol.prove(client.subscription.name, b"a nonce."), 60_000)
@@ -448,8 +445,7 @@ def poll_in(client, at_ms, has_collector=True):
     return polls[0] if polls else None
 
 
-def test_polls_use_only_their_share_of_the_airtime():
-    client = make_client()
+def test_polls_use_only_their_share_of_the_airtime(client):
     nodes = [FakeNode(node_id) for node_id in range(1, 6)]
     used_us = 0
     for now_ms in range(0, 20000, 5):
@@ -465,8 +461,7 @@ def test_polls_use_only_their_share_of_the_airtime():
     assert 0.7 * 0.02 < used_us / 20e6 <= 0.02
 
 
-def test_no_polls_without_a_collector():
-    client, node = make_client(), FakeNode(3)
+def test_no_polls_without_a_collector(client, node):
     assert poll_in(client, 0) is None
     client.datagram(node.says(ACK, 1, applied_index=1), 10)
     assert poll_in(client, 20).dst == 3
@@ -541,8 +536,7 @@ def test_leader_is_known_as_soon_as_its_handshake_completes():
     assert client.leader == (4, 3)
 
 
-def test_status_for_another_client_is_ignored():
-    client, node = make_client(), FakeNode(3)
+def test_status_for_another_client_is_ignored(client, node):
     recorded = node.status(client.id, 77, [6, 6, 6])
     answer(client, node, [1, 2, 3])
     client.datagram(recorded, 10)
@@ -550,22 +544,19 @@ def test_status_for_another_client_is_ignored():
     assert client.stores() == {3: (7, {"0": 1, "1": 2, "2": 3})}
 
 
-def test_node_restart_discards_its_cached_store():
-    client, node = make_client(), FakeNode(3)
+def test_node_restart_discards_its_cached_store(client, node):
     answer(client, node, [1, 2, 3])
     node.codec.epoch = 2
     client.datagram(node.says(ACK, 1, applied_index=1), 10)
     assert client.stores() == {}
 
 
-def test_a_store_with_a_wrong_digest_is_rejected():
-    client, node = make_client(), FakeNode(3)
+def test_a_store_with_a_wrong_digest_is_rejected(client, node):
     answer(client, node, [1, 2, 3], digest=12345)
     assert client.stores() == {}
 
 
-def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart():
-    client, node = make_client(), FakeNode(3)
+def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart(client, node):
     datagrams = [node.says(ACK, 1) for _ in range(200)]
     for i in (0, 1, 4, 3, 150):
         client.datagram(datagrams[i], 0)
@@ -577,16 +568,14 @@ def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart():
     assert client.subscription.lost == 146
 
 
-def test_rejected_frames_are_counted_and_explained():
-    client = make_client()
+def test_rejected_frames_are_counted_and_explained(client):
     client.datagram(protocol.rejected(protocol.TOO_FAST), 0)
     assert client.subscription.rejected == 1 and "slow down" in client.subscription.rejection
     client.datagram(protocol.rejected(200), 0)
     assert "200" in client.subscription.rejection
 
 
-def test_the_old_version_of_a_node_is_forgotten_after_its_update():
-    client, node = make_client(), FakeNode(3)
+def test_the_old_version_of_a_node_is_forgotten_after_its_update(client, node):
     frame = bytes([VERSION + 1 << 4, 1, *cluster_hash(NAME).to_bytes(2, "little"), 3]) + bytes(40)
     node.batch.add(1, -50, b"\2\0\0\0\0\1", frame, len(frame))
     client.datagram(bytes(node.batch.take()), 0)

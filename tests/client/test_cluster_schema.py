@@ -131,6 +131,11 @@ def test_error_says_what_to_do(load, path, value, advice):
     assert advice in load({path: value})
 
 
+@pytest.mark.parametrize("server", ["10.0.1", "10.0.0.256", "a..b", "ntp://a", "a:123", "."])
+def test_time_server_that_is_no_name_or_address_is_rejected(load, server):
+    assert "ntp_server must be like" in load({("gateway", "ntp_server"): server})
+
+
 def test_later_planned_voters_does_not_change_the_initial_configuration():
     cluster = ClusterConfig.create("garden", [], settings={"planned_voters": 5})
     cluster.begin([1, 2, 3, 4, 5])

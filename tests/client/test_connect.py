@@ -32,6 +32,15 @@ def run(script, **options):
     asyncio.run(connected())
 
 
+def as_script(test):
+    """Decorate an `async def test(cluster, demo)`, to run it with a connection to the demo."""
+
+    def run_test(demo):
+        run(lambda cluster: test(cluster, demo))
+
+    return run_test
+
+
 def frames_of(demo, kind):
     """Return a list that collects the frames of type `kind` that nodes send from now on."""
     frames = []
@@ -41,22 +50,20 @@ def frames_of(demo, kind):
     return frames
 
 
-def test_script_has_the_store_api_of_an_app(demo):
-    async def script(cluster):
-        await cluster.set("t/a", 21.5)
-        assert await cluster.update({"t/b": True, "u": b"\0"}, expect={"t/a": 21.5})
-        assert not await cluster.cas("t/a", 20, 22)
-        assert await cluster.items("t/") == [("t/a", 21.5), ("t/b", True)]
-        await cluster.delete("t/a")
-        assert await cluster.get("t/a", "none") == "none"
-        sums = await asyncio.gather(*(cluster.add("n") for _ in range(5)))
-        assert sorted(sums) == [1, 2, 3, 4, 5]
-        with pytest.raises(raftnow.Rejected, match="does not hold an integer"):
-            await cluster.add("u")
-        with pytest.raises(TypeError):
-            await cluster.set("t/a", [1])
-
-    run(script)
+@as_script
+async def test_script_has_the_store_api_of_an_app(cluster, demo):
+    await cluster.set("t/a", 21.5)
+    assert await cluster.update({"t/b": True, "u": b"\0"}, expect={"t/a": 21.5})
+    assert not await cluster.cas("t/a", 20, 22)
+    assert await cluster.items("t/") == [("t/a", 21.5), ("t/b", True)]
+    await cluster.delete("t/a")
+    assert await cluster.get("t/a", "none") == "none"
+    sums = await asyncio.gather(*(cluster.add("n") for _ in range(5)))
+    assert sorted(sums) == [1, 2, 3, 4, 5]
+    with pytest.raises(raftnow.Rejected, match="does not hold an integer"):
+        await cluster.add("u")
+    with pytest.raises(TypeError):
+        await cluster.set("t/a", [1])
 
 
 @pytest.mark.parametrize("node", [None, 2])
@@ -77,20 +84,18 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
     run(script, node=node)
 
 
-def test_script_is_told_what_only_an_app_can_do(demo):
-    async def script(cluster):
-        app_only = {name for name in dir(raftnow.Cluster) if name[0] != "_"} - set(dir(cluster))
-        assert {"lock", "time"} <= app_only
-        for name in app_only:
-            with pytest.raises(AttributeError, match="only in an app"):
-                getattr(cluster, name)
-        with pytest.raises(AttributeError, match="has no attribute 'put'"):
-            cluster.put  # noqa: B018
-        with pytest.raises(ValueError, match="only an app can set"):
-            await cluster.set("x", 1, ephemeral=True)
-        assert await cluster.get("x") is None
-
-    run(script)
+@as_script
+async def test_script_is_told_what_only_an_app_can_do(cluster, demo):
+    app_only = {name for name in dir(raftnow.Cluster) if name[0] != "_"} - set(dir(cluster))
+    assert {"lock", "time"} <= app_only
+    for name in app_only:
+        with pytest.raises(AttributeError, match="only in an app"):
+            getattr(cluster, name)
+    with pytest.raises(AttributeError, match="has no attribute 'put'"):
+        cluster.put  # noqa: B018
+    with pytest.raises(ValueError, match="only an app can set"):
+        await cluster.set("x", 1, ephemeral=True)
+    assert await cluster.get("x") is None
 
 
 def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
@@ -106,19 +111,16 @@ def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
     assert len([one for one in statuses if one.dst != EVERYONE]) == 1  # not the time of day
 
 
-def test_calls_fail_over_when_the_leader_dies(demo):
-    async def script(cluster):
-        await cluster.set("lamp", 1)
-        demo.kill(1)
-        assert await cluster.get("lamp") == 1
-        assert await cluster.add("lamp") == 2
-
-    run(script)
+@as_script
+async def test_calls_fail_over_when_the_leader_dies(cluster, demo):
+    await cluster.set("lamp", 1)
+    demo.kill(1)
+    assert await cluster.get("lamp") == 1
+    assert await cluster.add("lamp") == 2
 
 
 def test_without_a_quorum_only_a_stale_read_succeeds(demo):
-    demo.kill(1)
-    demo.kill(2)
+    demo.kill(1, 2)
     demo.sleep(1)
 
     async def script(cluster):
@@ -134,8 +136,7 @@ def test_without_a_quorum_only_a_stale_read_succeeds(demo):
 def test_write_whose_result_is_lost_is_indeterminate(demo):
     async def script(cluster):
         await cluster.set("lamp", 1)
-        for node in demo.nodes:
-            demo.kill(node)
+        demo.kill(*demo.nodes)
         with pytest.raises(raftnow.Indeterminate):
             await cluster.set("lamp", 2)
 
@@ -153,48 +154,42 @@ def test_calls_use_only_the_chosen_node(demo):
     assert {one.src for one in results + statuses if FIRST_CLIENT_ID <= one.dst < EVERYONE} == {3}
 
 
-def test_cancelled_write_is_not_sent_again(demo):
-    async def script(cluster):
-        write = asyncio.create_task(cluster.set("lamp", 1))
-        await asyncio.sleep(0)  # it waits for a session
-        write.cancel()
-        await cluster.sleep(1)
-        assert await cluster.get("lamp") is None
-
-    run(script)
+@as_script
+async def test_cancelled_write_is_not_sent_again(cluster, demo):
+    write = asyncio.create_task(cluster.set("lamp", 1))
+    await asyncio.sleep(0)  # it waits for a session
+    write.cancel()
+    await cluster.sleep(1)
+    assert await cluster.get("lamp") is None
 
 
-def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behind(demo):
-    async def script(cluster):
-        seen = []
+@as_script
+async def test_watcher_never_goes_back_when_it_fails_over_to_a_node_that_is_behind(cluster, demo):
+    seen = []
 
-        async def watch():
-            async for _, value in cluster.watch("count"):
-                seen.append(value)
+    async def watch():
+        async for _, value in cluster.watch("count"):
+            seen.append(value)
 
-        task = asyncio.create_task(watch())
-        await cluster.sleep(1)
-        demo.kill(3)
-        await cluster.set("count", 1)
-        await cluster.sleep(1)
-        for node in (1, 2):
-            demo.kill(node)
-        demo.revive(3)
-        await cluster.sleep(4)
-        demo.revive(2)
-        await cluster.set("count", 2)
-        await cluster.sleep(3)
-        task.cancel()
-        assert seen == [None, 1, 2]
-
-    run(script)
+    task = asyncio.create_task(watch())
+    await cluster.sleep(1)
+    demo.kill(3)
+    await cluster.set("count", 1)
+    await cluster.sleep(1)
+    demo.kill(1, 2)
+    demo.revive(3)
+    await cluster.sleep(4)
+    demo.revive(2)
+    await cluster.set("count", 2)
+    await cluster.sleep(3)
+    task.cancel()
+    assert seen == [None, 1, 2]
 
 
 def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
     with pytest.raises(raftnow.Unavailable, match="run 'raftnow demo' or 'raftnow flash'"):
         run(None, cluster_file=tmp_path / "cluster.toml")
-    for node in demo.nodes:
-        demo.kill(node)
+    demo.kill(*demo.nodes)
     with pytest.raises(raftnow.Unavailable, match="no node answers: do they have power"):
         run(None, timeout=3)
 
@@ -231,29 +226,25 @@ def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypa
         run(script, demo=True)
 
 
-def test_script_writes_keys_that_expire(demo):
-    async def script(cluster):
-        await cluster.set("heat", True, ttl=1.5)
-        assert await cluster.add("n", ttl=1) and await cluster.cas("a", None, 1, ttl=60)
-        with pytest.raises(ValueError, match="ttl must be 1 to"):
-            await cluster.set("heat", True, ttl=-1)
-        assert await cluster.get("heat")
-        await cluster.sleep(2.5)
-        assert [await cluster.get(key) for key in ("heat", "n", "a")] == [None, None, 1]
-
-    run(script)
+@as_script
+async def test_script_writes_keys_that_expire(cluster, demo):
+    await cluster.set("heat", True, ttl=1.5)
+    assert await cluster.add("n", ttl=1) and await cluster.cas("a", None, 1, ttl=60)
+    with pytest.raises(ValueError, match="ttl must be 1 to"):
+        await cluster.set("heat", True, ttl=-1)
+    assert await cluster.get("heat")
+    await cluster.sleep(2.5)
+    assert [await cluster.get(key) for key in ("heat", "n", "a")] == [None, None, 1]
 
 
-def test_script_reads_the_nodes_and_the_holder_of_a_lock(demo):
-    async def script(cluster):
-        assert await cluster.holder("pump") is None
-        demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
-        demo.world.touch(2, lambda raft: None)
-        await cluster.sleep(0.3)
-        demo.world.nodes[3].kill()
-        holder, nodes = await cluster.holder("pump"), await cluster.nodes()
-        assert holder == nodes[1] and holder.online
-        facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
-        assert facts == [(n, "node%d" % n, True, n != 3) for n in (1, 2, 3)]
-
-    run(script)
+@as_script
+async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
+    assert await cluster.holder("pump") is None
+    demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
+    demo.world.touch(2, lambda raft: None)
+    await cluster.sleep(0.3)
+    demo.world.nodes[3].kill()
+    holder, nodes = await cluster.holder("pump"), await cluster.nodes()
+    assert holder == nodes[1] and holder.online
+    facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
+    assert facts == [(n, "node%d" % n, True, n != 3) for n in (1, 2, 3)]

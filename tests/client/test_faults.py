@@ -9,7 +9,7 @@ from raftnow.host_ui.client.link import Link
 from rigs.clock import run_python
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
-from tests.support.cli import run_cli
+from tests.support.cli import output_of
 
 EXAMPLES = {
     "mute 3 for 10 s": Fault("mute", ((3,),), 100, 10),
@@ -139,6 +139,5 @@ def test_a_mute_leader_is_replaced_and_recovers_without_the_client(tmp_path):
         muted_ms = seen.last_seen_ms
         assert link.run(lambda: seen.last_seen_ms > muted_ms + 1000, WAIT_S)
         assert running.boards.boots(running.board(old)) == 1
-        done = run_cli("fault", "reboot", old, on=running)
-        assert done.exit_code == 0, done.output
+        output_of("fault", "reboot", old, on=running)
         assert link.run(lambda: running.boards.boots(running.board(old)) == 2, WAIT_S)

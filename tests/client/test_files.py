@@ -38,6 +38,7 @@ led = 2 # the blue one
 
 @pytest.fixture
 def file(tmp_path):
+    (tmp_path / "cluster.toml").write_text(NOTED)
     return tmp_path / "cluster.toml"
 
 
@@ -67,7 +68,6 @@ def test_saving_preserves_comments(file, text):
 
 
 def test_the_comment_of_a_board_is_deleted_with_it(file):
-    file.write_text(NOTED)
     cluster = ClusterConfig.load(file)
     del cluster.boards[1]
     cluster.save(file)
@@ -77,7 +77,6 @@ def test_the_comment_of_a_board_is_deleted_with_it(file):
 
 
 def test_saving_preserves_a_symbolic_link(file, tmp_path):
-    file.write_text(NOTED)
     link = tmp_path / "link.toml"
     link.symlink_to(file)
     cluster = ClusterConfig.load(link)
@@ -115,7 +114,6 @@ def test_settings_of_one_board_overrule_those_for_all(file):
 
 def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     """An attacker who has recorded a Wi-Fi handshake can try any number of passwords."""
-    file.write_text(NOTED)
     cluster = ClusterConfig.load(file)
     first = cluster.password
     assert len(first) == 20

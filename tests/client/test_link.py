@@ -22,13 +22,18 @@ def cluster():
         yield one
 
 
-def test_write_commits_and_reaches_all_stores(cluster):
-    with cluster.link() as link:
-        assert link.wait_leader(5) == 1
-        command = link.set(4, 2, 34, 5)
-        assert command.state == requests.DONE and command.log_index == 5
-        same = [(5, {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0})] * 5
-        assert link.run(lambda: list(link.stores().values()) == same, 5)
+@pytest.fixture
+def link(cluster):
+    with cluster.link() as one:
+        yield one
+
+
+def test_write_commits_and_reaches_all_stores(link):
+    assert link.wait_leader(5) == 1
+    command = link.set(4, 2, 34, 5)
+    assert command.state == requests.DONE and command.log_index == 5
+    same = [(5, {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0})] * 5
+    assert link.run(lambda: list(link.stores().values()) == same, 5)
 
 
 def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(monkeypatch):
@@ -38,11 +43,10 @@ def test_wait_leader_returns_a_leader_that_falls_silent_right_after_it_was_seen(
         assert link.wait_leader(0) == 3
 
 
-def test_write_and_read_succeed_over_a_slow_network(cluster):
+def test_write_and_read_succeed_over_a_slow_network(cluster, link):
     cluster.network.delay_ms = 250
-    with cluster.link() as link:
-        assert link.set(None, 2, 34, 10).state == requests.DONE
-        assert link.read(1, 5).values["2"] == 34
+    assert link.set(None, 2, 34, 10).state == requests.DONE
+    assert link.read(1, 5).values["2"] == 34
 
 
 def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
@@ -66,34 +70,31 @@ def test_queued_frames_are_not_backdated_before_the_last_poll():
 
 
 @pytest.mark.parametrize("is_first", [True, False])
-def test_write_fails_over_when_the_leader_dies(cluster, is_first):
+def test_write_fails_over_when_the_leader_dies(cluster, link, is_first):
     """It is applied only once, although it was sent to two nodes."""
-    with cluster.link() as link:
-        link.wait_leader(5)
-        if not is_first:  # so that it has a session
-            assert link.set(None, 0, 1, 5).state == requests.DONE
-        cluster.kill(1)
-        began_ms = link.now_ms()
-        command = link.change(None, add_command(2, 34), 10)
-        took_ms = link.now_ms() - began_ms
-        assert command.state == requests.DONE and took_ms < 1000, (command.text, took_ms)
-        assert link.read(2, 5).values["2"] == 34
+    link.wait_leader(5)
+    if not is_first:  # so that it has a session
+        assert link.set(None, 0, 1, 5).state == requests.DONE
+    cluster.kill(1)
+    began_ms = link.now_ms()
+    command = link.change(None, add_command(2, 34), 10)
+    took_ms = link.now_ms() - began_ms
+    assert command.state == requests.DONE and took_ms < 1000, (command.text, took_ms)
+    assert link.read(2, 5).values["2"] == 34
 
 
-def test_failed_compare_and_set_is_rejected(cluster):
-    with cluster.link() as link:
-        command = link.change(1, cas_command(2, 9, 1), 5)
-        assert command.state == requests.STATE_REJECTED and "compare-and-set failed" in command.text
+def test_failed_compare_and_set_is_rejected(link):
+    command = link.change(1, cas_command(2, 9, 1), 5)
+    assert command.state == requests.STATE_REJECTED and "compare-and-set failed" in command.text
 
 
-def test_a_node_that_does_not_exist_is_named(cluster):
-    with cluster.link() as link:
-        for ask in (
-            lambda: admin.request(link, ADMIN_REMOVE, 9, 5),
-            lambda: admin.transfer(link, 9, 5),
-        ):
-            with pytest.raises(LinkError, match="there is no node 9 here, only 1, 2, 3, 4, 5"):
-                ask()
+def test_a_node_that_does_not_exist_is_named(link):
+    for ask in (
+        lambda: admin.request(link, ADMIN_REMOVE, 9, 5),
+        lambda: admin.transfer(link, 9, 5),
+    ):
+        with pytest.raises(LinkError, match="there is no node 9 here, only 1, 2, 3, 4, 5"):
+            ask()
 
 
 def test_closed_port_is_reported(monkeypatch, simulated_time):
@@ -106,47 +107,43 @@ def test_closed_port_is_reported(monkeypatch, simulated_time):
             link.wait_leader(WAIT_S)
 
 
-def test_silent_collector_is_reported(cluster, monkeypatch):
+def test_silent_collector_is_reported(cluster, link, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
     cluster.network.is_down = True
-    with cluster.link() as link:
-        with pytest.raises(LinkError, match="no answer from the collector"):
-            link.wait_leader(2)
+    with pytest.raises(LinkError, match="no answer from the collector"):
+        link.wait_leader(2)
 
 
-def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, monkeypatch):
+def test_write_whose_response_is_lost_is_reported_as_indeterminate(cluster, link, monkeypatch):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
 
     def go_down_after_a_forward(datagram):
         cluster.network.is_down = is_forward(datagram)
 
-    with cluster.link() as link:
-        assert link.set(None, 0, 1, 5).state == requests.DONE
-        cluster.network.loses = go_down_after_a_forward
-        with pytest.raises(
-            LinkError, match="^the change may still be committed: no answer from the collector"
-        ):
-            link.change(None, add_command(2, 34), 5)
+    assert link.set(None, 0, 1, 5).state == requests.DONE
+    cluster.network.loses = go_down_after_a_forward
+    with pytest.raises(
+        LinkError, match="^the change may still be committed: no answer from the collector"
+    ):
+        link.change(None, add_command(2, 34), 5)
 
 
-def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, monkeypatch):
+def test_a_collector_that_had_no_time_to_answer_is_not_silent(cluster, link, monkeypatch):
     """The host was busy at startup, or was suspended later."""
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 1200)
-    with cluster.link() as link:
-        for _ in range(2):
-            cluster.sleep(1.3)
-            link.poll()
-            assert link.diagnosis() == ""
-            link.wait_leader(5)
-        cluster.network.is_down = True
-        assert link.run(lambda: "no answer from the collector" in link.diagnosis(), 3)
+    for _ in range(2):
+        cluster.sleep(1.3)
+        link.poll()
+        assert link.diagnosis() == ""
+        link.wait_leader(5)
+    cluster.network.is_down = True
+    assert link.run(lambda: "no answer from the collector" in link.diagnosis(), 3)
 
 
-def test_no_diagnosis_during_startup(cluster):
-    with cluster.link() as link:
-        diagnoses = set()
-        link.run(lambda: diagnoses.add(link.diagnosis()) or link.leader() is not None, 5)
-        assert diagnoses == {""}
+def test_no_diagnosis_during_startup(link):
+    diagnoses = set()
+    link.run(lambda: diagnoses.add(link.diagnosis()) or link.leader() is not None, 5)
+    assert diagnoses == {""}
 
 
 def test_unknown_host_is_reported():
@@ -166,8 +163,8 @@ def test_a_flood_does_not_block_the_caller():
     assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).poll() == [] and received
 
 
-def test_noise_does_not_hide_the_leader(cluster):
-    with cluster.link() as link, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other_socket:
+def test_noise_does_not_hide_the_leader(cluster, link):
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other_socket:
 
         def has_leader():
             for _ in range(20):
@@ -178,12 +175,11 @@ def test_noise_does_not_hide_the_leader(cluster):
         assert link.run(has_leader, 5)
 
 
-def test_queued_frames_are_backdated_to_their_reception_time(cluster):
-    with cluster.link() as link:
-        link.wait_leader(5)
-        before_ms = link.now_ms()
-        cluster.sleep(0.6)
-        times = [one.at_ms for one in link.poll() if one.mac is not None]
-        assert times == sorted(times) and times[0] >= before_ms - 50
-        gaps = [b - a for a, b in zip(times, times[1:], strict=False)]
-        assert times[-1] - times[0] > 300 and max(gaps) < 300
+def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
+    link.wait_leader(5)
+    before_ms = link.now_ms()
+    cluster.sleep(0.6)
+    times = [one.at_ms for one in link.poll() if one.mac is not None]
+    assert times == sorted(times) and times[0] >= before_ms - 50
+    gaps = [b - a for a, b in zip(times, times[1:], strict=False)]
+    assert times[-1] - times[0] > 300 and max(gaps) < 300

@@ -267,8 +267,7 @@ def test_follow_shows_new_lines_of_the_named_node_only(demo):
 
 
 def test_restart_restarts_one_node_once_and_needs_no_leader(demo):
-    demo.kill(1)
-    demo.kill(3)
+    demo.kill(1, 3)
     assert run_cli("restart", "shed", on=demo).stdout == "shed has restarted\n"
     demo.sleep(2)
     assert demo.nodes[2].boots == 2

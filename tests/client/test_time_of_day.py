@@ -57,11 +57,3 @@ def test_unknown_zone_is_rejected_with_an_example(name, tmp_path):
     ClusterConfig.create("garden", [1], timezone=name).save(tmp_path / "cluster.toml")
     with pytest.raises(ClusterError, match="timezone .* is unknown.*Europe/Berlin"):
         ClusterConfig.load(tmp_path / "cluster.toml")
-
-
-@pytest.mark.parametrize("server", ["10.0.1", "10.0.0.256", "a..b", "ntp://a", "a:123", "."])
-def test_time_server_that_is_no_name_or_address_is_rejected(server, tmp_path):
-    gateway = {"wifi": "home", "broker": "10.0.0.5", "ntp_server": server}
-    ClusterConfig.create("garden", [1], gateway=gateway).save(tmp_path / "cluster.toml")
-    with pytest.raises(ClusterError, match="ntp_server must be like"):
-        ClusterConfig.load(tmp_path / "cluster.toml")

@@ -272,8 +272,7 @@ def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
         with cluster.link() as link:
             link.run(lambda: False, 2)
         recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
-        for node in cluster.nodes:
-            cluster.kill(node)
+        cluster.kill(*cluster.nodes)
         cluster.sleep(1)
 
         def play(datagrams):
@@ -496,8 +495,7 @@ def test_diverged_copy_is_chosen_only_if_there_is_no_other():
     with DemoCluster(5) as cluster:
         cluster.nodes[2].running.state_machine.apply(set_command("damage", True))
         cluster.sleep(3)
-        for node in (1, 4, 5):
-            cluster.kill(node)
+        cluster.kill(1, 4, 5)
         cluster.sleep(2)
         assert "damage" not in json.loads(run_cli("get", "--stale", "--json", on=cluster).stdout)
         assert recovery.examine(cluster.cluster).seed[0] == 3
@@ -564,8 +562,7 @@ def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(
     demo.world.wipe(3)
     demo.revive(3)
     time.sleep(10)
-    demo.kill(1)
-    demo.kill(2)
+    demo.kill(1, 2)
     time.sleep(2)
     demo.nodes[3].raft.configuration = earlier
     assert recovery.examine(demo.cluster).seed == (3, 2, demo.nodes[3].identity.chip)

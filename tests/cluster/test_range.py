@@ -72,12 +72,6 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     assert done.exit_code == 0 and demo.world.relays() == {3: 2}
 
 
-@pytest.mark.parametrize("link", ["1-4", "2-2", "1", "a-b"])
-def test_demo_rejects_a_link_that_does_not_exist(link):
-    done = run_cli("demo", "--plain", "--nodes", "3", "--cut", link)
-    assert done.exit_code == 1 and "name two of the nodes 1 to 3" in done.output
-
-
 def test_topology_view_shows_each_hop():
     world = led_by(1, 3)
     model = Recorder(world).live.model

@@ -76,8 +76,7 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
         output_of("fault", "start", str(first), on=demo)
         assert link.run(lambda: simulated.state.nodes[first], WAIT_S)
         assert simulated.state.nodes[first] == [{"kind": "lamp", "pin": 2, "name": "", "level": 1}]
-        done = run_cli("fault", "kill", "9", on=demo)
-        assert done.exit_code == 1 and "there is no node 9" in done.output
+        assert "there is no node 9" in output_of("fault", "kill", "9", on=demo, code=1)
 
 
 def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
@@ -85,8 +84,7 @@ def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
     monkeypatch.setattr("raftnow.tools.cli.faults.WAIT_S", 0.5)
     monkeypatch.setattr(SimulationControl, "__bool__", lambda _: True)
     monkeypatch.setattr(SimulationControl, "_act", lambda *words: None)
-    done = run_cli("fault", "kill", "1", on=demo)
-    assert done.exit_code == 1 and "may or may not" in done.output
+    assert "may or may not" in output_of("fault", "kill", "1", on=demo, code=1)
 
 
 def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
@@ -184,8 +182,7 @@ def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path
         assert link.run(lambda: link.client.subscription.state, WAIT_S)
         lit = [{"kind": "lamp", "pin": 4, "name": "", "level": 1}]
         assert link.client.subscription.state.nodes == {1: lit, 2: lit, 3: lit}
-    done = run_cli("app", "push", bad, on=demo)
-    assert done.exit_code == 1 and "bad.py line 2: NameError" in done.output
+    assert "bad.py line 2: NameError" in output_of("app", "push", bad, on=demo, code=1)
     assert "node 3  lamp.py" in output_of("app", on=demo)
 
 
@@ -196,9 +193,8 @@ def test_partition_with_a_dead_node_reports_each_node(demo):
         assert link.run(lambda: simulated and len(link.client.nodes) == 3, WAIT_S)
         simulated.kill(3)
         assert link.run(lambda: simulated.state.nodes[3] is None, WAIT_S)
-    done = run_cli("fault", "partition", "1", "/", "2", "3", on=demo)
-    assert done.exit_code == 1
-    assert done.output.splitlines() == [
+    output = output_of("fault", "partition", "1", "/", "2", "3", on=demo, code=1)
+    assert output.splitlines() == [
         "node 1: done",
         "node 2: done",
         "node 3: no answer within 5 s, so the fault is not in effect on this node",

@@ -119,10 +119,9 @@ def test_every_display_shows_the_presses_of_all_buttons():
         sim.run_until(lambda: sim.node(1).displays("count 3"), timeout=2)
 
 
-def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(tmp_path):
+def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
     source = (EXAMPLES / "sleeper.py").read_text()
-    (tmp_path / "app.py").write_text(source.replace("60_000", "3000"))
-    with Simulation(tmp_path / "app.py", learners=["battery"]) as sim:
+    with Simulation(app_file(source.replace("60_000", "3000")), learners=["battery"]) as sim:
         *voters, battery = sim.nodes
         sim.run_until(lambda: battery.output and not battery.alive)
         sim.always(lambda: all(node.alive for node in voters))
@@ -216,9 +215,8 @@ async def main(cluster):
         ("__import__('time').sleep_us(20_000_000)", BLOCKED_MS / 1000 + 2),
     ],
 )
-def test_leases_end_with_their_app_long_before_the_ttl(tmp_path, ending, timeout):
-    (tmp_path / "app.py").write_text(ENDS % ending)
-    with Simulation(tmp_path / "app.py", allow=BaseException) as sim:
+def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout):
+    with Simulation(app_file(ENDS % ending), allow=BaseException) as sim:
         sim.always(lambda: len(pumping(sim)) <= 1)
         sim.run(1.9)
         assert pumping(sim) == [sim.node(1)] and sim.get("here")

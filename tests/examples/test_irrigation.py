@@ -13,11 +13,10 @@ CHECK_S = 5  # between two checks of the app
 
 
 @pytest.fixture
-def app(tmp_path):
+def app(app_file):
     """The example, which waters for a second and checks five times as often."""
     source = APP.read_text().replace("WATER_S = 60", "WATER_S = 1").replace("sleep(5)", "sleep(1)")
-    (tmp_path / "irrigation.py").write_text(source)
-    return tmp_path / "irrigation.py"
+    return app_file(source, "irrigation.py")
 
 
 def waterings(sim):
@@ -142,9 +141,8 @@ async def main(cluster):
 """
 
 
-def test_node_that_has_slept_asks_again_and_its_rtc_is_utc_from_2000(tmp_path):
-    (tmp_path / "app.py").write_text(SLEEPER)
-    with Simulation(tmp_path / "app.py", learners=["probe"], timezone="Asia/Kolkata") as sim:
+def test_node_that_has_slept_asks_again_and_its_rtc_is_utc_from_2000(app_file):
+    with Simulation(app_file(SLEEPER), learners=["probe"], timezone="Asia/Kolkata") as sim:
         sim.set_time("2026-06-01 12:00")
         output = sim.node("probe").output
         sim.run_until(lambda: len(output) == 4, timeout=15)
@@ -164,9 +162,8 @@ async def main(cluster):
 """
 
 
-def test_node_passes_its_setting_on_although_it_sleeps_at_once(tmp_path):
-    (tmp_path / "app.py").write_text(GPS)
-    with Simulation(tmp_path / "app.py", nodes=1, learners=["gps"]) as sim:
+def test_node_passes_its_setting_on_although_it_sleeps_at_once(app_file):
+    with Simulation(app_file(GPS), nodes=1, learners=["gps"]) as sim:
         sim.run_until(lambda: sim.leader)
         sim.set("x", 1)
         sim.run_until(lambda: sim.node("gps").get("x"))
@@ -174,11 +171,10 @@ def test_node_passes_its_setting_on_although_it_sleeps_at_once(tmp_path):
         sim.run_until(lambda: (sim.nodes[0].time() or 0) >= 1800000000, timeout=3)
 
 
-def test_unix_time_passed_to_the_module_time_is_an_error(tmp_path):
+def test_unix_time_passed_to_the_module_time_is_an_error(app_file):
     source = "import time\nasync def main(cluster):\n    time.localtime(1780315200)\n"
-    (tmp_path / "app.py").write_text(source)
     with pytest.raises(SimulationFailure, match="counts from 2000: use cluster.localtime"):
-        Simulation(tmp_path / "app.py").run(1)
+        Simulation(app_file(source)).run(1)
 
 
 def test_simulation_rejects_a_bad_time_or_zone():

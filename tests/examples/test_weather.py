@@ -59,10 +59,9 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     assert sum('"measurement","unit_of_meas":"hPa"' in broker.kept[t] for t in sensors()) == 2
 
 
-def test_device_that_returns_too_few_bytes_is_reported(tmp_path):
+def test_device_that_returns_too_few_bytes_is_reported(app_file):
     app = "from machine import I2C\nasync def main(cluster):\n    I2C(0).readfrom(%d, 300)\n"
-    (tmp_path / "app.py").write_text(app % SENSOR)
-    sim = Simulation(tmp_path / "app.py", nodes=1)
+    sim = Simulation(app_file(app % SENSOR), nodes=1)
     sim.nodes[0].board.i2c[SENSOR] = BME280(lambda: 0, lambda: 0, lambda: 1000)
     with pytest.raises(SimulationFailure, match=r"0x76 returned 256 bytes from read\(300\)"):
         sim.run(1)
@@ -75,8 +74,7 @@ def test_device_that_returns_too_few_bytes_is_reported(tmp_path):
         ("def attach(board):\n    board.spi\n", "hardware.py, line 2: AttributeError"),
     ],
 )
-def test_demo_explains_a_faulty_hardware_file(tmp_path, source, error):
-    (tmp_path / "hardware.py").write_text(source)
+def test_demo_explains_a_faulty_hardware_file(app_file, source, error):
     words = "demo --plain --seconds 0.1 --port 0 --hardware".split()
-    done = run_cli(*words, tmp_path / "hardware.py")
+    done = run_cli(*words, app_file(source, "hardware.py"))
     assert error in str(done.exception)

@@ -24,21 +24,18 @@ def recording(path, items):
     return str(path)
 
 
-def recorded(path, items):
-    return Recording(recording(path, items))
-
-
 @pytest.fixture
 def items():
     return RandomRecording(6).items(400)
 
 
-def rows(chunks):
+def rows(path, items):
+    chunks = export.frames_csv(Recording(recording(path, items)))
     return list(csv.DictReader(b"".join(chunks).decode().splitlines()))
 
 
 def test_each_frame_and_note_has_a_line(tmp_path, items):
-    table = rows(export.frames_csv(recorded(tmp_path / "a.raftlog", items)))
+    table = rows(tmp_path / "a.raftlog", items)
     assert len(table) == len(items)
     for row, item in zip(table, items, strict=True):
         since_ms = item.at_ms - items[0].at_ms
@@ -60,7 +57,7 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
 def test_row_contains_entries_and_timestamps(tmp_path):
     frame = FrameSequence().says(3, APPEND, 4, entries=[(3, NOOP, b""), (4, COMMAND, b"\xab\xcd")])
     frame.at_ms, frame.rssi, frame.mac = 1500, -61, MAC
-    [row] = rows(export.frames_csv(recorded(tmp_path / "a.raftlog", [frame])))
+    [row] = rows(tmp_path / "a.raftlog", [frame])
     assert row["entries"] == "3:0: 4:1:abcd" and row["mac"] == "02:00:00:00:00:07"
     assert (row["utc"], row["rssi_dbm"]) == ("2023-11-14T22:13:21.500Z", "-61")
 

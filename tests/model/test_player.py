@@ -3,9 +3,9 @@
 import pytest
 
 from raftnow.host_ui.model.player import SPEEDS, Player
-from raftnow.host_ui.model.timeline import Live, load_history
-from tests.model.test_recording import play
-from tests.support.random_recording import CLUSTER, RandomRecording, state
+from raftnow.host_ui.model.timeline import load_history
+from tests.model.test_recording import live_after, play
+from tests.support.random_recording import RandomRecording, state
 
 
 @pytest.fixture
@@ -15,9 +15,7 @@ def items():
 
 @pytest.fixture
 def live(items):
-    one = Live(CLUSTER, 0)
-    play(one, items[:1000])
-    return one
+    return live_after(items[:1000])
 
 
 @pytest.fixture

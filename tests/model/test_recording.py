@@ -48,6 +48,13 @@ def play(live, items):
             live.take([item])
 
 
+def live_after(items, **options):
+    """Return a live history that has been fed `items`."""
+    live = Live(CLUSTER, 0, **options)
+    play(live, items)
+    return live
+
+
 @pytest.fixture(scope="module")
 def items():
     return RandomRecording(1).items(3000)
@@ -102,8 +109,7 @@ def test_recording_round_trips(file, items):
 
 
 def test_live_recording_includes_earlier_and_later_items(tmp_path, items):
-    live = Live(CLUSTER, 0)
-    play(live, items[:1000])
+    live = live_after(items[:1000])
     writer = live.record(tmp_path / "goes-on.raftlog")
     play(live, items[1000:])
     writer.close()

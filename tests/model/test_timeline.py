@@ -9,7 +9,7 @@ from raftnow.host_ui.model.events import SILENT
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
-from tests.model.test_recording import play, straight
+from tests.model.test_recording import live_after, play, straight
 from tests.support.random_recording import CLUSTER, RandomRecording, state
 
 
@@ -27,9 +27,7 @@ def items():
 
 @pytest.fixture
 def live(items):
-    one = Live(CLUSTER, 0)
-    play(one, items)
-    return one
+    return live_after(items)
 
 
 @pytest.fixture
@@ -93,8 +91,7 @@ def test_step_back_undoes_silence(live, items):
 
 
 def test_cursor_is_unaffected_by_new_live_items(items):
-    live = Live(CLUSTER, 0)
-    play(live, items[:500])
+    live = live_after(items[:500])
     cursor = Cursor(live)
     cursor.go(items[300].at_ms)
     before = state(cursor.model)
@@ -105,8 +102,7 @@ def test_cursor_is_unaffected_by_new_live_items(items):
 
 
 def test_cursor_skips_evicted_items(items):
-    live = Live(CLUSTER, 0, keep_ms=5_000)
-    play(live, items[:200])
+    live = live_after(items[:200], keep_ms=5_000)
     cursor = Cursor(live)
     cursor.go(0)
     play(live, items[200:])
@@ -158,8 +154,7 @@ def test_silence_without_new_frames_is_an_event(live):
 
 def test_frame_with_an_older_timestamp_is_clamped_to_now(items):
     """Even if the clock goes back, the recording matches what the model processed."""
-    live = Live(CLUSTER, 0)
-    play(live, items[:100])
+    live = live_after(items[:100])
     live.tick(live.last_ms + 1700)
     play(live, items[100:110])
     cursor = Cursor(live)

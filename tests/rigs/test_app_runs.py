@@ -8,11 +8,12 @@ from rigs.fuzz import campaign, expiry_runs, output_runs
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("profile", ["expiry", "outputs"])  # `expiry` has all that `api` has
-def test_correct_firmware_passes_reproducibly(profile):
-    result = campaign.run(1, 3, 10, profile=profile)
+@pytest.mark.parametrize("profile, seed", [("expiry", 1), ("outputs", 1), ("router", 2)])
+def test_correct_firmware_passes_reproducibly(profile, seed):
+    """`expiry` has all that `api` has."""
+    result = campaign.run(seed, 3, 10, profile=profile)
     assert result["ok"] and result["locks"], result
-    assert campaign.run(1, 3, 10, profile=profile)["hash"] == result["hash"]
+    assert campaign.run(seed, 3, 10, profile=profile)["hash"] == result["hash"]
 
 
 def test_events_that_are_counted_by_repeating_an_add_are_detected(monkeypatch):

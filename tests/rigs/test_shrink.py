@@ -6,7 +6,6 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.tools.cli import main as cli
 from raftnow.tools.sim.recorder import Transcript
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.scenario.scenario import Scenario, ScenarioError
@@ -15,6 +14,7 @@ from rigs.fuzz import campaign
 from rigs.fuzz.shrink import nodes_line, shrink
 from tests.harness.marks import slow_except
 from tests.support.broken import inject
+from tests.support.cli import run_cli
 
 NODES, SECONDS = 3, 5
 LIMIT_S = 60  # counts attempts, because of the fixture below
@@ -42,11 +42,6 @@ def first_broken():
     raise AssertionError("no run shows the bug")
 
 
-def raftnow(*words):
-    commands = rigs.group if words[0] == "shrink" else cli.app
-    return CliRunner().invoke(commands, [str(word) for word in words])
-
-
 def played(text, tmp_path):
     path = tmp_path / "scenario.txt"
     path.write_text(text)
@@ -72,16 +67,16 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     path = tmp_path / "scenario.txt"
     seed, _ = first_broken()
     options = ("--nodes", NODES, "--seconds", SECONDS, "--limit", 1)
-    done = raftnow("shrink", seed, *options)
+    done = CliRunner().invoke(rigs.group, [str(word) for word in ("shrink", seed, *options)])
     assert done.exit_code == 0, done.output
     path.write_text(done.stdout)
-    broken = raftnow("play", path)
+    broken = run_cli("play", path)
     assert broken.exit_code == 1 and "broken: " in broken.stderr
 
 
 @pytest.mark.parametrize("words", [("play", "no-such-file"), ("play", ".")])
 def test_a_file_that_cannot_be_read_gives_an_error(words):
-    rejected = raftnow(*words)
+    rejected = run_cli(*words)
     assert rejected.exit_code == 1 and "cannot read" in rejected.stderr
 
 

@@ -11,8 +11,8 @@ MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
 ROOMS = "NAMES = %r\n" % [str(number) for number in range(2000)]
 
 
-def led(seed, nodes=5):
-    world = World(seed, nodes)
+def led(seed, nodes=5, **options):
+    world = World(seed, nodes, **options)
     assert world.run_until_true(world.leader, 5000)
     world.run(500)
     return world

@@ -7,9 +7,9 @@ from raftnow.firmware.node.pacing import Pacing
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.holders import Holder
-from raftnow.tools.sim.world import World
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
+from tests.sim.test_apps import led
 
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
@@ -80,9 +80,8 @@ def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeyp
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])
 def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
     """The world checks the airtime. Each rejection caused a retransmission, and that the next."""
-    world = World(1, 5)
-    leader = world.run_until_true(world.leader, 5000)
-    world.run(500)
+    world = led(1)
+    leader = world.leader()
     world.air.reach = lambda frame, stations: stations if frame.length < 120 else []
     writes = [world.propose(leader, set_command(n, "x" * size)) for n, size in enumerate(sizes)]
     world.run(3000)

@@ -146,13 +146,6 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
 
 
 @pytest.mark.slow
-def test_fuzz_run_is_deterministic():
-    result = campaign.run(2, 3, 10, profile="router")
-    assert result["ok"] and result["locks"], result
-    assert campaign.run(2, 3, 10, profile="router")["hash"] == result["hash"]
-
-
-@pytest.mark.slow
 def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
     result = campaign.run(41, 12, profile="router")
     assert result["ok"], result

@@ -16,7 +16,7 @@ from raftnow.tools.sim.journal import PowerCut
 from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.world import World
+from tests.sim.test_sim import led
 from tests.support.settings_pushes import (
     INVALID,
     demand_no_rollback,
@@ -103,10 +103,7 @@ class Site(Observer):
     checks_turns = True
 
     def __init__(self, seed=1, nodes=3):
-        self.world = World(seed, nodes, kind=Board, observers=[self])
-        self.world.run_until_true(
-            lambda: self.world.leader() and self.world.checks.all_equal(), 5000
-        )
+        self.world = led(seed, nodes, kind=Board, observers=[self])
 
     def added(self, node):
         node.site = self

@@ -16,10 +16,9 @@ DICE = (
 
 
 @pytest.fixture
-def app(tmp_path):
+def app(app_file):
     def write(*lines):
-        (tmp_path / "app.py").write_text(_HEAD + "".join("    %s\n" % line for line in lines))
-        return tmp_path / "app.py"
+        return app_file(_HEAD + "".join("    %s\n" % line for line in lines))
 
     return write
 
@@ -153,7 +152,7 @@ def test_adc_input_outside_its_range_fails(app):
         "asyncio.create_task(fail())",
     ],
 )
-def test_exception_that_the_app_catches_from_another_task_is_no_failure(tmp_path, call):
+def test_exception_that_the_app_catches_from_another_task_is_no_failure(app_file, call):
     source = """
 import asyncio
 async def fail():
@@ -165,20 +164,18 @@ async def main(cluster):
     except ValueError:
         print("caught")
 """
-    (tmp_path / "app.py").write_text(source % call)
-    with Simulation(tmp_path / "app.py", nodes=1) as sim:
+    with Simulation(app_file(source % call), nodes=1) as sim:
         sim.run(1)
         assert sim.nodes[0].output == ["caught"]
 
 
 @pytest.mark.parametrize("pause_s, own_writes, is_worn", [(0.05, 0, True), (1, 100, False)])
 def test_app_that_would_wear_out_the_flash_gets_a_warning(
-    tmp_path, recwarn, pause_s, own_writes, is_worn
+    app_file, recwarn, pause_s, own_writes, is_worn
 ):
     source = "import asyncio\nasync def main(cluster):\n    while cluster.node.id == 1:\n"
     source += "        await cluster.set('lamp', 1)\n        await asyncio.sleep(%s)\n" % pause_s
-    (tmp_path / "app.py").write_text(source)
-    with Simulation(tmp_path / "app.py") as sim:
+    with Simulation(app_file(source)) as sim:
         sim.run(5)
         for value in range(own_writes):
             sim.set("goal", value)

@@ -9,10 +9,10 @@ from raftnow.raft.message import ACK, COMMITTED
 from raftnow.tools.sim import probes
 from raftnow.tools.sim.holders import start_holder
 from raftnow.tools.sim.timing import SECTORS, TICK_US, Costs, Processor, Timing, costs
-from raftnow.tools.sim.world import World
 from rigs.bench import chip
 from rigs.bench.cluster import BenchCluster
 from rigs.costs.staleness import python_calls
+from tests.sim.test_sim import led
 
 
 def is_quiescent(world):
@@ -24,8 +24,7 @@ def is_quiescent(world):
 
 
 def world(**hardware):
-    built = World(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
-    assert built.run_until_true(lambda: built.leader() and built.checks.all_equal(), 5000)
+    built = led(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
     assert built.run_until_true(lambda: is_quiescent(built), 20_000)
     write_ms(built)  # it opens a session first
     return built

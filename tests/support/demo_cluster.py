@@ -146,8 +146,9 @@ class DemoCluster(Demo):
         """Let `seconds` of simulated time pass."""
         time.sleep(seconds)
 
-    def kill(self, node: int) -> None:
-        self.world.nodes[node].kill()
+    def kill(self, *nodes: int) -> None:
+        for node in nodes:
+            self.world.nodes[node].kill()
 
     def revive(self, node: int) -> None:
         self.world.nodes[node].start()

@@ -61,8 +61,7 @@ def test_dropped_app_does_not_wait_in_silence_for_a_leader(is_dropped_first):
         run(1)
         if is_dropped_first:
             drop.take("a.py", watching.live.model)
-        cluster.kill(1)
-        cluster.kill(2)
+        cluster.kill(1, 2)
         run(6)
         if is_dropped_first:
             assert "not deployed" in texts[-1]

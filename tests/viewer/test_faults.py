@@ -81,8 +81,7 @@ def test_faults_are_active_until_they_expire_or_are_ended():
 
 
 def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluster):
-    for node in (1, 2, 3):
-        cluster.kill(node)
+    cluster.kill(1, 2, 3)
     qtbot.waitUntil(lambda: window.model.leader() is None)
     press(qtbot, window, "UP")
     assert acts(window) == [] and len(boxes(window)) == 2
@@ -221,6 +220,5 @@ def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
 @pytest.mark.slow
 def test_banner_warns_that_the_values_may_be_out_of_date(window, cluster, qtbot):
     qtbot.waitUntil(lambda: window.model.newest_store() is not None)
-    for node in (1, 2, 3):
-        cluster.kill(node)
+    cluster.kill(1, 2, 3)
     qtbot.waitUntil(lambda: "may be out of date" in window.error_banner.label.text())

@@ -21,7 +21,6 @@ from raftnow.tools.demo.live import LiveCluster, example_app
 from raftnow.tools.sim.board.app_node import Output
 from raftnow.tools.sim.board.fakes._models import MODELS, TIMER_WAKE
 from tests.harness.waiting import wait_until
-from tests.support.cli import run_cli
 
 _HEAD = "import asyncio, esp32, machine, time\nfrom machine import Pin\nasync def main(cluster):\n"
 _WOKEN = """
@@ -382,9 +381,3 @@ def device(answer):
 def test_careless_hardware_is_an_error_that_says_what_to_do(output, attach, why):
     with pytest.raises((TypeError, ValueError, SimulationFailure), match=why):
         output("Pin(4, Pin.IN)(); machine.I2C(0).readfrom(5, 2)", attach)
-
-
-@pytest.mark.parametrize("learners", ["-1", "20", "hall"])
-def test_demo_rejects_invalid_learners(learners):
-    done = run_cli("demo", "--plain", "--nodes=hall", "--learners=" + learners)
-    assert "--learners: " in done.output + str(done.exception)

@@ -52,9 +52,8 @@ def outputs(app, seed: int) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("seed", [10, 12, 19])
-def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(tmp_path, monkeypatch, seed):
-    app = tmp_path / "app.py"
-    app.write_text(APP)
+def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(app_file, monkeypatch, seed):
+    app = app_file(APP)
     # After any step, a node pauses for this long, which could delay a frame and so change its fate.
     monkeypatch.setattr("raftnow.tools.sim.node._AGAIN_US", 1)
     skipping = outputs(app, seed)
@@ -63,9 +62,8 @@ def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(tmp_path, monke
     assert all(len(lines) > 5 for lines in skipping)
 
 
-def test_app_that_wakes_once_a_second_is_stepped_only_a_few_times_a_second(tmp_path, monkeypatch):
-    app = tmp_path / "app.py"
-    app.write_text("import asyncio\nasync def main(cluster):\n while 1: await asyncio.sleep(1)\n")
+def test_app_that_wakes_once_a_second_is_stepped_only_a_few_times_a_second(app_file, monkeypatch):
+    app = app_file("import asyncio\nasync def main(cluster):\n while 1: await asyncio.sleep(1)\n")
     steps, step = [], SimulatedPlatform.step
     monkeypatch.setattr(SimulatedPlatform, "step", lambda *both: steps.append(step(*both)))
     with Simulation(app, nodes=3) as sim:
