@@ -92,6 +92,7 @@ class Rollout:
             numbers.set(nvs.TRIAL, 0)
             print("raftnow: the new settings work")
         else:
+            numbers.set(nvs.CRASHES, 0)  # those of the trial do not count against the app
             numbers.set(nvs.TRIAL, -self._number)
             yield from self._reboot("the new settings have left it without radio contact")
 

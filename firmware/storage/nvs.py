@@ -7,5 +7,6 @@ PREVIOUS_SETTINGS = "old settings"  # the same, before the latest trial
 TRIAL = "trial"  # the number of the settings that are on trial, negated if they have failed
 TRIAL_BOOTS = "trial boots"  # how many more times the node may boot with those
 RESTARTS = "restarts"  # the recent crashes and power cuts, which firmware.board.crashes counts
+CRASHES = "crashes"  # the consecutive ones, which it counts too; two of them disable the app
 # The incarnation whose store has diverged, negated once its journal is to be discarded.
 DIVERGED = "diverged"

@@ -93,6 +93,7 @@ def load_pushed(
                 numbers.set(nvs.SETTINGS, trial)
         except (OSError, ValueError, IndexError, MemoryError) as error:
             log("the new settings cannot be used: %s" % error)
+            numbers.set(nvs.CRASHES, 0)  # those of the trial do not count against the app
             numbers.set(nvs.TRIAL, -trial)
     if trial == numbers.get(nvs.SETTINGS):
         numbers.set(nvs.TRIAL, 0)

@@ -197,6 +197,20 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
     assert site.settled() == [0, 0, 0]
 
 
+@pytest.mark.parametrize("resets", [TRIAL_BOOTS_MAX - 1, TRIAL_BOOTS_MAX])
+def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets):
+    site = Site()
+    weak = site.followers()[0]
+    site.begin(1, {weak.id: MUTE})
+    for boots in range(1, resets + 1):
+        assert site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
+        if not weak.crashes.is_last_try():
+            weak.crashes.crashed()
+        site.world.reset(weak.id)
+    assert site.world.run_until_true(lambda: weak.revisions.count(0) == 2, 2 * TRIAL_MS)
+    assert not weak.crashes.is_last_try()
+
+
 @pytest.mark.parametrize(("own", "tries"), [({}, 1), (INVALID, TRIAL_BOOTS_MAX)])
 def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone(own, tries):
     site = Site()
