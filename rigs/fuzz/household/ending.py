@@ -138,7 +138,10 @@ class Ending:
             self._demand_holders()
             for holder in self._invariants.holders(lock):
                 self._note("node %d, which holds the %s, loses power" % (holder.id, lock))
-                holder.kill(0 if self._can_spare(holder) else 3)
+                holder.kill()
+                self._world.run(3000)  # the leader may still promote it
+                if not self._can_spare(holder):
+                    holder.start()
                 self._demand_holders()
                 holder.start()
 
@@ -146,10 +149,8 @@ class Ending:
         """Return True if the other nodes are connected, and include a majority of the voters."""
         others = [node for node in self._house.nodes() if node is not holder]
         rooms = {node.board.room for node in others}
-        members = self._world.checks.configuration
-        votes = sum(node.durable.identity in members.voters for node in others)
         is_split = "row" in self._house.features and rooms == {0, 2}
-        return votes >= members.majority and not is_split
+        return self._invariants.checks.have_majority(others) and not is_split
 
     def _make_room(self) -> None:
         self._house.is_logging = False

@@ -63,6 +63,16 @@ class _Generation(Checks):
     def includes(self, node: SimulatedNode) -> bool:
         return (node.id, node.boots) in self.boots
 
+    def have_majority(self, nodes: list[HouseNode]) -> bool:
+        """Return True if `nodes` have one in the committed configuration, and in any later one."""
+        nodes = [node for node in nodes if self.includes(node)]
+        intact = {node.durable.identity for node in nodes}
+        configurations = [self.configuration]
+        for node in nodes:
+            if node.alive and node.raft.configuration_index > len(self.committed):
+                configurations.append(node.raft.configuration)
+        return all(len(intact.intersection(c.voters)) >= c.majority for c in configurations)
+
     def booted(self, node: SimulatedNode) -> None:
         if node.running.replica.generation == self.generation:
             self.boots.add((node.id, node.boots))

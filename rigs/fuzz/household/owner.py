@@ -16,7 +16,6 @@ from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
-from raftnow.raft.membership import Configuration
 from raftnow.raft.message import REMOVED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.boards import provision, recovery
@@ -265,15 +264,7 @@ class Owner:
     # Disasters
 
     def _lacks_majority(self) -> bool:
-        """Return True if the remaining voters are too few, in any configuration that may count."""
-        checks, nodes = self._invariants.checks, self._house.nodes(with_battery=True)
-        nodes = [node for node in nodes if checks.includes(node)]
-        intact = [node.durable.identity for node in nodes]
-        configurations: list[Configuration] = [checks.configuration]
-        for node in nodes:
-            if node.alive and node.raft.configuration_index > len(checks.committed):
-                configurations.append(node.raft.configuration)
-        return any(sum(map(intact.__contains__, c.voters)) < c.majority for c in configurations)
+        return not self._invariants.checks.have_majority(self._house.nodes(with_battery=True))
 
     def _recover(self) -> bool:
         def recover() -> None:
@@ -300,6 +291,8 @@ class Owner:
             node.start()
         self._forget(lost)
         self._house.close_gaps()
+        if len(voters) == 1:  # so could the only voter, if a fault cut it off at once
+            self._world.run(_SILENT_MS)
         return is_recovered
 
     def _rotate(self, boards: list[Board], lost: tuple[int, ...] = ()) -> bool:
