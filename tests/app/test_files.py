@@ -16,7 +16,7 @@ from raftnow.tools.app.budget import Footprint
 from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.timing import Timing
 from raftnow.tools.sim.world import World
-from tests.sim.test_apps import led
+from tests.sim.test_apps import settled
 from tests.support.app_folder import MAIN, write
 
 FOLDER = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()
@@ -129,7 +129,7 @@ def app(version: str, size: int = 5000) -> bytes:
 
 def with_an_app(nodes: int, **options) -> tuple[World, list]:
     output = Output()
-    world = led(1, nodes, kind=AppNode, observers=[output], **options)
+    world = settled(1, nodes, kind=AppNode, observers=[output], **options)
     world.push(app("a"))
     assert world.run_until_true(lambda: len(output.lines) == nodes, 10_000)
     output.lines.clear()

@@ -174,7 +174,8 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
     shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
-    assert testbed.run(2000, testbed.activate(bundle).__next__)
+    activation = testbed.activate(bundle)
+    assert testbed.run(2000, lambda: next(activation))
     assert testbed.run(500, lambda: testbed.apps() == {number_of(bundle)})
     assert testbed.now_ms - began_ms < 10_000
 
@@ -250,7 +251,8 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     push = testbed.push(bundle)
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
     assert sorted(push.holds) == [3, 4, 5] and sorted(push.silent) == [1, 2]
-    assert testbed.run(2000, testbed.activate(bundle).__next__)
+    activation = testbed.activate(bundle)
+    assert testbed.run(2000, lambda: next(activation))
     testbed.frames.clear()
     testbed.boot(1, 2)
     assert testbed.run(20_000, lambda: testbed.apps() == {number_of(bundle)})
@@ -453,7 +455,8 @@ def test_node_survives_and_reports_an_error_of_its_file_system(testbed, operatio
             testbed.boot(2)
         push = testbed.push(bundle_of(letter, 500))
         testbed.run(1500, lambda push=push: push.step(testbed.now_ms))
-        testbed.run(1000, testbed.activate(bundle_of(letter, 500)).__next__)
+        activation = testbed.activate(bundle_of(letter, 500))
+        testbed.run(1000, lambda activation=activation: next(activation))
         testbed.run(500)
     assert "the file system fails" in AppStatus.read(testbed[2].apps.status()).error
 
@@ -472,7 +475,8 @@ def test_node_serves_chunks_at_a_limited_rate(testbed):
 def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(testbed):
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)
-    assert testbed.run(1000, testbed.activate(bundle).__next__)
+    activation = testbed.activate(bundle)
+    assert testbed.run(1000, lambda: next(activation))
     testbed.run(16_000)
     assert testbed[2].apps._deployment is None
     testbed.frames.clear()

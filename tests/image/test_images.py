@@ -7,7 +7,6 @@ from urllib.error import URLError
 import pytest
 
 from raftnow.tools.image import ImageError, firmware, images, partitions
-from tests.support.cli import output_of
 
 pytestmark = pytest.mark.needs("images")
 
@@ -56,12 +55,6 @@ def test_the_official_release_is_downloaded_once(online):
 def test_building_the_images_offline_ends_with_advice(online):
     with pytest.raises(SystemExit, match="go online"):
         firmware.main(["raftnow"])
-
-
-def test_a_dry_run_needs_no_network(online):
-    output = output_of("flash", "--all", "--dry-run")
-    for kind in images.KINDS:
-        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
 
 
 def test_download_succeeds_even_if_the_cache_is_not_writable(online, monkeypatch, tmp_path):

@@ -6,14 +6,15 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.sim.world import World
+from tests.sim.test_sim import led
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
 ROOMS = "NAMES = %r\n" % [str(number) for number in range(2000)]
 
 
-def led(seed, nodes=5, **options):
-    world = World(seed, nodes, **options)
-    assert world.run_until_true(world.leader, 5000)
+def settled(seed, nodes=5, **options):
+    """Return a world that has had a leader for half a second."""
+    world = led(seed, nodes, **options)
     world.run(500)
     return world
 
@@ -27,7 +28,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
     (tmp_path / "house.py").write_text(MAIN)
     (tmp_path / "rooms.py").write_text(ROOMS)
     made = packing.load(tmp_path, is_source=True)
-    world = led(1)
+    world = settled(1)
     assert world.nodes[1].modules() == {}
     late = next(node_id for node_id in world.nodes if node_id != world.leader())
     world.crash(late)
@@ -45,7 +46,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
 
 def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
     """Otherwise all nodes would wait for chunks that possibly no node has."""
-    world = led(2)
+    world = settled(2)
     apps = world.nodes[world.leader()].apps
     with pytest.raises(Busy):
         apps.activate(7)
@@ -140,7 +141,7 @@ def test_board_that_joins_later_can_go_back_as_leader():
 
 
 def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
-    world = led(1, 3)
+    world = settled(1, 3)
     world.app(1)
     world.run(2000)
     apps = world.nodes[world.leader()].apps

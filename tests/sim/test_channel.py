@@ -12,7 +12,7 @@ from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
-from tests.sim.test_apps import led
+from tests.sim.test_apps import settled
 from tests.sim.test_sim import write
 
 SECRET = bytes.fromhex(SECRET_HEX)
@@ -80,7 +80,7 @@ def move(world, channel):
 
 def test_admin_request_moves_all_nodes_without_an_election():
     for seed in range(5):
-        world = led(seed)
+        world = settled(seed)
         term = world.nodes[world.leader()].raft.term
         move(world, 6)
         assert all_on(world, 6, 1000) < 700
@@ -104,7 +104,7 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
 
 def test_a_node_that_was_off_finds_the_others():
     for seed in range(5):
-        world = led(seed)
+        world = settled(seed)
         world.crash(3)
         move(world, 11)
         world.run(3000)
@@ -115,7 +115,7 @@ def test_a_node_that_was_off_finds_the_others():
 
 
 def test_after_a_power_cut_nodes_start_on_the_same_channel():
-    world = led(1)
+    world = settled(1)
     move(world, 6)
     all_on(world, 6, 1000)
     for node_id in world.nodes:
@@ -128,7 +128,7 @@ def test_after_a_power_cut_nodes_start_on_the_same_channel():
 
 def test_nodes_on_different_channels_find_each_other():
     """Two nodes know the new channel, two do not, and one is off."""
-    world = led(2)
+    world = settled(2)
     leader = world.leader()
     near, *far = [node_id for node_id in world.nodes if node_id != leader]
     # Three nodes receive the entry, but only two learn that it is committed.
@@ -148,7 +148,7 @@ def test_nodes_on_different_channels_find_each_other():
 def test_a_router_moves_the_collector_and_the_nodes_follow():
     times = []
     for seed in range(10):
-        world = led(seed)
+        world = settled(seed)
         collector = FakeCollector(world, 1)
         world.run(5000)
         collector.move(2 + seed)
@@ -160,7 +160,7 @@ def test_a_router_moves_the_collector_and_the_nodes_follow():
 
 def test_frames_on_other_channels_do_not_count_as_lost():
     """Nodes often scan for a missing collector, which must not show up as frame loss."""
-    world = led(1)
+    world = settled(1)
     collector = FakeCollector(world, 1)
     world.run(4000)
     collector.on = False
@@ -184,7 +184,7 @@ def test_frames_on_other_channels_do_not_count_as_lost():
 
 def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
     """It may also receive a neighbouring cluster with the same name, or an adjacent channel."""
-    world = led(4)
+    world = settled(4)
     beside = []
     world.add_listener(beside.append)
     world.run(200)
@@ -201,7 +201,7 @@ def test_a_collector_stays_on_the_channel_on_which_nodes_answer():
 @pytest.mark.slow
 def test_only_a_holder_of_the_secret_can_move_a_cluster():
     """An attacker replays all frames, and sends some with a different secret."""
-    world = led(3)
+    world = settled(3)
     overheard = []
     world.add_listener(lambda frame: frame[1] in (DISCOVER, ANNOUNCE) and overheard.append(frame))
     collector = FakeCollector(world, 9)
@@ -222,7 +222,7 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
 
 def test_discover_is_answered_immediately():
     """A node that scans for its cluster listens for only 40 ms on each channel."""
-    world = led(1)
+    world = settled(1)
     discovers, answers = [], []
     world.add_listener(lambda frame: frame[1] == DISCOVER and discovers.append(frame))
     world.add_listener(lambda frame: frame[1] == ANNOUNCE and answers.append(world.now_ms))
@@ -239,7 +239,7 @@ def test_discover_is_answered_immediately():
 
 
 def test_channel_dwell_time_is_extended_only_once():
-    world = led(1)
+    world = settled(1)
     for node_id in (2, 3, 4, 5):
         world.crash(node_id)
     node = world.nodes[1]
@@ -253,7 +253,7 @@ def test_channel_dwell_time_is_extended_only_once():
 
 
 def test_collector_rate_limits_answers_to_a_replayed_discover():
-    world = led(1)
+    world = settled(1)
     sent, discovers = [], []
     world.add_listener(lambda frame: discovers.append(frame) if frame[1] == DISCOVER else None)
     assert world.run_until_true(lambda: discovers, 20_000)
@@ -266,7 +266,7 @@ def test_collector_rate_limits_answers_to_a_replayed_discover():
 
 
 def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
-    world = led(1, nodes=3)
+    world = settled(1, nodes=3)
     leader = world.leader()
     for follower in sorted(set(world.nodes) - {leader}):
         world.cut(follower, leader)  # they commit by overhearing each other

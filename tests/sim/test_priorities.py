@@ -9,7 +9,7 @@ from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
-from tests.sim.test_apps import led
+from tests.sim.test_apps import settled
 
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
@@ -80,7 +80,7 @@ def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeyp
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])
 def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
     """The world checks the airtime. Each rejection caused a retransmission, and that the next."""
-    world = led(1)
+    world = settled(1)
     leader = world.leader()
     world.air.reach = lambda frame, stations: stations if frame.length < 120 else []
     writes = [world.propose(leader, set_command(n, "x" * size)) for n, size in enumerate(sizes)]

@@ -291,7 +291,7 @@ class Owner:
             node.start()
         self._forget(lost)
         self._house.close_gaps()
-        if len(voters) == 1:  # so could the only voter, if a fault cut it off at once
+        if len(voters) == 1:  # the old voter is a cluster of its own until it learns of this
             self._world.run(_SILENT_MS)
         return is_recovered
 
