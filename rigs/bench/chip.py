@@ -99,16 +99,20 @@ def full_store(minutes=10, nodes=5):
 
 
 def power_up(starts=20, sizes=((7, 7), (NODES_MAX, 5), (NODES_MAX, 7))):
-    """All nodes are switched on together; the worst of `starts`.
+    """All nodes are switched on together, and again after a power cut; the worst of `starts`.
 
-    `first_leader` is in ms, and `gathered` is the seconds until all nodes have joined and are up to
-    date. `regathered` is the same after a power cut. `elections` counts those after the first of
-    each start, until two seconds later.
+    `first_leader` is the ms until all voters follow one leader. `gathered` is the seconds until all
+    nodes have joined and are up to date, and `regathered` the same after the power cut.
+
+    `deposed` is the total of leaders that were replaced before all voters followed them: after a
+    split vote, the loser can win a pre-vote before the winner's first heartbeat arrives.
+    `elections` counts all later ones, until two seconds after the nodes have gathered.
     """
     rows = []
     for nodes, voters in sizes:
         runs = [_power_up(nodes, voters, seed) for seed in range(1, starts + 1)]
         worst = {column: max(run[column] for run in runs) for column in runs[0]}
+        worst["deposed"] = sum(run["deposed"] for run in runs)
         rows.append({"nodes": nodes, "voters": voters, "starts": starts} | worst)
     return rows
 
@@ -126,7 +130,8 @@ def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
     began_ms = world.now_ms
     for node_id in world.nodes:
         world.restart(node_id)
+    leaders = cluster.first_leaders + cluster.elect()
     cluster.settled()
     row["regathered"] = round((world.now_ms - began_ms) / 1000, 1)
     world.run(_WATCH_MS)
-    return row | {"elections": len(world.checks.leaders) - 2}
+    return row | {"deposed": leaders - 2, "elections": len(world.checks.leaders) - leaders}

@@ -12,7 +12,7 @@ from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.results import FULL
 from raftnow.raft.membership import VOTERS_MAX
-from raftnow.raft.message import COMMITTED
+from raftnow.raft.message import COMMITTED, id_of
 from raftnow.raft.settings import Settings
 from raftnow.tools.rates import MBITS, airtime_us
 from raftnow.tools.sim.node import SimulatedNode
@@ -78,7 +78,7 @@ class BenchCluster:
 
     def _power_up(self):
         world = self.world
-        self.wait(world.leader)
+        self.first_leaders = self.elect()
         self.first_leader_ms = world.now_ms  # all nodes are switched on at 0
         self.wait(lambda: len(self._members()) == len(world.nodes))
         self.settled()
@@ -108,6 +108,15 @@ class BenchCluster:
         before_us = self.busy_us()
         act()
         return (self.busy_us() - before_us) / count
+
+    def elect(self) -> int:
+        """Run until all voters follow one leader. Return how many leaders there were until then."""
+        world = self.world
+        earlier = len(world.checks.leaders)
+        self.wait(world.leader)
+        voters = list(map(id_of, world.nodes[self.leader()].raft.configuration.voters))
+        self.wait(lambda: all(world.nodes[voter].raft.leader == world.leader() for voter in voters))
+        return len(world.checks.leaders) - earlier
 
     def settled(self):
         """Run until there is a leader and all logs are equal."""
