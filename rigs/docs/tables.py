@@ -8,6 +8,7 @@ from raftnow.firmware.board import led
 from raftnow.firmware.store.kvstore import BYTES_MAX
 from raftnow.host_ui.client import entities
 from raftnow.host_ui.client.cluster_config import NODES_MAX
+from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.model.lessons import LESSONS
 from raftnow.tools.app import chips, packing
 from raftnow.tools.build import ROOT
@@ -152,7 +153,10 @@ def fuzz_tables():
 
 
 def _ram_results() -> dict:
-    return json.loads((ROOT / "rigs" / "ram" / "results.json").read_text())
+    results = json.loads((ROOT / "rigs" / "ram" / "results.json").read_text())
+    if not results["ok"]:
+        raise UserError("'make ram' must pass first, but it has missed %s" % results["missed"])
+    return results
 
 
 def internals_tables():

@@ -118,6 +118,8 @@ def _missed(name: str, figures: dict) -> dict:
         # A node that may use a router has no room for a large buffer while its app is under load.
         block = figures["largest_allocation_bytes"] if CASES[name].uses_router else _LARGE_BLOCK
         distances = {"largest_block_bytes": block - figures["largest_block_bytes"]}
+        # With nothing to spare, it depends on the timing whether the app fits.
+        distances["spare_kb"] = 1 - figures["spare_kb"]
     return {what: round(distance, 1) for what, distance in distances.items() if distance > 0}
 
 
