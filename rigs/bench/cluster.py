@@ -8,7 +8,6 @@ from math import cos, pi, sin
 from statistics import median, quantiles
 
 from raftnow.firmware.config.values import FAR
-from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.results import FULL
 from raftnow.raft.membership import VOTERS_MAX
@@ -153,11 +152,6 @@ class BenchCluster:
         """Write once from each node, so that later measurements exclude opening a session."""
         for node_id in self.world.nodes:
             self.write(node_id)
-
-    def fill(self, strings):
-        """Write this many strings of 128 bytes to the store."""
-        for number in range(strings):
-            self.write(self.world.leader(), set_command("text %d" % number, "x" * VALUE_MAX_BYTES))
 
     def fill_up(self, at_once: int = 1) -> int:
         """Fill the store with keys of ten letters and integer values. Return how many fit."""

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftnow.firmware.config.values import FAR, FARTHEST
+from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.errors import UserError
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
@@ -136,7 +137,8 @@ def test_concurrent_writes_are_cheaper_than_single_ones():
 def test_two_nodes_share_the_chunks_of_a_snapshot():
     """One of them may miss the first burst, because it is still in its handshake."""
     cluster = BenchCluster(5)
-    cluster.fill(30)
+    for number in range(30):
+        cluster.write(cluster.leader(), set_command("text %d" % number, "x" * VALUE_MAX_BYTES))
     off = [node_id for node_id in cluster.world.nodes if node_id != cluster.world.leader()][:2]
     for node_id in off:
         cluster.world.crash(node_id)

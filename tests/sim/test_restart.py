@@ -13,6 +13,11 @@ def after_a_write(ms: int) -> World:
     return world
 
 
+def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
+    """Regression: to the checkers, its empty store looked like a stale read that went back."""
+    assert led(nodes=3).add_node(3).boots == 1
+
+
 def test_lone_node_restarts_only_if_its_radio_fails():
     world = after_a_write(50_000)
     node = world.nodes[world.leader() % 3 + 1]
