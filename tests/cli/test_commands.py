@@ -25,7 +25,6 @@ from raftnow.tools.cli import apps, faults, store, view
 from raftnow.tools.cli import common as commands
 from raftnow.tools.cli import main as cli
 from raftnow.tools.demo.demo import Demo
-from raftnow.tools.image import images
 from tests.support.cli import output_of, run_cli
 from tests.support.demo_cluster import DemoCluster, is_forward
 
@@ -332,17 +331,6 @@ def test_without_a_screen_a_lesson_can_be_played_as_text(monkeypatch):
 def test_unplugged_collector_gives_a_one_line_error(garden):
     output = output_of("bridge", "--port", "/dev/ttyNONE", code=1)
     assert output == "cannot open /dev/ttyNONE: No such file or directory"
-
-
-def test_a_dry_run_needs_no_network(tmp_path, monkeypatch):
-    def urlopen(url, timeout):
-        raise OSError("no such host")
-
-    monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
-    monkeypatch.setattr(images, "CACHE", tmp_path)
-    output = output_of("flash", "--all", "--dry-run")
-    for kind in images.KINDS:
-        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
 
 
 def test_get_reports_an_error_if_no_node_answers(monkeypatch):

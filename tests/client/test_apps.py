@@ -19,6 +19,7 @@ from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.memory_storage import MemoryFiles
 from rigs.rng import Rng
 from tests.portable.network import make_message
+from tests.portable.storage.test_app_files import number_of
 from tests.portable.testbed import SECRET, Testbed
 
 SIZE = 20_000
@@ -109,10 +110,6 @@ class DeployTestbed(Testbed):
         """Return True if all nodes run their leader's app."""
         leader = self.leader()
         return leader and self.apps() == {leader.raft.sessions.metadata[metadata.APP]}
-
-
-def number_of(bundle):
-    return app_files.number_of(app_files.sha256(bundle).digest())
 
 
 def bundle_of(letter, size=SIZE):

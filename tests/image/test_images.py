@@ -7,6 +7,7 @@ from urllib.error import URLError
 import pytest
 
 from raftnow.tools.image import ImageError, firmware, images, partitions
+from tests.support.cli import output_of
 
 pytestmark = pytest.mark.needs("images")
 
@@ -35,6 +36,12 @@ def online(monkeypatch, tmp_path):
     monkeypatch.setattr(images.urllib.request, "urlopen", urlopen)
     monkeypatch.setattr(images, "CACHE", tmp_path / "cache")
     return there
+
+
+def test_a_dry_run_needs_no_network(online):
+    output = output_of("flash", "--all", "--dry-run")
+    for kind in images.KINDS:
+        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
 
 
 def test_the_official_release_is_downloaded_once(online):

@@ -8,11 +8,12 @@ from typer.testing import CliRunner
 
 from raftnow.tools.sim.recorder import Transcript
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
-from raftnow.tools.sim.scenario.scenario import Scenario, ScenarioError
+from raftnow.tools.sim.scenario.scenario import ScenarioError
 from rigs import __main__ as rigs
 from rigs.fuzz import campaign
 from rigs.fuzz.shrink import nodes_line, shrink
 from tests.harness.marks import slow_except
+from tests.sim.test_scenarios import written
 from tests.support.broken import inject
 from tests.support.cli import run_cli
 
@@ -42,12 +43,6 @@ def first_broken():
     raise AssertionError("no run shows the bug")
 
 
-def played(text, tmp_path):
-    path = tmp_path / "scenario.txt"
-    path.write_text(text)
-    return Scenario(path).played()
-
-
 @pytest.mark.slow
 def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     votes_for_any_log, monkeypatch, tmp_path
@@ -58,9 +53,9 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     before, after = [int(line.split()[0]) for line in (progress[0], progress[-1])]
     assert after < before / 2
     with pytest.raises(ScenarioError, match="broken: " + broken):
-        played(text, tmp_path)
+        written(tmp_path, text).played()
     monkeypatch.undo()
-    assert played(text, tmp_path).splitlines()[-1].startswith("safe; ")
+    assert written(tmp_path, text).played().splitlines()[-1].startswith("safe; ")
 
 
 def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
