@@ -77,7 +77,8 @@ def test_concurrent_tasks_commit_more_writes():
 def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
     """Regression: votes, HELLOs and acks kept all processors busy, and so caused more of them."""
     (row,) = chip.power_up(1, [(NODES_MAX, VOTERS_MAX)])
-    assert row["elections"] == 0 and row["first_leader"] < 2000 and row["gathered"] < 15
+    assert row["elections"] == 0 and row["deposed"] <= 1  # one split vote can happen by chance
+    assert row["first_leader"] < 2000 and row["gathered"] < 15
 
 
 @pytest.mark.slow

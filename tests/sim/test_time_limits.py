@@ -72,9 +72,9 @@ def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(
     assert is_true_within(cluster, 1000 * count // 30, lambda: not world.checks.store.leases())
 
 
-def test_lock_has_a_new_holder_after_its_ttl_and_an_election():
+def test_lock_has_a_new_holder_soon_after_its_ttl():
     contest = Contest(NODES_MAX, 0.0)
-    assert contest.kill_holder(holder_leads=False) < contest.ttl_ms + 500
+    assert contest.kill_holder(holder_leads=False) < 1.5 * contest.ttl_ms
     assert not contest.losses()
 
 
