@@ -249,6 +249,14 @@ def test_lagging_transfer_target_is_caught_up_first():
     assert network[3].role == LEADER and network.entries(3)[:31] == network.entries(1)[:31]
 
 
+def test_transfer_target_waits_a_whole_election_timeout_for_its_votes():
+    """The voters first work through the old leader's traffic, so their votes can be late."""
+    network = with_leader()
+    network[3].step(make_message(TIMEOUT_NOW, 1, 1, dst=3), network.now_ms)
+    network.run(network[3].settings.election_min_ms - 1, [3])
+    assert network[3].role == LEADER and network[3].term == 2
+
+
 def test_transfer_target_must_be_another_voter():
     network = with_leader()
     for target in (1, 9):
