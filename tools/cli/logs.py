@@ -61,7 +61,7 @@ def logs(
         _show(link, sorted(lines, key=lambda line: (not line.is_crash_log, line.at_ms)))
         silent = [node for node in named or _all(link, expected) if not follower.is_complete(node)]
         for node in silent:
-            text = "%s does not answer: 'raftnow logs --port PORT' reads its crash log by USB"
+            text = "%s does not answer: 'raftnow logs --port PORT' reads a board's crash log by USB"
             progress(text % link.client.label(node))
         if not follow:
             raise typer.Exit(1 if silent else 0)
