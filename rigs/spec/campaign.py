@@ -155,7 +155,6 @@ def traces_text() -> str:
     saved = json.loads(RESULTS.read_text())
     text = "All %(events)d events of %(scenarios)d scenarios and %(runs)d fuzz runs"
     text = (text + " (from seed %(first_seed)d) were accepted.\n\n") % saved["traces"]
-    detected = saved["mutants"]["detected"]
-    text += "Trace validation alone detects %d of the core's %d mutants:\n\n"
-    text %= len(detected), saved["mutants"]["mutants"]
-    return text + "".join("- %s\n" % name for name in detected)
+    text += "Trace validation alone detects %d of the core's %d mutants. "
+    text %= len(saved["mutants"]["detected"]), saved["mutants"]["mutants"]
+    return text + "[results.json](../../spec/results.json) names them.\n"
