@@ -9,10 +9,10 @@ async def main(cluster):
     lamp, button = Pin(2, Pin.OUT), Pin(0, Pin.IN, Pin.PULL_UP)
     try:
         while True:
-            lamp.value(await cluster.get("lamp", False, stale=True))
-            if not button.value():
+            is_pressed = not button.value()
+            if is_pressed:
                 await cluster.set("lamp", not lamp.value())
-                await asyncio.sleep(0.5)
-            await asyncio.sleep(0.05)
+            lamp.value(await cluster.get("lamp", False, stale=True))
+            await asyncio.sleep(0.5 if is_pressed else 0.05)
     finally:  # the app was replaced or has failed
         lamp.off()
