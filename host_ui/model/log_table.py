@@ -102,8 +102,10 @@ def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str
         text, note = f"term {term}", state
     elif shows:
         note = f"term {term}, " * ("members" not in shows) + state if text else str(term)
+    elif entry and text and state == APPLIED:
+        note = "conditional" if _has_condition(*entry) else ""  # so it may have changed nothing
     else:
-        note = state if text and state != APPLIED else ""
+        note = state if text else ""
     texts = shortened(printable(text), LETTERS_MAX), _SIGNS.get(state, "") if text else "", note
     tip = f"entry {index} of term {term}: {what}\n{_MEANINGS[state]}"
     return LogCell(term, term_colour(term), state, state in (COMMITTED, APPLIED), *texts, tip)
@@ -122,6 +124,11 @@ def _changes(kind: int, data: bytes) -> Iterator[str]:
                 yield f"delete {key.decode()}"
             else:
                 yield f"{key.decode()} {'+=' if op == ADD else '='} {format_text(value)}"
+
+
+def _has_condition(kind: int, data: bytes) -> bool:
+    clauses = [clause for command in commands_of(kind, data) for clause in parse(command) or ()]
+    return any(op == EXPECT for op, _, _ in clauses)
 
 
 def _members(data: bytes) -> str:

@@ -105,7 +105,7 @@ class FilteredList(QWidget):
         self.view = QListView()
         self.view.setModel(self.model)
         self.view.setUniformItemSizes(True)
-        self.view.setMinimumHeight(20)  # tables get their height first
+        self.view.setMinimumHeight(2 * self.fontMetrics().height())  # tables get the rest first
         self.view.setAccessibleName(name)
         follow_end(not_null(self.view.verticalScrollBar()))
         self.view.setHorizontalScrollBarPolicy(Qt.ScrollBarPolicy.ScrollBarAlwaysOff)

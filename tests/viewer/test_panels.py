@@ -185,6 +185,7 @@ def assert_nothing_is_cut_off(window):
         if table.isVisible():
             assert table.rowCount() and table.verticalScrollBar().maximum() == 0
             assert table is window.logs or table.horizontalScrollBar().maximum() == 0
+    assert window.events.view.minimumHeight() >= window.events.view.sizeHintForRow(0)
     if window.frames.isVisible():
         assert window.frames.list.view.sizeHintForColumn(0) <= window.frames.list.view.width()
 
