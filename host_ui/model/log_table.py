@@ -93,8 +93,9 @@ def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str]
 
 def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
     entry, text, what = model.entry(index, term), "", "written before this host was listening"
+    clauses = _clauses(*entry) if entry else []
     if entry:
-        changes, what = list(_changes(*entry)), entry_text(*entry, model.names())
+        changes, what = list(_changes(clauses)), entry_text(*entry, model.names())
         text = changes[0] + ", …" if changes[1:] else "".join(changes)
         if "members" in shows and entry[0] == CONFIGURATION:
             text = _members(entry[1])
@@ -102,8 +103,8 @@ def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str
         text, note = f"term {term}", state
     elif shows:
         note = f"term {term}, " * ("members" not in shows) + state if text else str(term)
-    elif entry and text and state == APPLIED:
-        note = "conditional" if _has_condition(*entry) else ""  # so it may have changed nothing
+    elif text and state == APPLIED:  # a conditional write may have changed nothing
+        note = "conditional" if any(op == EXPECT for op, _, _ in clauses) else ""
     else:
         note = state if text else ""
     texts = shortened(printable(text), LETTERS_MAX), _SIGNS.get(state, "") if text else "", note
@@ -111,24 +112,22 @@ def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str
     return LogCell(term, term_colour(term), state, state in (COMMITTED, APPLIED), *texts, tip)
 
 
-def _changes(kind: int, data: bytes) -> Iterator[str]:
-    """Yield a few words for each change that a user has asked for in a log entry."""
-    for command in commands_of(kind, data):
-        for op, key, encoded in parse(command) or ():
-            if op == EXPECT or key >= RESERVED and key[:1] != LOCK:
-                continue
-            value = decode_value(encoded)
-            if key[:1] == LOCK:
-                yield f"{'lock' if value else 'unlock'} {key[1:].decode()}"
-            elif value is None:
-                yield f"delete {key.decode()}"
-            else:
-                yield f"{key.decode()} {'+=' if op == ADD else '='} {format_text(value)}"
+def _clauses(kind: int, data: bytes) -> list[tuple[int, bytes, bytes]]:
+    return [clause for command in commands_of(kind, data) for clause in parse(command) or ()]
 
 
-def _has_condition(kind: int, data: bytes) -> bool:
-    clauses = [clause for command in commands_of(kind, data) for clause in parse(command) or ()]
-    return any(op == EXPECT for op, _, _ in clauses)
+def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
+    """Yield a few words for each change that a user has asked for in a log entry's `clauses`."""
+    for op, key, encoded in clauses:
+        if op == EXPECT or key >= RESERVED and key[:1] != LOCK:
+            continue
+        value = decode_value(encoded)
+        if key[:1] == LOCK:
+            yield f"{'lock' if value else 'unlock'} {key[1:].decode()}"
+        elif value is None:
+            yield f"delete {key.decode()}"
+        else:
+            yield f"{key.decode()} {'+=' if op == ADD else '='} {format_text(value)}"
 
 
 def _members(data: bytes) -> str:

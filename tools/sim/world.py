@@ -44,7 +44,9 @@ CLUSTER = "simulated"
 SECRET_HEX = "5a" * 32
 BOOT_SPREAD_MS = 200  # the initial nodes boot within this time
 _HEALED_WRITE_US = 2000  # after repair(), a flash write takes at most this long
-_AGAIN_US = 97_000  # to activate a push; in step with heartbeats, it may always find a busy leader
+# The retry interval of the admin request that activates a push. With a multiple of the heartbeat
+# period, each retry could find the leader busy.
+_AGAIN_US = 97_000
 _REQUEST_TIMEOUT_US = 5_000_000  # timeout of that request
 
 if TYPE_CHECKING:  # a plain `World` has SimulatedNodes; `typing` has no defaults before Python 3.13
