@@ -172,6 +172,7 @@ class LogFollower:
         self._nodes = nodes
         self._with_old_crashes = with_old_crashes
         self._readers: dict[int, tuple[_OutputReader, _CrashLogReader]] = {}
+        self._starts: dict[int, int] = {}  # by node: where to begin once it is first received
         self._poll_ms = 0  # the earliest time for the next poll
 
     def tick(self, now_ms: int) -> list[Line]:
@@ -180,6 +181,7 @@ class LogFollower:
             if node not in self._readers and (not self._nodes or node in self._nodes):
                 crash_log = _CrashLogReader(node, now_ms, self._with_old_crashes)
                 self._readers[node] = _OutputReader(node, now_ms), crash_log
+                self._readers[node][0].skip_to(self._starts.get(node, 0))
         lines: list[Line] = []
         for reader in self._all_readers():
             reading = reader.reading
@@ -200,10 +202,11 @@ class LogFollower:
         """Return True once all has been read that `node` had when it was first polled."""
         return node in self._readers and all(one.is_complete for one in self._readers[node])
 
-    def skip_to(self, node: int, position: int) -> None:
-        """Leave out the output of `node` before `position`, if that node is being followed."""
-        if node in self._readers:
-            self._readers[node][0].skip_to(position)
+    def skip_to(self, positions: dict[int, int]) -> None:
+        """Leave out the output before {node id: position}, also of nodes that are not known yet."""
+        self._starts = positions
+        for node in positions.keys() & self._readers.keys():
+            self._readers[node][0].skip_to(positions[node])
 
     def _all_readers(self) -> list[_OutputReader | _CrashLogReader]:
         return [reader for both in self._readers.values() for reader in both]

@@ -73,6 +73,5 @@ class NodeOutput:
         self.has_printed = False
         self._lines.clear()
         self._waiting.clear()
-        for node, position in positions.items():
-            if self._follower is not None:
-                self._follower.skip_to(node, position)
+        if self._follower is not None:
+            self._follower.skip_to(positions)

@@ -48,11 +48,11 @@ class Follower(Viewer):
         super().__init__(world)
         self.client.polls_in_background = False
         self.lines: list[logs.Line] = []
-        self._follower = logs.LogFollower(self.client)
+        self.logs = logs.LogFollower(self.client)
         self._follow(None)
 
     def _follow(self, _) -> None:
-        self.lines += self._follower.tick(int(self._world.now_ms))
+        self.lines += self.logs.tick(int(self._world.now_ms))
         self._world.at(self._world.now_us + POLL_US, self._follow, None)
 
 
@@ -103,6 +103,16 @@ def test_no_line_is_lost_at_five_lines_a_second(seed):
     for node in world.nodes:
         assert texts_of(follower, node) == [text for at, text in printed if at == node]
         assert len(texts_of(follower, node)) >= 55
+
+
+def test_output_is_skipped_also_for_a_node_that_the_host_has_not_received_yet():
+    world, first, _ = followed(1)
+    world.own_app = {"app": (COUNTS % 60).encode()}
+    world.run(2000)
+    late = Follower(world)
+    late.logs.skip_to({3: world.nodes[3].console.end})
+    world.run(3000)
+    assert texts_of(late, 2) and texts_of(first, 3) and not texts_of(late, 3)
 
 
 @pytest.mark.parametrize("seed", slow_except([0], range(8)))
