@@ -314,9 +314,6 @@ class Transport:
             self._note_leader(message)
         elif message.type == codes.ACK and message.sender in raft.followers:
             self._corruption.on_ack(message)
-        elif message.type == codes.VOTE and message.flags & codes.PRE_VOTE and self.relay.is_copy:
-            if raft.role == codes.CANDIDATE:
-                raft.postpone_election(raft.now_ms)  # relayed votes outlast its short timeout
 
     def _note_leader(self, message: "Message") -> None:
         """Record what a message from the current leader says about the link, time and lag."""

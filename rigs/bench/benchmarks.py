@@ -90,8 +90,7 @@ def jam(runs=10, nodes=5, seconds=10):
     """Recovery from jamming: for ten seconds, 90 % of all frames are lost while all nodes write.
 
     `lost` counts acknowledged writes that are missing afterwards. `leader` is the time in ms until
-    there is a leader again. Most of it is the cost of relaying, which the nodes try after three
-    seconds without a leader.
+    there is a leader again.
     """
     leads, committed, lost = [], 0, 0
     for seed in range(1, runs + 1):

@@ -167,6 +167,20 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
         assert raft.outbox.waiting == votes
 
 
+def test_candidate_waits_a_whole_election_timeout_for_its_votes():
+    network = Network()
+    network[1].become_candidate()
+    network.tick(network.settings.election_min_ms - 1, [1])
+    assert network[1].role == CANDIDATE
+
+
+def test_reply_to_a_rival_does_not_displace_a_vote_that_awaits_its_slot():
+    raft = Network(5)[5]
+    raft.step(make_message(VOTE_REQUEST, 1, 1), LONG_MS)
+    raft.step(make_message(VOTE_REQUEST, 2, 0), LONG_MS)
+    assert raft.ack_state.vote == (1, 1, GRANTED)
+
+
 def test_rejection_does_not_count_as_vote():
     network = Network()
     campaign(network, 1)
@@ -247,14 +261,6 @@ def test_lagging_transfer_target_is_caught_up_first():
     network[1].transfer(3)
     network.run_heartbeats(1, 6, 20)
     assert network[3].role == LEADER and network.entries(3)[:31] == network.entries(1)[:31]
-
-
-def test_transfer_target_waits_a_whole_election_timeout_for_its_votes():
-    """The voters first work through the old leader's traffic, so their votes can be late."""
-    network = with_leader()
-    network[3].step(make_message(TIMEOUT_NOW, 1, 1, dst=3), network.now_ms)
-    network.run(network[3].settings.election_min_ms - 1, [3])
-    assert network[3].role == LEADER and network[3].term == 2
 
 
 def test_transfer_target_must_be_another_voter():
