@@ -176,8 +176,8 @@ def test_candidate_waits_a_whole_election_timeout_for_its_votes():
 
 def test_reply_to_a_rival_does_not_displace_a_vote_that_awaits_its_slot():
     raft = Network(5)[5]
-    raft.step(make_message(VOTE_REQUEST, 1, 1), LONG_MS)
-    raft.step(make_message(VOTE_REQUEST, 2, 0), LONG_MS)
+    raft.step(make_message(VOTE_REQUEST, 1, 1), raft.now_ms + LONG_MS)
+    raft.step(make_message(VOTE_REQUEST, 2, 0), raft.now_ms)
     assert raft.ack_state.vote == (1, 1, GRANTED)
 
 
