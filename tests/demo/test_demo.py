@@ -73,9 +73,10 @@ def test_cli_controls_power_even_if_all_nodes_are_off(demo):
         assert link.wait_leader(WAIT_S, other_than=first) != first
         for node in {1, 2, 3} - {first}:
             output_of("fault", "kill", str(node), on=demo)
-        output_of("fault", "start", str(first), on=demo)
+        assert "powered on" in output_of("fault", "start", str(first), on=demo)
         assert link.run(lambda: simulated.state.nodes[first], WAIT_S)
         assert simulated.state.nodes[first] == [{"kind": "lamp", "pin": 2, "name": "", "level": 1}]
+        assert "already on" in output_of("fault", "start", str(first), on=demo)
         assert "there is no node 9" in output_of("fault", "kill", "9", on=demo, code=1)
 
 

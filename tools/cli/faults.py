@@ -51,7 +51,9 @@ def fault(
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
             fail(error)
-        if wanted.kind in POWER:
+        if wanted.kind == "start" and _has_switched(simulated, wanted):
+            echo("%s: already on; 'raftnow status' shows which nodes are off" % wanted)
+        elif wanted.kind in POWER:
             if not link.run(lambda: _has_switched(simulated, wanted), WAIT_S):
                 fail("the demo has not confirmed '%s': it may or may not be in effect" % wanted)
             echo("%s: %s" % (wanted, KINDS[wanted.kind][0]))
