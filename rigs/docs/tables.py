@@ -51,7 +51,7 @@ def contents_parts():
     sections = []
     for entry in tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["nav"]:
         for title, pages in entry.items():
-            if isinstance(pages, list):
+            if isinstance(pages, list) and title != "Tutorial":  # the page begins with that
                 sections.append("## %s\n\n%s" % (title, _links([ROOT / p for p in pages], _DOCS)))
     return {"contents": "\n".join(sections)}
 
