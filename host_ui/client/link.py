@@ -122,6 +122,7 @@ class Link:
         self.client = Client(cluster, secret, os.urandom)
         self.rejected = False  # True if nothing listens on the port (ICMP port unreachable)
         self.needs_string: Callable[[Key], bool] = lambda key: False  # see ClusterConfig
+        self.listed_nodes: set[int] = set()  # the ids in the cluster file
         self._on_frame = on_frame
         self._file = file
         self._file_read_ms = 0
@@ -132,7 +133,7 @@ class Link:
         self._address = None  # address of the discovered collector
         self._finds = not host
         self._find_at_ms = 0
-        self._uncalled: list[int] = []  # the nodes of the cluster file, until `_call_nodes`
+        self._has_called = False  # see `_call_nodes`
         self._socket = udp or self._open_socket()
 
     def _open_socket(self) -> socket.socket:
@@ -163,7 +164,7 @@ class Link:
         link.client.names.update(cluster.names)  # until the nodes have told their own
         link.client.codec.secrets.secret_number = cluster.secret_number  # likewise
         link.needs_string = cluster.needs_string
-        link._uncalled = sorted(cluster.node_ids)
+        link.listed_nodes = cluster.node_ids
         return link
 
     def __enter__(self) -> Self:
@@ -210,7 +211,7 @@ class Link:
             self._reload_secret(self._file)
         if self.client.subscription.last_seen_ms is None:
             self._subscribed_ms = began_ms
-        elif self._uncalled and began_ms - self._subscribed_ms >= CALL_MS and not self.leader():
+        elif began_ms - self._subscribed_ms >= CALL_MS and not (self._has_called or self.leader()):
             self._call_nodes()
         self.client.tick(self.now_ms())
         self.flush()
@@ -224,10 +225,9 @@ class Link:
 
     def _call_nodes(self) -> None:
         """Poll the nodes that have not been seen: a learner without a leader sends nothing."""
-        for node in self._uncalled:
-            if node not in self.client.nodes:
-                self.client.read(node, self.now_ms(), STALE, MEMBERS)
-        self._uncalled = []
+        for node in sorted(self.listed_nodes - self.client.nodes.keys()):
+            self.client.read(node, self.now_ms(), STALE, MEMBERS)
+        self._has_called = True
 
     def _reload_secret(self, file: pathlib.Path) -> None:
         """Reload the secret from the cluster file, after the collector has rejected this client."""

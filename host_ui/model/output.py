@@ -47,17 +47,17 @@ class NodeOutput:
             self._app_start = state.app_start
         for line in self._follower.tick(now_ms):
             self._waiting.setdefault(line.node, deque()).append((now_ms + MERGE_MS, line))
+        count = len(link.listed_nodes | link.client.nodes.keys())  # some may not have been received
         while self._waiting:
             heads = [lines[0] for lines in self._waiting.values()]
             due_ms, first = min(heads)
             nodes = [line.node for _, line in heads if line.text == first.text]
-            # At first, only one node is known, but that need not be all.
-            if now_ms < due_ms and len(nodes) < max(2, len(link.client.nodes)):
+            if now_ms < due_ms and len(nodes) < count:
                 return
             for node in nodes:
                 self._waiting[node].popleft()
             self._waiting = {node: lines for node, lines in self._waiting.items() if lines}
-            whose = node_names(nodes, len(link.client.nodes), link.client.names)
+            whose = node_names(nodes, count, link.client.names)
             self._lines.append(with_time(whose + ": " + printable(first.text), first.at_ms, now_ms))
             self.count += 1
             self.has_printed |= first.text != RESTARTED

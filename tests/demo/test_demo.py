@@ -121,18 +121,22 @@ def test_web_ui_reports_a_rejected_fault(demo):
         assert [kind for kind, _ in presenter.view_state()["notices"]] in (["bad"], ["warn"])
 
 
-def test_identical_output_of_all_nodes_is_merged(demo):
+@pytest.mark.parametrize(("alive", "whose"), [(3, "all nodes"), (2, "nodes 1, 2")])
+def test_identical_output_is_merged(demo, alive, whose):
+    wait_until(lambda: len(demo.world.alive()) == 3)
+    for node in demo.world.alive()[alive:]:
+        node.kill()  # before the host has received it
     with Watch(demo.cluster, with_output=True) as watching:
-        wait_until(lambda: watching.poll() is None or len(watching.link.client.nodes) == 3)
+        wait_until(lambda: watching.poll() is None or len(watching.link.client.nodes) == alive)
         demo.world.own_app = {"app": b"print('hello')\nx = nix"}
         wait_until(lambda: watching.poll() is None or watching.live.output.count >= 5)
         shown = [event.text for event in watching.live.model.events if event.kind == "note"]
-    assert [line.split("  ", 1)[1] for line in shown[:5]] == [
-        "all nodes: hello",
-        "all nodes: Traceback (most recent call last):",
-        'all nodes:   File "app.py", line 2',
-        "all nodes: NameError: name 'nix' is not defined",
-        "all nodes: app.py line 2: NameError: name 'nix' is not defined",
+    assert [line.partition("  %s: " % whose)[2] for line in shown[:5]] == [
+        "hello",
+        "Traceback (most recent call last):",
+        '  File "app.py", line 2',
+        "NameError: name 'nix' is not defined",
+        "app.py line 2: NameError: name 'nix' is not defined",
     ]
 
 

@@ -65,6 +65,7 @@ class BrowserDemo:
         self._collector = SimulatedCollector(self.cluster, self._nodes, End(cable))
         network_name, secret = self.cluster.network_name, self.cluster.secret
         self._link = Link("here", 0, network_name, secret, udp=cast(socket.socket, End(cable)))
+        self._link.listed_nodes = self.cluster.node_ids
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
         self._refresh_s = 0.0
