@@ -107,6 +107,12 @@ class Form(QWidget):
             field.setVisible(is_shown)
             self._labels[field].setVisible(is_shown)
 
+    def clear(self) -> None:
+        """Forget the most recent write."""
+        self.command = self._shown = None
+        for widget in (self.key, self.expected, self.value, self.result):
+            widget.clear()
+
     def fill(self, key: Key) -> None:
         """Fill in `key`, and move the focus to the value field."""
         self.key.setText(str(key))

@@ -187,6 +187,8 @@ class Window(QMainWindow):
         if self.link is not None:
             self.output = Output(self._live.output)
             self.form = Form(self.link, self.history.model)
+            if self.demo is not None:
+                self.demo.menu.triggered.connect(self.form.clear)
         self._is_form_wanted = self.demo is None
 
     def _rows(self) -> tuple[Row, ...]:
