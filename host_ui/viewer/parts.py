@@ -1,6 +1,7 @@
 """The peripherals of simulated nodes: lamps, and buttons and sliders operated by mouse."""
 
 from collections.abc import Callable
+from math import isqrt
 
 from PyQt6.QtCore import QPointF, QRectF, QSizeF, Qt
 from PyQt6.QtGui import QColor, QFontMetricsF, QImage, QPainter, QPen
@@ -13,7 +14,7 @@ HIGH, GAP = 28, 12
 LIGHT = 14  # px between adjacent LEDs of a strip
 LIGHTS_MAX = 12  # further LEDs are not drawn
 SLIDER = 64
-ROW_MAX = 8  # parts; a keypad in one row would be too small to operate
+ROW_MAX = 8  # parts; more in one row would be too small to operate
 DISPLAY_WIDTH, BEZEL = 128, 3
 TOUCHED = ("button", *RANGES)
 WORDS = {
@@ -179,11 +180,11 @@ def _full_width(part: dict, measure: QFontMetricsF) -> float:
 
 
 def _rows(parts: list[dict]) -> list[list[dict]]:
-    """Split `parts` into rows. If they need several, the user's own controls begin a new one."""
-    groups = [parts]
-    if len(parts) > ROW_MAX:
-        groups = [[p for p in parts if p["pin"] >= 0], [p for p in parts if p["pin"] < 0]]
-    return [group[at : at + ROW_MAX] for group in groups for at in range(0, len(group), ROW_MAX)]
+    """Split `parts` into rows. If the user's own controls need several, they form a keypad."""
+    groups, own = [(parts, ROW_MAX)], [part for part in parts if part["pin"] < 0]
+    if len(own) > ROW_MAX:
+        groups = [([part for part in parts if part not in own], ROW_MAX), (own, isqrt(len(own)))]
+    return [group[at : at + size] for group, size in groups for at in range(0, len(group), size)]
 
 
 def _height(part: dict) -> int:
