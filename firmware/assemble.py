@@ -92,7 +92,7 @@ def assemble(
         codec=codec,
         peers=peers,
         joining=joining,
-        relay=Relay(replica, raft, radio, peers, airtime, config.relay),
+        relay=Relay(replica, raft, radio, peers, joining, airtime, config.relay),
         airtime=airtime,
         pacing=Pacing(replica, raft),
         neighbours=neighbours,

@@ -59,6 +59,7 @@ class Joining:
 
     Attributes:
         is_participating: True if the core may vote, ack and follow a leader: in READY and JOINED.
+        highest_id: Of this node, and of those that it has overheard waiting to be admitted.
     """
 
     due_ms = 0
@@ -84,6 +85,7 @@ class Joining:
         self.state = state
         self.is_participating = state == frame_types.JOINED
         self.chip = chip
+        self.highest_id = raft.id
         self._initial_states = {}  # {id: NEW or READY} of the other initial voters
         self._bootstrap_until_ms = 0
         self._tries = 0
@@ -137,9 +139,10 @@ class Joining:
         return hello.bytes_max != 0 and theirs != self._settings
 
     def on_unverified(self, message: "Message") -> None:
-        """Count the HELLOs of other waiting nodes. A replay can only make us wait a second."""
+        """Count the HELLOs of other waiting nodes. A replay only delays our HELLOs and relaying."""
         if message.type == frame_types.HELLO and message.state == frame_types.LOST:
             self._rivals = min(self._rivals + 1, _RIVALS_MAX)
+            self.highest_id = max(self.highest_id, message.src)
 
     def on_leader(self) -> None:
         """Send a HELLO soon, because a leader that can admit this node is in range."""

@@ -30,6 +30,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.interfaces import NodeRadio
     from raftnow.firmware.node.airtime import Airtime
+    from raftnow.firmware.node.join import Joining
     from raftnow.firmware.node.peers import Peers
     from raftnow.firmware.node.replica import Replica
     from raftnow.raft.core import Raft
@@ -64,6 +65,7 @@ class Relay:
         raft: The node's Raft core.
         radio: The radio that repeats frames.
         peers: The replay protection.
+        joining: The node's join state machine.
         airtime: The node's airtime budget.
         is_enabled: If False, this node neither asks nor relays. It still accepts copies.
 
@@ -84,6 +86,7 @@ class Relay:
         raft: "Raft",
         radio: "NodeRadio",
         peers: "Peers",
+        joining: "Joining",
         airtime: "Airtime",
         is_enabled: bool,
     ) -> None:
@@ -91,6 +94,7 @@ class Relay:
         self._raft = raft
         self._radio = radio
         self._peers = peers
+        self._joining = joining
         self._airtime = airtime
         self._is_enabled = is_enabled
         self.alert_ms = self._review_ms = 0
@@ -174,7 +178,7 @@ class Relay:
             self._on_request(message.via, now_ms)
         is_stuck = 0 < self._stuck_ms <= now_ms
         if is_stuck and kind == codes.VOTE_REQUEST and now_ms >= self._turn_ms:
-            self._take_turn(now_ms)
+            self._take_turn(message, now_ms)
         if raft.id in self.relays and (is_stuck or kind not in _VOTES):
             self.send_copy(length)
         if kind == codes.APPEND:
@@ -248,7 +252,7 @@ class Relay:
         if via != raft.id or can_help:
             self.relays[via] = until_ms
 
-    def _take_turn(self, now_ms: int) -> None:
+    def _take_turn(self, request: "Message", now_ms: int) -> None:
         """Decide whether to relay unasked, for as long as a request would hold.
 
         No node can tell whether it is the missing link. So all of a small cluster relay, but in a
@@ -256,8 +260,9 @@ class Relay:
         """
         raft = self._raft
         self._turn_ms = now_ms + _HOLD_BEATS * raft.settings.heartbeat_ms
-        # Before it has joined, a node can only guess the size by its id.
-        nodes = len(raft.configuration.voters + raft.configuration.learners) or raft.id
+        nodes = len(raft.configuration.voters + raft.configuration.learners)
+        if not nodes:  # before it has joined, a node can only guess: the request lists the voters
+            nodes = max(len(request.data), self._joining.highest_id)
         if nodes <= _SMALL or not raft.random_below(1 + nodes - _SMALL):
             self.relays[raft.id] = self._turn_ms
 

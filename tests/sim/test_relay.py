@@ -266,15 +266,18 @@ def test_row_elects_a_leader_whichever_nodes_vote(seed):
     assert world.run_until_true(lambda: world.leader() and all_follow(world), 30_000)
 
 
-def test_few_nodes_of_a_minority_relay_at_a_time():
-    world = led_by(1, 10, voters=5)
-    for node_id in (1, 2, 3):
+@pytest.mark.parametrize(("voters", "erased"), [(5, ()), (5, (2, 3, 8, 9, 10)), (7, (2, 3, 4))])
+def test_few_nodes_of_a_minority_relay_at_a_time(voters, erased):
+    world = led_by(1, 10, voters=voters)
+    for node_id in range(1, voters // 2 + 2):
         world.crash(node_id)
-    samples = []
-    for _ in range(24):
-        world.run(500)
-        samples.append(len(relaying(world)))
-    assert 0 < sum(samples) < 2 * len(samples)
+    for node_id in erased:  # they do not know the size of the cluster
+        world.wipe(node_id)
+        world.restart(node_id)
+    world.run(2000)
+    turns = [world.run(3000) or set(relaying(world)) for _ in range(8)]
+    assert 0 < sum(map(len, turns)) < (4 if erased else 2) * len(turns)
+    assert not set.intersection(*turns)
 
 
 def test_votes_are_not_relayed_on_request():
