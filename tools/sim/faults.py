@@ -20,7 +20,7 @@ DRIFT_MAX_PPM = 9000  # two clocks may differ in rate by `drift_percent`, 2 by d
 _KIND = "kind_"  # prefix of the methods that define a kind of fault
 _SHARE = 0.5  # of the runs that have a given kind of fault
 _SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
-_SHARES["settings"] = 0.3
+_SHARES |= {"settings": 0.3, "bare_majorities": 0.15}
 # What the owner of a cluster may change. Nodes that differ in the last four do not work together.
 _EDITS = (
     "relay=false",
@@ -176,7 +176,7 @@ class RandomFaults:
 
     def kind_wipes(self, strength: float) -> None:
         """Erase the flash of nodes, but never of a majority of the voters."""
-        self._every(8000 - 6000 * strength, self._wipe)
+        self._every(8000 - 6000 * strength, self._wipe, self._any_node)
 
     def kind_pauses(self, strength: float) -> None:
         """Stall a node's processor, as a garbage collection or a flash erase does."""
@@ -255,6 +255,11 @@ class RandomFaults:
     def kind_settings(self, strength: float) -> None:
         """Give one node after another an edited config, or their first one again."""
         self._every(10_000 - 7000 * strength, self._roll_out)
+
+    def kind_bare_majorities(self, strength: float) -> None:
+        """End with a stuck election, for which every node has been erased that can be spared."""
+        begin_us = self._end_us - int(1_000_000 * (4 + 4 * strength))
+        self._later(max(0, begin_us - self.world.now_us), self._leave_bare_majority)
 
     # Scheduling and implementation of the faults.
 
@@ -446,13 +451,18 @@ class RandomFaults:
         is_unsafe = level == LEASE and "clock_jumps" in self.kinds
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
 
-    def _wipe(self) -> None:
+    def _leave_bare_majority(self) -> None:
+        self.world.lose(0.9)
+        for node_id in self.random.sample(self._ids, len(self._ids)):
+            self._wipe(node_id)
+            self._later(_SILENT_US + 1, self.world.restart, node_id)
+
+    def _wipe(self, node_id: int) -> None:
         """Crash a node, and erase its flash shortly afterwards.
 
         The delay is needed because the leader may rely on the node in a membership change until it
         notices that the node is silent.
         """
-        node_id = self._any_node()
         self.world.crash(node_id)
         boots = self.world.nodes[node_id].boots
         self._later(_SILENT_US, self._wipe_if_dead, node_id, boots)
