@@ -84,6 +84,22 @@ def test_nothing_is_cut_off_on_a_small_laptop(page, address):
         assert page.locator(part).evaluate("one => one.scrollHeight <= one.clientHeight"), part
 
 
+def test_list_follows_its_end_after_it_has_shrunk_but_not_after_scrolling_up(page, address):
+    page.goto(address)
+    leader(page)  # a download that is still running at the end would count as a leaked socket
+    distances = page.evaluate("""async () => {
+      const { append, make } = await import("./dom.js");
+      const list = document.body.appendChild(make("div"));
+      const high = (px) => ({ style: `height: ${px}px; overflow: auto` });
+      return [high(200), high(50), { scrollTop: 0 }].map((change) => {
+        Object.assign(list, change);
+        append(list, [make("div", high(300))], 9);
+        return list.scrollHeight - list.scrollTop - list.clientHeight;
+      });
+    }""")
+    assert distances == [0, 0, 850]
+
+
 def test_app_from_a_link_runs_only_after_a_click(page, address):
     open_editor(page, address)
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
