@@ -17,6 +17,7 @@ from PyQt6.QtWidgets import (
     QAbstractButton,
     QAbstractItemView,
     QComboBox,
+    QLineEdit,
     QMainWindow,
     QMenu,
     QMessageBox,
@@ -131,6 +132,8 @@ class Window(QMainWindow):
         self.timeline = Timeline(self.player, self.actions_by_name)
         self._lay_out()
         self._connect()
+        for field in self.findChildren(QLineEdit):
+            field.setAcceptDrops(False)  # it would paste the path of a dropped app
         space = not_null(self.screen()).availableSize() - QSize(*FRAME)
         self.setMinimumSize(720, 480)  # else Qt reserves the height of banners wrapped to 320 px
         self.resize(space.boundedTo(QSize(*SIZE)))

@@ -26,7 +26,7 @@ _MPY_VERSION, _MPY_SUB_VERSION, _SMALL_INT_BITS = 6, 3, 31
 _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # of the ESP32 chips
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
-_ADD_MODULE = "make the app a folder, with that module in it or in its lib/"
+_ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
 _NO_THREADS = "a thread would outlive the app, as it cannot be stopped: use asyncio.create_task"
 
 
