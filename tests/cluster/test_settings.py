@@ -44,7 +44,7 @@ def garden():
         yield one
 
 
-def test_differences_are_shown_and_applied_only_after_confirmation(garden):
+def test_differences_are_shown_and_applied_only_after_confirmation(garden, monkeypatch):
     def change(cluster):
         cluster.settings["ephemeral_s"], cluster.timezone = 9, "Asia/Tokyo"
         cluster.boards[0].name, cluster.boards[1].txpower = "barn", 8
@@ -55,8 +55,9 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden):
     assert "--yes" in output and garden.each("pushed") == [0, 0, 0]
     assert 'name: "shed" -> "barn"  (barn)' in output and '-> "Asia/Tokyo"  (all nodes)' in output
     assert "txpower: (not set) -> 8  (node 2)" in output
+    monkeypatch.setattr("raftnow.tools.cluster.settings.POLL_S", 5)  # so it misses some turns
     output = garden.push()
-    assert output.endswith("all nodes have the new settings\n")
+    assert output.endswith("all nodes have the new settings\n") and output.count(" restarts\n") == 3
     assert garden.each("txpower") == [20, 8, 20] and garden.each("name") == ["barn", "", ""]
     assert garden.each("zone_rules") == [b"\0\0\x24"] * 3
     output_of("status", on=garden)

@@ -74,4 +74,4 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     if state["what"]:
         echo("! %(what)s: %(do)s" % state)
         raise typer.Exit(EXIT_CODES[DEGRADED])
-    echo(gateway_status.line(state))
+    echo(gateway_status.line(state, config.names.get(state["active"])))

@@ -273,6 +273,7 @@ def _follow(
     # A voter that has answered must come back. A learner may have gone to sleep.
     voters = {node for node in found.reports if found.members[node] == VOTER}
     reports: dict[int, SettingsStatus] = {}
+    announced = {0}  # the nodes whose restart has been reported; 0 is nobody's turn
     desired, turn, progress_ms = number, 0, link.now_ms()
     while link.now_ms() - progress_ms < 1000 * STALLED_S:
         answers = read_reports(link, found.members, POLL_S)
@@ -283,8 +284,13 @@ def _follow(
             if current.desired != desired:
                 on_progress("the cluster gives up these settings")
             if current.turn not in (0, turn):
-                on_progress("%s restarts" % labels(cluster, [current.turn]))
+                announced.discard(current.turn)
                 progress_ms = link.now_ms()
+            # A whole turn can pass between two polls.
+            for node in (*(one for one in answers if answers[one].running == number), current.turn):
+                if node not in announced:
+                    announced.add(node)
+                    on_progress("%s restarts" % labels(cluster, [node]))
             desired, turn = current.desired, current.turn
             able = [node for node in answers if not 0 < desired == -answers[node].trial]
             if not turn and voters <= answers.keys() and not _late(able, answers, desired):
