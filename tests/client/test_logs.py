@@ -234,7 +234,7 @@ def test_follower_shows_the_crash_log_entry_of_a_restart_but_no_older_ones():
     world.run(3000)
     assert {line.text for line in follower.lines} == {
         logs.RESTARTED,
-        "crash log: restarts for a test",
+        "crash log: restarts: for a test",
     }
 
 

@@ -100,7 +100,7 @@ def test_crashed_node_restarts():
     world.nodes[leader].driver.step = fail
     world.run(200)
     assert not world.nodes[leader].alive
-    assert output == [(leader, "restarts after ValueError in fail: a bug")]
+    assert output == [(leader, "restarts: after ValueError in fail: a bug")]
     world.run(LEADER_MS)
     assert world.nodes[leader].alive and world.leader()
 

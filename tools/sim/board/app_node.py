@@ -159,11 +159,11 @@ class AppNode(SimulatedNode):
     def reset(self, why: str = "", is_crash: bool = False) -> None:
         """Stop the app and reset the chip. A crash is counted, as in firmware.board.supervisor."""
         was_alive = self.alive
-        self.platform.report("restarts " + why)
+        self.platform.report("restarts: " + why)
         self.platform.halt(RuntimeError(why) if is_crash else None)
         if was_alive and not self.alive:
             return  # by force
-        self.platform.log_line("restarts " + why)
+        self.platform.log_line("restarts: " + why)
         if is_crash:
             self.crashes.crashed()
         self._stop(HARD_RESET)

@@ -15,7 +15,7 @@ _MODEL = MODELS[_CHIP]
 
 
 def _pin_error(text: str, pin: object, problem: str) -> ValueError:
-    advice = "pin %r %s on an %s. Choose the chip with `board.set_chip`" % (pin, problem, _CHIP)
+    advice = "pin %r %s on an %s. Change it, or call `board.set_chip`" % (pin, problem, _CHIP)
     return ValueError(_chip.explain(text, advice))
 
 
