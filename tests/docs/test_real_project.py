@@ -66,7 +66,6 @@ def test_logs_show_the_fault_and_the_pushed_fix_ends_it(simulated_time):
         return fan.output_level(FAN)
 
     with demo:
-        run("set", "quiet_nights", "false")
         assert [fan_at(percent) for percent in (66, 64, 66)] == [1, 0, 1]
         clock = re.compile(r"\d\d:\d\d:\d\d")
         assert clock.sub("", block("text")) in clock.sub("", run("logs"))
