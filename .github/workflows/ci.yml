@@ -36,7 +36,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.14"
-      - run: pip install homeassistant
+      - run: pip install homeassistant paho-mqtt
       - run: python -m tests.firmware.home_assistant
 
   release:

@@ -1,7 +1,7 @@
 """Validation of the gateway's MQTT discovery messages with Home Assistant's own code.
 
-Run `python -m tests.firmware.home_assistant` with a Python that has the package `homeassistant`.
-Its dependencies differ from raftnow's, so CI runs it separately.
+Run `python -m tests.firmware.home_assistant` with a Python that has the packages `homeassistant`
+and `paho-mqtt`. Their dependencies differ from raftnow's, so CI runs it separately.
 """
 
 import asyncio
