@@ -34,12 +34,15 @@ def firmware(version):
     }
 
 
-def small_image(official):
-    """Return an image with a short application, which is not bootable but quick to write."""
-    from raftnow.tools.image import partitions
+def small_image(path):
+    """Save an unbootable image whose short application is quick to write, and return `path`."""
+    from raftnow.tools.image import images, partitions
 
+    official = images.get(images.KINDS["ESP32"]).data
     names = re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
-    return official[: partitions.APPLICATION.address - 0x1000] + small_freeze.application(names)
+    start = official[: partitions.APPLICATION.address - 0x1000]
+    path.write_bytes(start + small_freeze.application(names))
+    return path
 
 
 class Loader:
@@ -81,7 +84,7 @@ class Bench:
         is_broken: If true, boards fail to boot any other image.
     """
 
-    def __init__(self, boards, count, image, chip="esp32", is_broken=False):
+    def __init__(self, boards, count, image, is_broken=False):
         from raftnow.tools.image import images
 
         self.boards = boards
@@ -94,7 +97,7 @@ class Bench:
         for name in self.names:
             if name not in boards.names:
                 boards.add(name)
-            self.loaders[name] = Loader(chip)
+            self.loaders[name] = Loader("esp32")
         self._door = socket.create_server(("127.0.0.1", 0))
         threading.Thread(target=self._serve, daemon=True).start()
 

@@ -41,7 +41,6 @@ from tests.support.demo_cluster import DemoCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
 
-IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 ESP32 = images.KINDS["ESP32"]
 DATA_ADDRESSES = (partitions.JOURNAL.address, partitions.JOURNAL.end)  # journal, file system
 NO_FILE = Path("none.toml")
@@ -57,9 +56,7 @@ def boards(tmp_path):
 @pytest.fixture
 def small(tmp_path):
     """A small image, which is quick to write."""
-    path = tmp_path / "small.bin"
-    path.write_bytes(flash_bench.small_image(IMAGE.read_bytes()))
-    return path
+    return flash_bench.small_image(tmp_path / "small.bin")
 
 
 @pytest.fixture

@@ -42,8 +42,7 @@ def folder(tmp_path_factory):
         with pytest.warns(UserWarning, match="Duplicate name"):  # the later file is unpacked last
             archive.write(small_freeze.__file__, "raftnow/tools/image/freeze.py")
     (folder / "install" / "images").mkdir()
-    official = flash_bench.small_image(images.get(ESP32).data)
-    (folder / "install" / firmware.file_name("images/official", ESP32)).write_bytes(official)
+    flash_bench.small_image(folder / "install" / firmware.file_name("images/official", ESP32))
     return folder
 
 

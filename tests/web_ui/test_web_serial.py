@@ -2,16 +2,12 @@
 
 import pytest
 
-from raftnow.tools.image import images
 from rigs.virtual.boards import VirtualBoards
-from tests.boards import flash_bench
-from tests.boards.flash_bench import Bench
+from tests.boards.flash_bench import Bench, small_image
 from tests.web_ui.browser import served
 from tests.web_ui.web_serial import CH340, CP2102, WebSerial
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
-
-IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 
 
 @pytest.fixture
@@ -20,22 +16,14 @@ def boards(tmp_path):
         yield boards
 
 
-@pytest.fixture(scope="module")
-def small(tmp_path_factory):
-    """Return a small firmware image that flashes quickly."""
-    path = tmp_path_factory.mktemp("image") / "small.bin"
-    path.write_bytes(flash_bench.small_image(IMAGE.read_bytes()))
-    return path
-
-
 @pytest.fixture
-def usb(request, page, boards, tmp_path, small):
+def usb(request, page, boards, tmp_path):
     """Yield a WebSerial with two boards, installed in a page that requests a port."""
     chip = getattr(request, "param", CP2102)
     (tmp_path / "index.html").write_text("<button id=ask>Ask</button><script>%s</script>" % _PAGE)
     with (
         served(tmp_path) as address,
-        Bench(boards, 2, small) as bench,
+        Bench(boards, 2, small_image(tmp_path / "small.bin")) as bench,
         WebSerial(bench, chip) as usb,
     ):
         usb.install(page.context)
