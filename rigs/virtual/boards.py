@@ -247,6 +247,12 @@ class VirtualBoards:
             if self.state(name) in ("off", "dead"):
                 self._boards[name].start()
 
+    def boot_to_repl(self, name, **options) -> str:
+        """Add a board with the `options` of `add`, start it, and return its output at the REPL."""
+        self.add(name, **options)
+        self.start(name)
+        return self.wait_for(name, ">>> ")
+
     def start_all(self):
         for name in self.names:
             self.start(name)

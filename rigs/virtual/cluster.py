@@ -101,6 +101,10 @@ class VirtualCluster:
         """Return all that the board of `node` has printed."""
         return self.boards.log(self.board(node)).read_text(errors="replace")
 
+    def boots(self) -> list[int]:
+        """Return how often the board of each node has booted."""
+        return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
+
     def kill(self, node: int):
         """Cut the power of `node` until start() is called."""
         self.boards.kill(self.board(node))

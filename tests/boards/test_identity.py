@@ -17,9 +17,9 @@ def batch(tmp_path):
     """Two ESP32-C6 boards from one batch. They have no config, so they stay at the REPL."""
     with VirtualBoards(tmp_path) as boards:
         for name, mac in MACS.items():
-            boards.add(name, mac=mac, files=start_files(), modules=modules(), has_eui64=True)
-            boards.start(name)
-            boards.wait_for(name, ">>> ")
+            boards.boot_to_repl(
+                name, mac=mac, files=start_files(), modules=modules(), has_eui64=True
+            )
         yield boards
 
 

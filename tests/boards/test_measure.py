@@ -68,9 +68,7 @@ def test_power_cut_during_a_measurement_preserves_the_journal():
 
 def test_board_without_the_firmware_is_reported(tmp_path):
     with VirtualBoards(tmp_path) as boards:
-        boards.add("new")
-        boards.start("new")
-        boards.wait_for("new", ">>> ")
+        boards.boot_to_repl("new")
         with pytest.raises(BoardError, match="does not have our firmware: run 'raftnow flash'"):
             measure.measure_board(boards.port("new"))
         with SerialBoard(boards.port("new")) as board:

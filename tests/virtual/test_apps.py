@@ -40,9 +40,6 @@ class ClusterWithApp(VirtualCluster):
     def crash_log(self, node):
         return logs(self.boards.port(self.board(node)))["/raftnow-logs/crash.log"]
 
-    def boots(self):
-        return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
-
     def commits(self, node, index, value):
         with self.link() as link:
             command = link.set(node, index, value, WAIT_S)

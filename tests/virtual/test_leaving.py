@@ -34,11 +34,11 @@ class Pumps(VirtualCluster):
         names = map(self.board, self.cluster.nodes)
         return [name for name in names if self.boards.level(name, OUTPUT)]
 
-    def console_after_restart(self, name: str = "node1") -> str:
+    def console_after_restart(self) -> str:
         """Wait until the board has restarted and switched its output on again."""
-        wait_until(lambda: self.boards.log(name).read_text(errors="replace").count(", up") > 1)
+        wait_until(lambda: self.console(1).count(", up") > 1)
         wait_until(self.on)
-        return self.boards.log(name).read_text(errors="replace")
+        return self.console(1)
 
 
 def press_ctrl_c(running: VirtualCluster, until: str) -> str:
@@ -46,18 +46,18 @@ def press_ctrl_c(running: VirtualCluster, until: str) -> str:
 
     MicroPython prints and drops an exception in a timer callback, so Ctrl-C is then pressed again.
     """
-    log, presses = running.boards.log("node1"), 0
+    presses = 0
 
     def has_printed() -> bool:
         nonlocal presses
-        console = log.read_text(errors="replace")
+        console = running.console(1)
         if until not in console and presses <= console.count("KeyboardInterrupt"):
             running.boards.type("node1", "\x03")
             presses += 1
         return until in console
 
     wait_until(has_printed)
-    return log.read_text(errors="replace")
+    return running.console(1)
 
 
 def with_work(statement: str) -> str:

@@ -28,9 +28,6 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
             assert done.exit_code == code, done.output + str(done.exception)
             return re.sub(r"(?m)^\d\d:\d\d:\d\d  ", "", done.stdout)
 
-        def boots() -> list[int]:
-            return [running.boards.boots(running.board(node)) for node in (1, 2, 3)]
-
         shown = raftnow("logs", "--follow", "--seconds", "4", "2")
         assert "node 2: raftnow: node 2, up\n" in shown
         assert "node 2: share 3\nnode 2: share 6\nnode 2: Traceback" in shown
@@ -43,6 +40,7 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
         assert [line for line in shown.splitlines() if "node 3" in line][-1] == "node 3: share 6"
         raftnow("app", "restart", "1")
         again = "".join("node 1: %s\n" % text for text in ("share 6", "starts", "share 1"))
-        assert again in raftnow("logs", "1") and boots() == [1, 1, 1]
+        assert again in raftnow("logs", "1") and running.boots() == [1, 1, 1]
         raftnow("restart", "2")
-        assert "restarts: requested by a client" in raftnow("logs", "2") and boots() == [1, 2, 1]
+        assert "restarts: requested by a client" in raftnow("logs", "2")
+        assert running.boots() == [1, 2, 1]

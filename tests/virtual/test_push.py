@@ -112,7 +112,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     site.boards.restart(site.board(3))
     wait_until(lambda: site.consoles()[2].count("WARM") == 2)
     assert output_of("app", "rollback", on=site).count("example.py  for") == 3
-    assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [1, 1, 2]
+    assert site.boots() == [1, 1, 2]
     (site.folder / "main.py").write_text(FIRST)
     port = site.boards.directory / "node1" / "port"
     output = output_of("flash", "--port", port, "--app", site.folder / "main.py", on=site)
@@ -157,7 +157,7 @@ def test_no_app_disables_a_node_permanently(site):
             } == {("example.py", False)}
 
         wait_until(is_back)
-    assert [site.boards.boots(site.board(node)) for node in (1, 2, 3)] == [5, 5, 5]
+    assert site.boots() == [5, 5, 5]
 
 
 @pytest.mark.parametrize("dies", ["client", "collector"])

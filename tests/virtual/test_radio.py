@@ -28,9 +28,7 @@ LONG = "o.send(b'\\xff'*6, bytes(300)); time.sleep_ms(20)"
 
 def start(boards, name, **options):
     """Start a board at the REPL, with `r` bound to a firmware.board.espnow.EspNowRadio."""
-    boards.add(name, modules=modules(), **options)
-    boards.start(name)
-    boards.wait_for(name, ">>> ")
+    boards.boot_to_repl(name, modules=modules(), **options)
     for line in (
         "import time",
         "from raftnow.firmware.board.espnow import EspNowRadio",
@@ -171,8 +169,7 @@ def test_many_senders_do_not_fill_the_memory():
         with foreign(demo.boards, spam, 0.005) as sent:
             assert link.run(lambda: sent.total() > 300, WAIT_S)
             assert link.set(link.wait_leader(WAIT_S), 0, 7, WAIT_S).state == "committed"
-        for node in demo.cluster.nodes:
-            assert demo.boards.boots(demo.board(node)) == 1
+        assert demo.boots() == [1, 1, 1]
 
 
 def test_a_foreign_board_at_full_rate_does_no_harm():

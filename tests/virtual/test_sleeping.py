@@ -30,7 +30,7 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
         slept_ms = [int(ms) for ms in re.findall(r"slept (\d+)\s", console)]
         assert 750 <= min(slept_ms) <= max(slept_ms) < 800
         assert "leaves" not in console and "blocked" not in console
-        assert [boards.boots(name) for name in names] == [1, 1, 1]
+        assert running.boots() == [1, 1, 1]
 
 
 def test_watcher_wakes_right_after_a_sleep_in_which_the_store_has_changed():

@@ -61,9 +61,7 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
     with VirtualBoards(tmp_path, seed=1) as boards:
         for number, name in enumerate(sorted({board for board, _, _ in typed})):
             mac = (int(options["mac"], 16) + number).to_bytes(6, "big")
-            boards.add(name, mac=mac, layout=options["layout"])
-            boards.start(name)
-            boards.wait_for(name, ">>> ")
+            boards.boot_to_repl(name, mac=mac, layout=options["layout"])
             for line in [line for kind, line in remarks if kind == "before"]:
                 boards.ask(name, line)
         for board, line, expected in typed:

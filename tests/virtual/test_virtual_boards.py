@@ -65,7 +65,7 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
 
 
 def test_boot_order(boards):
-    boards.add(
+    console = boards.boot_to_repl(
         "board",
         config={"id": 3},
         files={
@@ -75,8 +75,6 @@ def test_boot_order(boards):
             "/lib/lib_of_mine.py": "print('lib', __name__)\n",
         },
     )
-    boards.start("board")
-    console = boards.wait_for("board", ">>> ")
     assert console.splitlines()[:3] == ["boot {'id': 3}", "lib lib_of_mine", "main 5"]
     assert "ValueError: bad" in console and boards.ask("board", "shared") == "5\n"
 
@@ -89,9 +87,9 @@ def test_stdin_delivers_every_byte_except_ctrl_c(boards):
 
 
 def test_main_is_skipped_when_boot_raises(boards):
-    boards.add("board", files={"boot.py": "1/0\n", "main.py": "print('never')\n"})
-    boards.start("board")
-    console = boards.wait_for("board", ">>> ")
+    console = boards.boot_to_repl(
+        "board", files={"boot.py": "1/0\n", "main.py": "print('never')\n"}
+    )
     assert "ZeroDivisionError" in console and "never" not in console
     assert 'File "boot.py", line 1' in console
 
@@ -106,9 +104,7 @@ def test_damaged_file_system_stops_the_board(boards):
 
 
 def test_the_heap_is_as_small_as_a_chips(boards):
-    boards.add("board")
-    boards.start("board")
-    boards.wait_for("board", ">>> ")
+    boards.boot_to_repl("board")
     for size_kib, fits in ((120, True), (153, False)):
         output = boards.ask("board", "x = None; x = bytearray(%d)" % (size_kib * 1024 * HEAP_RATIO))
         assert ("MemoryError" not in output) == fits, size_kib
