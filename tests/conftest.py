@@ -87,6 +87,15 @@ def simulated_time():
 
 
 @pytest.fixture
+def broker(tmp_path):
+    from rigs.virtual.mqtt import Mosquitto  # only these tests need the virtual boards
+
+    broker = Mosquitto(tmp_path)
+    yield broker
+    broker.kill()
+
+
+@pytest.fixture
 def app_file(tmp_path):
     """Provide `app_file(source)`, which writes an app of one file and returns its path."""
 

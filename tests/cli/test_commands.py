@@ -32,7 +32,6 @@ from tests.support.demo_cluster import DemoCluster, is_forward
 @pytest.fixture
 def garden(tmp_path, monkeypatch):
     """A demo cluster whose cluster.toml is in the working directory, so it is the default."""
-    monkeypatch.setattr(commands, "CLUSTER_FILE", tmp_path / "no demo" / "cluster.toml")
     with DemoCluster(nodes=3) as one:
         one.cluster.save(tmp_path / "cluster.toml")
         monkeypatch.chdir(tmp_path)
@@ -141,22 +140,15 @@ def test_get_prints_the_value_and_nothing_else(garden):
     assert run("get nothing") == run("set door shut --if open") == run("add door 1") == (1, "")
 
 
-def write_after(garden, ms, command):
-    def propose(_):
-        garden.nodes[1].driver.replica.propose(command, lambda *_: None)
-
-    garden.world.at(garden.world.now_us + 1000 * ms, lambda _: garden.world.touch(1, propose), None)
-
-
 def test_watch_follows_one_key(garden):
-    write_after(garden, 1000, set_command("level", 2.5))
+    garden.world.after(1_000_000, garden.world.propose, 1, set_command("level", 2.5))
     options = "--seconds", "2"
     assert output_of("watch", "level", *options) == "nothing\n2.5\n"
     assert output_of("watch", "level", "--json", *options) == '{"key": "level", "value": 2.5}\n'
 
 
 def test_watch_prints_one_json_line_per_change(garden):
-    write_after(garden, 1500, set_command("raw", b"\1"))
+    garden.world.after(1_500_000, garden.world.propose, 1, set_command("raw", b"\1"))
     output = output_of("watch", "--json", "--seconds", "3")
     changes = [{"key": key, "value": 0} for key in "01234"]
     changes.append({"key": "raw", "value": {"bytes": "01"}})
@@ -416,9 +408,7 @@ def test_restore_of_a_backup_that_does_not_fit_changes_nothing(garden, tmp_path,
 def test_restore_considers_the_ephemeral_keys_that_stay(tmp_path, key, why):
     (tmp_path / "backup.json").write_text(json.dumps({"values": {key: "x" * 70}}))
     with DemoCluster(nodes=1, bytes_max=100) as one:
-        replica = one.nodes[1].driver.replica
-        write = one.nodes[1].leases.as_ephemeral(set_command("alive", 1))
-        one.world.touch(1, lambda _: replica.propose(write, lambda *_: None))
+        one.world.propose(1, one.nodes[1].leases.as_ephemeral(set_command("alive", 1)))
         one.sleep(1)
         before = one.world.stores()
         assert why in output_of("restore", tmp_path / "backup.json", "--yes", on=one, code=1)

@@ -47,17 +47,12 @@ def cut(demo, situation):
     demo.live.radio.unheard = {src for src, dst in LINKS[situation] if dst == HOST}
     for link in LINKS[situation]:
         demo.world.air.cut(*(mac_of(end) if end else OUTSIDER for end in link))
-    replica = demo.nodes[1].driver.replica
-    demo.world.touch(1, lambda _: replica.propose(set_command(0, 1), lambda *_: None))
+    demo.world.propose(1, set_command(0, 1))
 
 
 def heal(demo):
     demo.live.radio.unheard.clear()
     demo.world.air.heal()
-
-
-def after(demo, seconds, action):
-    demo.world.at(demo.world.now_us + 1_000_000 * seconds, lambda _: action(), None)
 
 
 @pytest.mark.parametrize("situation", LINKS)
@@ -98,8 +93,8 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
 
 
 def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
-    after(demo, 1, lambda: cut(demo, "minority"))
-    after(demo, 12, lambda: heal(demo))
+    demo.world.after(1_000_000, cut, demo, "minority")
+    demo.world.after(12_000_000, heal, demo)
     done = run_cli("watch", "0", "--seconds", "16", on=demo)
     assert (done.exit_code, done.stdout) == (0, "0\n1\n")
     behind, current = done.stderr.splitlines()

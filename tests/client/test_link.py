@@ -12,6 +12,7 @@ from raftnow.host_ui.client import admin, requests
 from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
+from rigs.virtual.cluster import free_port
 from tests.harness.waiting import WAIT_S
 from tests.support.demo_cluster import DemoCluster, is_forward
 
@@ -99,10 +100,7 @@ def test_a_node_that_does_not_exist_is_named(link):
 
 def test_closed_port_is_reported(monkeypatch, simulated_time):
     monkeypatch.setattr(link_module, "COLLECTOR_SILENT_MS", 300)
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as free:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
-    with Link("127.0.0.1", port, "test", b"x" * 32) as link:
+    with Link("127.0.0.1", free_port(), "test", b"x" * 32) as link:
         with pytest.raises(LinkError, match="nothing is listening"):
             link.wait_leader(WAIT_S)
 

@@ -261,28 +261,27 @@ def test_leader_that_has_lost_its_followers_is_not_reported_as_leader(demo):
     assert "1 of 3 voters are reachable, 2 are needed" in found["problems"][0]["what"]
 
 
-def test_a_recording_is_not_mistaken_for_nodes(monkeypatch):
+def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
     """Replayed frames authenticate, but only a live node can answer a request."""
     monkeypatch.setattr(status, "READ_S", 0.3)
     monkeypatch.setattr(status, "PART_S", 0.2)
-    with DemoCluster(nodes=3) as cluster:
-        sent = []
-        cluster.network.on_sent = sent.append
-        assert status.collect(cluster.cluster)["voters_reachable"] == 3
-        with cluster.link() as link:
-            link.run(lambda: False, 2)
-        recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
-        cluster.kill(*cluster.nodes)
-        cluster.sleep(1)
+    sent = []
+    demo.network.on_sent = sent.append
+    assert status.collect(demo.cluster)["voters_reachable"] == 3
+    with demo.link() as link:
+        link.run(lambda: False, 2)
+    recording = [one for one in sent if protocol.kind_of(one) == protocol.FRAMES]
+    demo.kill(*demo.nodes)
+    demo.sleep(1)
 
-        def play(datagrams):
-            if cluster.subscribed and datagrams:
-                cluster.inject(datagrams.pop(0))
-            cluster.world.at(cluster.world.now_us + 10_000, play, datagrams)
+    def play(datagrams):
+        if demo.subscribed and datagrams:
+            demo.inject(datagrams.pop(0))
+        demo.world.at(demo.world.now_us + 10_000, play, datagrams)
 
-        unplayed = list(recording)
-        play(unplayed)
-        found = status.collect(cluster.cluster, 0.5)
+    unplayed = list(recording)
+    play(unplayed)
+    found = status.collect(demo.cluster, 0.5)
     assert len(unplayed) < len(recording) - 10
     assert found["state"] == status.DOWN and found["leader"] is None
     assert found["nodes"] == []
@@ -537,7 +536,7 @@ def test_learners_are_found_after_the_loss_of_all_voters():
         assert recovery.examine(demo.cluster).logs.keys() == {2, 3}
 
 
-def test_rolling_update_goes_on_if_no_other_node_can_lead():
+def test_rolling_update_goes_on_if_no_other_node_can_lead(demo):
     """So it is in a row, where only the middle node has all others in range."""
 
     def reject(target):
@@ -547,7 +546,7 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead():
         demo.world.reset(node)
         return node
 
-    with DemoCluster(3) as demo, demo.link() as link:
+    with demo.link() as link:
         demo.nodes[1].raft.transfer = reject
         boards = [SimpleNamespace(node=n, install=partial(install, n)) for n in demo.nodes]
         update.rolling(link, boards, lambda text: None)

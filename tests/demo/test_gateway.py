@@ -13,7 +13,7 @@ from raftnow.host_ui.client.store_text import is_same
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.gateway import HostStream, gateway_settings_at
 from raftnow.tools.demo.running_demo import DemoError
-from rigs.virtual.mqtt import Mosquitto, MqttUser
+from rigs.virtual.mqtt import MqttUser
 from tests.harness.waiting import REAL_WAIT_S, wait_until
 from tests.support.demo_cluster import DemoCluster
 
@@ -42,40 +42,36 @@ def test_stream_from_before_a_power_cut_is_closed_at_the_next_connection():
 
 @pytest.mark.slow
 @pytest.mark.needs("broker")
-def test_float_and_switch_flow_both_ways_without_configuration(tmp_path):
-    broker = Mosquitto(tmp_path)
-    try:
-        with (
-            Demo(3, file=tmp_path / "cluster.toml", gateway=broker.settings()) as demo,
-            Link.to(demo.cluster) as link,
-            closing(MqttUser(broker, "demo")) as person,
+def test_float_and_switch_flow_both_ways_without_configuration(broker, tmp_path):
+    with (
+        Demo(3, file=tmp_path / "cluster.toml", gateway=broker.settings()) as demo,
+        Link.to(demo.cluster) as link,
+        closing(MqttUser(broker, "demo")) as person,
+    ):
+
+        def is_set(key: str, value: float) -> bool:
+            person.process()  # keeps the connection alive
+            return link.set(None, key, value, REAL_WAIT_S).state == "committed"
+
+        def is_stored(key: str, value: float) -> bool:
+            store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values_as(dict)
+            return store is not None and is_same(store.get(key), value)
+
+        person.until(lambda: is_set("goal", 21.5) and is_set("pump", True))
+        person.until(lambda: person.last("store/goal") == "21.5")
+        person.until(lambda: person.last("store/pump") == "ON")
+        number = "homeassistant/number/raftnow_demo/store_goal/config"
+        switch = "homeassistant/switch/raftnow_demo/store_pump/config"
+        person.until(lambda: person.last(number) and person.last(switch))
+        assert json.loads(person.told[number][-1])["step"] < 1
+
+        for key, text, value in (
+            ("goal", "19", 19.0),
+            ("goal", "21.5", 21.5),
+            ("pump", "OFF", False),
         ):
-
-            def is_set(key: str, value: float) -> bool:
-                person.process()  # keeps the connection alive
-                return link.set(None, key, value, REAL_WAIT_S).state == "committed"
-
-            def is_stored(key: str, value: float) -> bool:
-                store = link.read(link.wait_leader(REAL_WAIT_S), REAL_WAIT_S).values_as(dict)
-                return store is not None and is_same(store.get(key), value)
-
-            person.until(lambda: is_set("goal", 21.5) and is_set("pump", True))
-            person.until(lambda: person.last("store/goal") == "21.5")
-            person.until(lambda: person.last("store/pump") == "ON")
-            number = "homeassistant/number/raftnow_demo/store_goal/config"
-            switch = "homeassistant/switch/raftnow_demo/store_pump/config"
-            person.until(lambda: person.last(number) and person.last(switch))
-            assert json.loads(person.told[number][-1])["step"] < 1
-
-            for key, text, value in (
-                ("goal", "19", 19.0),
-                ("goal", "21.5", 21.5),
-                ("pump", "OFF", False),
-            ):
-                person.want(key, text)
-                person.until(partial(is_stored, key, value))
-    finally:
-        broker.kill()
+            person.want(key, text)
+            person.until(partial(is_stored, key, value))
 
 
 def test_the_address_of_a_broker_is_parsed():

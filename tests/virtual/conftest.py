@@ -4,7 +4,6 @@ import pytest
 
 from raftnow.host_ui.client.link import Link
 from rigs.virtual.boards import VirtualBoards
-from rigs.virtual.mqtt import Mosquitto
 from tests.harness.waiting import WAIT_S
 
 
@@ -12,13 +11,6 @@ from tests.harness.waiting import WAIT_S
 def boards(tmp_path):
     with VirtualBoards(tmp_path, seed=1) as boards:
         yield boards
-
-
-@pytest.fixture
-def broker(tmp_path):
-    broker = Mosquitto(tmp_path)
-    yield broker
-    broker.kill()
 
 
 @pytest.fixture
