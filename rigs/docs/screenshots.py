@@ -76,19 +76,16 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
     if app is None:
         demo.live.run_example(FIRST)
     demo.live.awaits_client = True
-    with demo:
-        with Link.to(demo.cluster) as link:
-            window = Window(
-                link, "raftnow demo", look, offers_examples=True, run_scenario=run_scenario
-            )
-            window.resize(*size)
-            window.show()
-            window.activateWindow()
-            wait(lambda: window.model.leader() is not None, "a leader")
-            wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
-            wait(lambda: app or window.model.keys(), "the first values")
-            yield demo, window
-            window.close()
+    with demo, Link.to(demo.cluster) as link:
+        window = Window(link, "raftnow demo", look, offers_examples=True, run_scenario=run_scenario)
+        window.resize(*size)
+        window.show()
+        window.activateWindow()
+        wait(lambda: window.model.leader() is not None, "a leader")
+        wait(lambda: len(window.model.node_ids()) == len(demo.cluster.nodes), "all nodes")
+        wait(lambda: app or window.model.keys(), "the first values")
+        yield demo, window
+        window.close()
 
 
 def photograph(window, path):

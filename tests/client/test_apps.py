@@ -171,8 +171,7 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
     shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
     assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
     assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
-    activation = testbed.activate(bundle)
-    assert testbed.run(2000, lambda: next(activation))
+    assert testbed.run(2000, testbed.activate(bundle).__next__)
     assert testbed.run(500, lambda: testbed.apps() == {number_of(bundle)})
     assert testbed.now_ms - began_ms < 10_000
 
@@ -217,7 +216,7 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     for moment in range(20):
         bundle = bundle_of(bytes([65 + moment]), 2000)
         pushing = testbed.pushes(bundle)
-        testbed.run(30 * moment, lambda pushing=pushing: next(pushing))
+        testbed.run(30 * moment, pushing.__next__)
         leader = testbed.leader().number
         follower = leader % 3 + 1
         cut = ([follower], [leader], [1, 2, 3], [], [])[moment % 5]
@@ -225,13 +224,10 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         testbed.has_collector = moment % 5 != 4
         for number in cut:
             testbed[number].off()
-        testbed.run(
-            100 * moment % 700,
-            lambda pushing=pushing, has_client=has_client: has_client and next(pushing),
-        )
+        testbed.run(100 * moment % 700, pushing.__next__ if has_client else lambda: False)
         testbed.boot(*cut)
         testbed.has_collector = True
-        assert not has_client or testbed.run(30_000, lambda pushing=pushing: next(pushing)), moment
+        assert not has_client or testbed.run(30_000, pushing.__next__), moment
         assert testbed.run(20_000, testbed.is_one), moment
         after = testbed.apps().pop()
         assert after in (runs, number_of(bundle)), moment
@@ -248,8 +244,7 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     push = testbed.push(bundle)
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
     assert sorted(push.holds) == [3, 4, 5] and sorted(push.silent) == [1, 2]
-    activation = testbed.activate(bundle)
-    assert testbed.run(2000, lambda: next(activation))
+    assert testbed.run(2000, testbed.activate(bundle).__next__)
     testbed.frames.clear()
     testbed.boot(1, 2)
     assert testbed.run(20_000, lambda: testbed.apps() == {number_of(bundle)})
@@ -351,13 +346,12 @@ def test_rollback_reason_is_reported_until_the_next_push(testbed):
 
 def test_stable_app_is_not_rolled_back(testbed):
     """It may later fail on all nodes at once, for example when there is no leader."""
-    bundle = bundle_of(b"a", 500)
-    testbed.deploy(bundle)
+    testbed.deploy(OLD)
     for number in testbed.nodes:
         testbed[number].apps.mark_stable()
         testbed[number].apps.give_up()
     testbed.run(5000)
-    assert testbed.apps() == {number_of(bundle)}
+    assert testbed.apps() == {number_of(OLD)}
 
 
 def test_three_apps_sent_at_once_all_arrive(make_testbed):
@@ -452,8 +446,7 @@ def test_node_survives_and_reports_an_error_of_its_file_system(testbed, operatio
             testbed.boot(2)
         push = testbed.push(bundle_of(letter, 500))
         testbed.run(1500, lambda push=push: push.step(testbed.now_ms))
-        activation = testbed.activate(bundle_of(letter, 500))
-        testbed.run(1000, lambda activation=activation: next(activation))
+        testbed.run(1000, testbed.activate(bundle_of(letter, 500)).__next__)
         testbed.run(500)
     assert "the file system fails" in AppStatus.read(testbed[2].apps.status()).error
 
@@ -472,8 +465,7 @@ def test_node_serves_chunks_at_a_limited_rate(testbed):
 def test_node_frees_an_idle_deployment_but_still_serves_a_peer_that_asks_rarely(testbed):
     bundle = bundle_of(b"a", 2000)
     testbed.deploy(bundle)
-    activation = testbed.activate(bundle)
-    assert testbed.run(1000, lambda: next(activation))
+    assert testbed.run(1000, testbed.activate(bundle).__next__)
     testbed.run(16_000)
     assert testbed[2].apps._deployment is None
     testbed.frames.clear()

@@ -182,20 +182,19 @@ async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluste
 
 
 @pytest.fixture
-def cluster_file(tmp_path):
+def demo(tmp_path):
     """Run a demo in real time, for a command in another process."""
     with Demo(file=tmp_path / "cluster.toml") as demo:
-        yield str(demo.cluster.path), demo
+        yield demo
 
 
 @pytest.mark.parametrize("key", [b"q", b"\x03"], ids=["q", "ctrl+c"])
 @pytest.mark.slow
-def test_watch_shows_the_terminal_ui_until_a_quit_key(cluster_file, key):
-    path, _ = cluster_file
+def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
     ours, its = pty.openpty()
     fcntl.ioctl(its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
     environment = {**os.environ, "TERM": "xterm-256color"}
-    command = [*RAFTNOW, "watch", "--cluster", path]
+    command = [*RAFTNOW, "watch", "--cluster", demo.cluster.path]
     child = subprocess.Popen(command, cwd=ROOT, env=environment, stdin=its, stdout=its, stderr=its)
     os.close(its)
     shown, end = b"", time.monotonic() + REAL_WAIT_S
@@ -215,10 +214,9 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(cluster_file, key):
 
 
 @pytest.mark.slow
-def test_closed_pipe_is_not_an_error(cluster_file):
-    path, demo = cluster_file
+def test_closed_pipe_is_not_an_error(demo):
     watching = subprocess.Popen(
-        [*RAFTNOW, "watch", "--plain", "--cluster", path],
+        [*RAFTNOW, "watch", "--plain", "--cluster", demo.cluster.path],
         cwd=ROOT,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

@@ -275,16 +275,15 @@ NAMES = "blink buzzer counter greenhouse house lamp pump rainbow standby thermos
 @pytest.mark.parametrize("name", NAMES.split())
 def test_examples_run_on_micropython(name):
     """What they do is tested on simulated nodes."""
-    with VirtualCluster("parts", nodes=1, app=EXAMPLES / (name + ".py")) as running:
-        with Link.to(running.cluster) as link:
-            link.wait_leader(WAIT_S)
-            link.run(lambda: False, 2.5)
+    with ClusterWithApp(EXAMPLES / (name + ".py")) as running, running.link() as link:
+        link.wait_leader(WAIT_S)
+        link.run(lambda: False, 2.5)
         console = running.console(1)
     assert ", up" in console and "Error" not in console
 
 
-def test_time_from_the_host_reaches_the_app_and_the_rtc(tmp_path):
-    (tmp_path / "app.py").write_text("""
+def test_time_from_the_host_reaches_the_app_and_the_rtc():
+    source = """
 import asyncio, time
 
 async def main(cluster):
@@ -295,12 +294,11 @@ async def main(cluster):
         time.localtime(cluster.time())
     except ValueError as error:
         await cluster.set("error", str(error))
-""")
-    with VirtualCluster("clock", nodes=1, app=tmp_path / "app.py") as running:
-        with Link.to(running.cluster) as link:
-            admin.set_time(link, WAIT_S)
-            assert link.run(lambda: "error" in link.stores().get(1, (0, {}))[1], WAIT_S)
-            assert "use cluster.localtime" in link.stores()[1][1]["error"]
+"""
+    with ClusterWithApp(source) as running, running.link() as link:
+        admin.set_time(link, WAIT_S)
+        assert link.run(lambda: "error" in link.stores().get(1, (0, {}))[1], WAIT_S)
+        assert "use cluster.localtime" in link.stores()[1][1]["error"]
         assert "epochs 94668480" in running.console(1)
 
 

@@ -78,12 +78,8 @@ def in_step(text):
 
 def raising(text):
     """Return a module that runs `text` when it is imported."""
-    return {
-        "firmware/board/espnow.py": (ROOT / "firmware/board/espnow.py").read_text()
-        + "\n"
-        + text
-        + "\n"
-    }
+    path = "firmware/board/espnow.py"
+    return {path: (ROOT / path).read_text() + "\n%s\n" % text}
 
 
 BROKEN = {
@@ -264,11 +260,7 @@ def test_a_driver_that_makes_no_progress_is_restarted(boards, text):
     console = prompt(boards)
     assert console.count("watchdog got triggered") == CRASHES_MAX == boards.boots("board") - 1
     assert "safe mode: %d crashes" % CRASHES_MAX in console
-    entries = log(boards)
-    assert (
-        len(re.findall("after watchdog: the watchdog has restarted the board", entries))
-        == CRASHES_MAX
-    )
+    assert log(boards).count("after watchdog: the watchdog has restarted the board") == CRASHES_MAX
     repair_and_restart(boards)
 
 
