@@ -68,7 +68,7 @@ def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(app_fi
             check(app_file("async def main(cluster):\n    %s\n    pass\n" % line, "lamp.py"))
 
 
-def test_other_ways_to_await_are_accepted(tmp_path):
+def test_other_ways_to_await_are_accepted(app_file):
     source = """
 import asyncio
 
@@ -104,15 +104,13 @@ async def more(cluster):
     cluster = Other()
     cluster.set(0, 1)
 """
-    (tmp_path / "lamp.py").write_text(source)
-    assert load(tmp_path / "lamp.py").name == "lamp.py"
+    assert load(app_file(source, "lamp.py")).name == "lamp.py"
 
 
 @pytest.mark.parametrize("name", ["my lamp.py", "lamp.v2.py", "lamp.txt", "time.py", "raftnow.py"])
-def test_a_name_that_boards_could_not_import_is_rejected(tmp_path, name):
-    (tmp_path / name).write_text(MAIN)
+def test_a_name_that_boards_could_not_import_is_rejected(app_file, name):
     with pytest.raises(UserError, match="rename"):
-        load(tmp_path / name)
+        load(app_file(MAIN, name))
 
 
 def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
