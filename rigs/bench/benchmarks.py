@@ -86,7 +86,7 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
     return rows
 
 
-def jam(runs=10, nodes=5, seconds=10):
+def jam(runs=100, nodes=5, seconds=10):
     """Recovery from jamming: for ten seconds, 90 % of all frames are lost while all nodes write.
 
     `lost` counts acknowledged writes that are missing afterwards. `leader` is the time in ms until

@@ -13,9 +13,9 @@ _IDLE_MS = 500
 _WATCH_MS = 2000
 
 
-def latency(writes=60, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLASH_MHZ):
+def latency(writes=1000, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLASH_MHZ):
     """The time in ms from an app's call of `set` until it returns, at the leader and at a follower,
-    with a random pause between writes. `idle` is the processor load in percent without writes.
+    in 500 writes each, with random pauses. `idle` is the processor load in percent without writes.
     Up to seven nodes all vote. Larger clusters have five voters, as they do by default.
     """
     rows = []

@@ -136,7 +136,7 @@ def router_off(minutes=10.0, nodes=3):
     return [row]
 
 
-def wake_up(wakes=30, voters=5):
+def wake_up(wakes=100, voters=5):
     """The time in ms from the start of a sleeping node's firmware until its first write is
     committed. The chip's own boot comes before that, and reading the journal takes no time here.
 

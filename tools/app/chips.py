@@ -23,7 +23,7 @@ class Heap(NamedTuple):
 
 
 # On a plain ESP32.
-APP_KB = Heap(24, 14)
+APP_KB = Heap(24, 13)
 WIFI_APP_KB = Heap(17, 7)  # with the setting `app_wifi`
 GATEWAY_APP_KB = Heap(9, 3)  # on a node that may be the MQTT gateway
 GATEWAY_TASKS = 4  # even its worst case has room for fewer tasks
