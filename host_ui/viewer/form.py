@@ -66,12 +66,13 @@ class Form(QWidget):
         self.again = QPushButton("Try again")
         self.again.setToolTip("Retry through another node. The write is applied at most once.")
         self.again.clicked.connect(lambda: self._do(self._ask_again))
-        self.result = QLabel("Any node accepts a write. The leader replicates it to all nodes.")
+        self.result = QLabel()
         self.result.setWordWrap(True)
         self.result.setAlignment(Qt.AlignmentFlag.AlignTop)
         self.result.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
         self._lay_out()
         self._choose(SET)
+        self.clear()
 
     def _field(self, name: str, example: str, tip: str) -> QLineEdit:
         field = QLineEdit()
@@ -110,8 +111,10 @@ class Form(QWidget):
     def clear(self) -> None:
         """Forget the most recent write."""
         self.command = self._shown = None
-        for widget in (self.key, self.expected, self.value, self.result):
-            widget.clear()
+        for field in (self.key, self.expected, self.value):
+            field.clear()
+        self.result.setText("Any node accepts a write. The leader replicates it to all nodes.")
+        self.result.setStyleSheet("")
 
     def fill(self, key: Key) -> None:
         """Fill in `key`, and move the focus to the value field."""

@@ -74,7 +74,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     assert all(map(is_seen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
     window.demo.choices[FIRST].trigger()
-    assert "34" not in window.form.result.text() + window.form.value.text()
+    assert window.form.result.text().startswith("Any node") and not window.form.value.text()
 
 
 def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):
