@@ -91,13 +91,13 @@ def test_list_follows_its_end_after_it_has_shrunk_but_not_after_scrolling_up(pag
       const { append, make } = await import("./dom.js");
       const list = document.body.appendChild(make("div"));
       const high = (px) => ({ style: `height: ${px}px; overflow: auto` });
-      return [high(200), high(50), { scrollTop: 0 }].map((change) => {
+      return [[high(200), 1], [high(50)], [{ scrollTop: 0 }, 1]].map(([change, ...lines]) => {
         Object.assign(list, change);
-        append(list, [make("div", high(300))], 9);
+        append(list, lines.map(() => make("div", high(300))), 9);
         return list.scrollHeight - list.scrollTop - list.clientHeight;
       });
     }""")
-    assert distances == [0, 0, 850]
+    assert distances == [0, 0, 550]
 
 
 def test_app_from_a_link_runs_only_after_a_click(page, address):
