@@ -64,6 +64,7 @@ _EPOCH = const(0)
 _NEWEST_SEQ = const(1)  # highest seq accepted so far
 _AHEAD_MS = const(2)  # upper bound on how far its clock is ahead of ours
 _VERIFIED_AT_MS = const(3)  # our clock when that bound was proven
+_FIRST_SEQ = const(4)  # it holds from this frame on: before, the peer's clock may have stopped
 
 # Fields of an echo that is queued for our next HELLO.
 _SEQ = const(0)
@@ -251,7 +252,9 @@ class Peers:
             clock_ms = self.codec.clock(now_ms)
             for src, epoch, _, seq in _unpack(message.data):
                 witness = self._find(src, epoch)
-                if witness and _is_recent(witness, clock_ms) and 0 < seq <= witness[_NEWEST_SEQ]:
+                if not (witness and witness[_FIRST_SEQ] <= seq <= witness[_NEWEST_SEQ]):
+                    continue
+                if _is_recent(witness, clock_ms):
                     # The proof inherits the witness's age, so peers cannot renew each other.
                     after_ms = seq - witness[_AHEAD_MS]
                     self._verify(message, after_ms, witness[_VERIFIED_AT_MS], now_ms)
@@ -282,7 +285,8 @@ class Peers:
         # Keep the known offset if it is recent and tighter, and this frame does not refute it.
         is_tighter = peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
         if not (is_tighter and _is_recent(peer, clock_ms)):
-            verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, proven_ms]
+            seq = message.seq
+            verified[message.sender] = [message.epoch, seq - 1, ahead_ms, proven_ms, seq]
             self._refilled_ms -= _INTERVAL_MS  # refund a handshake that was needed
         self._echoes.pop((message.src, message.epoch), None)
         self._echoes.pop((message.src, 0), None)
