@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 from collections import defaultdict, deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from statistics import median
 
@@ -132,10 +133,8 @@ class MeasuredChip(OfficialInterpreter):
 
     def boot(self) -> None:
         """Run the firmware until `on_time` raises Finished. Raises ProgramError if it fails."""
-        try:
+        with suppress(Finished):
             self.run(self.scripts[-1].stem, _LIMIT_S)
-        except Finished:
-            pass
 
     def forget(self) -> None:
         """Discard the measurements so far."""

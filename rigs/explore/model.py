@@ -13,6 +13,7 @@ may be cut between two steps, or within a step just before or after the flash wr
 """
 
 import marshal
+from contextlib import suppress
 from functools import cache
 
 from raftnow.firmware.store.kvstore import KeyValueStore
@@ -235,10 +236,8 @@ class StateSpace:
         elif kind == "timeout":
             core.election_at_ms = 0
         elif kind == "propose":
-            try:
+            with suppress(Busy):
                 core.propose(b"%d" % spent[PROPOSE])
-            except Busy:
-                pass
         elif kind == "beat":
             core.heartbeat_at_ms = 0
         elif kind == "lose_quorum":

@@ -9,6 +9,7 @@ violation is found by the specification alone.
 import json
 import signal
 import sys
+from contextlib import suppress
 from unittest import mock
 
 from raftnow.tools.sim.mutants import MutatedSources
@@ -178,10 +179,8 @@ def _wrapped(function, hook):
     def wrapper(raft, *arguments):
         steps = hook(raft, *arguments)
         result = function(raft, *(next(steps) or arguments))
-        try:
+        with suppress(StopIteration):
             steps.send(result)
-        except StopIteration:
-            pass
         return result
 
     return wrapper

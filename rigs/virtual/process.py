@@ -10,6 +10,7 @@ import subprocess
 import sys
 import termios
 import tty
+from contextlib import suppress
 from typing import NamedTuple
 
 from rigs.clock import NEVER
@@ -210,10 +211,8 @@ class VirtualBoard:
     def _take_turn(self):
         """Let the process run until it waits again, or ends."""
         is_interrupted = self._forward_input()
-        try:
+        with suppress(OSError):  # it has exited, which is noticed below
             os.write(self._channel, WAKE.pack(self._clock.now_us, *self._ring(), is_interrupted))
-        except OSError:
-            pass  # it has exited, which is noticed below
         request = None
         while request is None:
             ready = dict(self._output.poll())
@@ -248,10 +247,8 @@ class VirtualBoard:
                 return False
             self._interrupts_at = NEVER
             self._typed = self._typed.replace(_CTRL_C, b"")
-        try:
+        with suppress(OSError):  # the terminal is full
             self._typed = self._typed[os.write(self._terminal, self._typed) :]
-        except OSError:
-            pass  # the terminal is full
         return is_interrupted
 
     def _runs(self):
