@@ -96,6 +96,14 @@ def broker(tmp_path):
 
 
 @pytest.fixture
+def cluster():
+    from tests.support.demo_cluster import DemoCluster
+
+    with DemoCluster() as one:
+        yield one
+
+
+@pytest.fixture
 def app_file(tmp_path):
     """Provide `app_file(source)`, which writes an app of one file and returns its path."""
 

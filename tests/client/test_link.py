@@ -14,13 +14,7 @@ from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError
 from rigs.virtual.cluster import free_port
 from tests.harness.waiting import WAIT_S
-from tests.support.demo_cluster import DemoCluster, is_forward
-
-
-@pytest.fixture
-def cluster():
-    with DemoCluster() as one:
-        yield one
+from tests.support.demo_cluster import is_forward
 
 
 @pytest.fixture

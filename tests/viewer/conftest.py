@@ -12,7 +12,6 @@ from raftnow.host_ui.client.link import Link
 from raftnow.tools.sim.scenario.scenario import run_scenario
 from tests.harness import needs
 from tests.harness.waiting import wait_until
-from tests.support.demo_cluster import DemoCluster
 
 os.environ["QT_QPA_PLATFORM"] = "offscreen"  # a window system would keep real time
 
@@ -52,12 +51,6 @@ def qtbot(qtbot, simulated_time, monkeypatch):
     monkeypatch.setattr("raftnow.host_ui.viewer.window.QTimer", SteppedTimer)
     qtbot.wait, qtbot.waitUntil = wait, functools.partial(wait_until, step=step)
     return qtbot
-
-
-@pytest.fixture
-def cluster():
-    with DemoCluster() as one:
-        yield one
 
 
 @pytest.fixture
