@@ -42,17 +42,19 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
 
 
 @pytest.mark.parametrize("step_ms", [700, 1600, 2600])
-def test_slow_device_does_not_ask_whether_the_nodes_have_power(monkeypatch, step_ms):
+def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_ms):
     clock = SimpleNamespace(ms=1000)
     monkeypatch.setattr(link, "clock_ms", lambda: clock.ms)
     monkeypatch.setattr(browser_demo, "time", SimpleNamespace(monotonic=lambda: clock.ms / 1000))
-    demo, events = browser_demo.BrowserDemo(), []
-    while not events:
+    demo, state, events = browser_demo.BrowserDemo(), {}, []
+    demo.execute(json.dumps(["run", "lamp", ""]))
+    while demo.world.now_ms < 2000:
         clock.ms += step_ms
         state = json.loads(demo.step())
         assert not state["error"]
-        events = state["events"]
+        events = events or state["events"]
     assert events[0][4].endswith("is online")
+    assert str(state["logs"]).count("'text': 'lamp = true'") == browser_demo.NODES
 
 
 def test_clock_does_not_jump_after_a_script_has_paused():

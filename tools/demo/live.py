@@ -13,6 +13,7 @@ from dataclasses import replace
 from random import Random
 
 from raftnow.firmware.frame_types import POLL
+from raftnow.firmware.node.admin import STORE
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.store.kvstore import update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -20,7 +21,7 @@ from raftnow.host_ui.client.node_settings import digests
 from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED
-from raftnow.raft.wire import DST_AT, TYPE_AT
+from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.node import DemoNode
 from raftnow.tools.sim.board.apps import STEP_MS
@@ -123,9 +124,9 @@ class LiveCluster(Observer[DemoNode]):
         node.announce("its simulated inputs are disconnected: one raised %r" % error)
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
-        # A client polls a node only after their handshake, from which on it trusts its frames.
-        if self.awaits_client and (frame[TYPE_AT], frame[DST_AT]) == (POLL, self.world.leader()):
-            self.awaits_client = False
+        # A client polls a node's store only after their handshake: then it trusts its frames.
+        if self.awaits_client and frame[TYPE_AT] == POLL and (poll := self.world.message_of(frame)):
+            self.awaits_client = (poll.dst, poll.part) != (self.world.leader(), STORE)
 
     # Time
 
