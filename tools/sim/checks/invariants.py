@@ -473,9 +473,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
             self.broken("state machine safety", template, *facts)
         if raft.applied_index != seen.applied_index:
             if node.running.state_machine.digest() != self._digests[raft.applied_index]:
-                template = (
-                    "node %d has %s after entry %d, which does not match the committed entries"
-                )
+                template = "node %d has %s after entry %d, which does not match the committed log"
                 values = contents(node.running.state_machine)
                 self.broken("store", template, node.id, values, raft.applied_index)
 

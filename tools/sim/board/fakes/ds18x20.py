@@ -42,9 +42,7 @@ class DS18X20:
     def read_temp(self, rom: bytes) -> float:
         """Return the last converted temperature, in degrees Celsius."""
         if self._begun_ms is not None:
-            if (
-                time.ticks_diff(time.ticks_ms(), self._begun_ms)
-                >= _CONVERSION_MS >> self._dropped_bits()
-            ):
+            conversion_ms = _CONVERSION_MS >> self._dropped_bits()
+            if time.ticks_diff(time.ticks_ms(), self._begun_ms) >= conversion_ms:
                 self._celsius = self._next
         return self._celsius
