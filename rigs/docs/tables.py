@@ -179,8 +179,8 @@ def internals_tables():
         row("wifi", "with `app_wifi`"),
         row("gateway", "the active gateway, with five entities and %d tasks" % chips.GATEWAY_TASKS),
         row("large", "one of 15 nodes, whose tasks pause"),
-        row("weather", "the weather station, on the active gateway"),
-        row("web", "its two drivers and microdot, with `app_wifi`"),
+        row("weather", "the weather station, on an ordinary cluster's gateway"),
+        row("web", "the station's two drivers and microdot, with `app_wifi`"),
     ]
     head = "case", "node", "heap", "held by the app", "lowest free memory reported"
     times = [

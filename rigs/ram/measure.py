@@ -57,7 +57,8 @@ CASES = {
     ),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
-    "weather": Case(0, is_gateway=True, tasks=1, also_runs=_STATION),
+    # In the worst case, this app leaves gaps that are sometimes too small for the node.
+    "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=RESULTS.with_name("web_app.py")),
 }
 # The ways of an Overload of the gateway. There are two lives, because each way doubles the backoff.
