@@ -95,11 +95,10 @@ class Overload(HealthyRun):
             world.checks.broken(SERVICE, "the leader of term %d is replaced", self._term)
         if not node.alive or node.boots != boots:
             return
+        is_busy_read = request.code == BUSY and call == self._read  # the app's API would repeat it
         if not request.code:
             self._later(_POLL_MS // 5, self._await, request, call, node, load, boots)
-        elif request.code == COMMITTED or "excess" in self.kinds:
-            self._repeat(call, node, load)
-        elif request.code == BUSY and call == self._read:  # the app's API would repeat it
+        elif request.code == COMMITTED or is_busy_read or "excess" in self.kinds:
             self._repeat(call, node, load)
         else:
             what = "a write" if call == self._write else "a read"

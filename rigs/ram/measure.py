@@ -135,9 +135,8 @@ def _measure_one(name: str) -> tuple[dict, list[str]]:
         if name in _OVERLOADS:
             return Overload(CASES["gateway"], _OVERLOADS[name], lines.append).messages, lines
         if name == "sleep":
-            return {
-                "spare_stack_bytes": DeepSleeper(_SLEEPER, lines.append).spare_stack_bytes
-            }, lines
+            life = DeepSleeper(_SLEEPER, lines.append)
+            return {"spare_stack_bytes": life.spare_stack_bytes}, lines
         return measure_case(CASES[name], lines.append), lines
     except (ProgramError, RuntimeError) as error:
         lines += str(error).splitlines()

@@ -343,9 +343,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
                 self.counts["snapshots"] += 1
             self._fresh_snapshots.append((node, taken))
         known = len(self.committed)
-        if base > max(known, len(seen.entries)) or (
-            base > 0 and base <= known and log.base_term != self.committed[base - 1][0]
-        ):
+        has_other_term = 0 < base <= known and log.base_term != self.committed[base - 1][0]
+        if has_other_term or base > max(known, len(seen.entries)):
             template = (
                 "node %d has a snapshot up to entry %d of term %d, but %d entries are committed"
             )

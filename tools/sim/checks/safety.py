@@ -162,14 +162,10 @@ class SafetyChecks:
     def _one_voter_changes(self, node_id: int, raft: Raft, index: int, entry: Entry) -> None:
         before = membership.find_newest(raft, index - 1)[1].voters
         after = membership.decode(entry[2]).voters
-        changed = [who for who in before + after if (who in before) != (who in after)]
+        changed = [format_identity(who) for who in sorted(set(before) ^ set(after))]
         if len(changed) > 1:
-            template = (
-                "node %d holds a configuration at index %d that changes the voters %s at once"
-            )
-            self.broken(
-                "membership", template, node_id, index, [format_identity(who) for who in changed]
-            )
+            template = "node %d has a configuration at index %d that changes the voters %s at once"
+            self.broken("membership", template, node_id, index, changed)
 
     def _complete(self, node_id: int, raft: Raft, index: int) -> None:
         """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
