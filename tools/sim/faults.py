@@ -425,7 +425,7 @@ class RandomFaults:
         for node in self.world.alive():
             if node.raft.role == CANDIDATE:
                 self._silence(node.id)
-                self._later(self.random.randrange(_LEASE_US), self._transfer_leadership)
+                self._before_the_end(self.random.randrange(_LEASE_US), self._transfer_leadership)
                 return
         if self.world.now_us < until_us:
             self._before_the_end(_POLL_US // 2, self._await_candidate, until_us)
