@@ -556,6 +556,7 @@ class ApiRun(Observer[_ApiNode]):
                     "api ephemeral", "the key has expired, or is not protected"
                 )
         self.world.partition([[alone.id], [node.id for node in rest]])
+        self.world.hold_back(alone.id, 60_000)  # or a prompt replay could bridge the partition
         cut_ms = self.world.now_ms
         self.world.run(_QUORUM_MS)
         if alone.cluster.has_quorum or alone.cluster.leader:
@@ -567,7 +568,7 @@ class ApiRun(Observer[_ApiNode]):
             lambda: self.world.checks.store.get(_EPHEMERAL) is None, left_ms
         ):
             raise self.world.violation("api ephemeral", "the key of an unreachable node stays")
-        self.world.heal()
+        self.world.repair()
         demand(self.world, lambda: alone.cluster.has_quorum, "a quorum for node %d" % alone.id)
         self._await_view([], _ONLINE_MS)
         if self._result(alone, alone.cluster.get(_EPHEMERAL)) == 1:
