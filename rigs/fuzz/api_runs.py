@@ -359,6 +359,7 @@ class _ApiNode(SimulatedNode):
         self._stepped_us = self.world.now_us
         if self.raft.role == codes.LEADER:
             self.run.leaders.add(self.id)
+            self.run.led_us[self.running.replica.cluster_clock.base_term] = self.world.now_us
         return deadline_ms
 
     def close(self) -> None:
@@ -408,15 +409,14 @@ class _ApiNode(SimulatedNode):
         before, self._sample = self._sample, (base_term, self.clock_ms(), now_ms)
         if before is not None:
             step_ms, passed_ms = difference(now_ms, before[2]), self.clock_ms() - before[1]
-            may_jump = not before[0] or base_term < before[0] or self.run.clocks_differ
+            # A leader with a newer base moves this clock too, until that adopts the older one.
+            since_us = self.world.now_us - 1000 * _CLOCK_SETTLES_MS
+            newest = max([before[0], *(t for t, us in self.run.led_us.items() if us > since_us)])
+            may_jump = not before[0] or base_term < newest or self.run.clocks_differ
             has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
             if -_JUMP_MS < step_ms < 0 or has_jumped and not may_jump:
-                facts = "the clock of node %d steps by %d ms in %d ms" % (
-                    self.id,
-                    step_ms,
-                    passed_ms,
-                )
-                raise self.world.violation("api clock", facts)
+                text = "the clock of node %d steps by %d ms in %d ms"
+                raise self.world.violation("api clock", text % (self.id, step_ms, passed_ms))
         return now_ms
 
 
@@ -442,6 +442,7 @@ class ApiRun(Observer[_ApiNode]):
         self.writes: list[Write] = []
         self.tickets: list[int] = []
         self.leaders: set[int] = set()
+        self.led_us: dict[int, int] = {}  # {a time base's term: when a leader last had it}
         self._fenced = None  # the value of _FENCED at the last turn
         options["settings"] = options["settings"] | {"ephemeral_s": _EPHEMERAL_S}
         self.world = World(seed, kind=_ApiNode, observers=[self], **options)
@@ -484,11 +485,9 @@ class ApiRun(Observer[_ApiNode]):
         """Check the writes since the last turn. No task has entered the lock meanwhile."""
         before, self._fenced = self._fenced, self.world.checks.store.get(_FENCED)
         if self._fenced != before and int(self._fenced or 0) < self.world.checks.token:
-            facts = "token %s writes after token %d has entered" % (
-                self._fenced,
-                self.world.checks.token,
-            )
-            raise self.world.violation("api fence", facts)
+            facts = self._fenced, self.world.checks.token
+            text = "token %s writes after token %d has entered" % facts
+            raise self.world.violation("api fence", text)
 
     def play(self) -> None:
         """Let the apps finish in a repaired cluster, and check what they saw. Raises Violation."""
