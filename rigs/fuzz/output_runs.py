@@ -100,9 +100,7 @@ class OutputRun(Observer[AppNode]):
         for holder in self.on():
             is_crash = self._draws.choice((None, None, False, True))
             if is_crash is None or self._draws.random() < 0.5:
-                self.world.partition(
-                    [[holder], [other for other in self.world.nodes if other != holder]]
-                )
+                self.world.partition([[holder], sorted(self.world.nodes.keys() - {holder})])
                 self.world.after(1000 * _CUT_OFF_MS, self.world.heal)
             if is_crash is not None and self.world.nodes[holder].alive:
                 self.world.nodes[holder].reset("at random", is_crash)

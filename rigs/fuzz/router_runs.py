@@ -31,6 +31,7 @@ _ROUTER_S = (2, 15)  # the range of the time between two changes of the router
 _FAULT_S = (1, 8)  # and of a node's fault, and of the pause after it
 _WRITE_MS = (50, 1000)  # and of the mean time between two writes
 _CONTENDERS = 3
+_CRYSTAL_PPM = 100
 # The shortest TTLs that docs/reference/locks.md advises.
 _TTL_PER_MEMBER_MS = 80  # a leader of 20 nodes can take 250 ms to answer
 _TTL_PER_HOLDER_MS = 300  # and it cannot serve 50 renewals per second
@@ -60,8 +61,9 @@ class RouterFaults(HealthyRun, Observer):
 
     def _begin(self) -> None:
         world, random = self._world, self._random
+        per_node_ms = _TTL_PER_HOLDER_MS if "own_locks" in self.kinds else _TTL_PER_MEMBER_MS
         for node in random.sample(world.alive(), _CONTENDERS):
-            world.holders.append(Holder(world, node, self._ttls_ms(_TTL_PER_MEMBER_MS)))
+            world.holders.append(Holder(world, node, self._ttls_ms(per_node_ms)))
             command = set_command("sensor %d" % node.id, 1)
             recorded(world, node).propose(node.leases.as_ephemeral(command), lambda *result: None)
         if "own_locks" in self.kinds:
@@ -131,6 +133,8 @@ class RouterFaults(HealthyRun, Observer):
 def new_world(seed: int, **options) -> World:
     """Return a world with a router. The arguments are those of World."""
     options["settings"] = GATEWAY_SETTINGS | options["settings"]
+    if options["nodes"] > 5:  # at the drift that is still safe, their handshakes can cost a lock
+        options["drift_ppm"] = _CRYSTAL_PPM
     return World(seed, observers=[Wifi()], **options)
 
 
