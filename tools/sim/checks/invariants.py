@@ -345,9 +345,7 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         known = len(self.committed)
         has_other_term = 0 < base <= known and log.base_term != self.committed[base - 1][0]
         if has_other_term or base > max(known, len(seen.entries)):
-            template = (
-                "node %d has a snapshot up to entry %d of term %d, but %d entries are committed"
-            )
+            template = "node %d has a snapshot up to entry %d of term %d, but %d are committed"
             self.broken("state machine safety", template, node.id, base, log.base_term, known)
         if base != seen.base_index:
             # Compacted entries are committed, or were in the log before this event.
