@@ -59,7 +59,7 @@ class Joining:
 
     Attributes:
         is_participating: True if the core may vote, ack and follow a leader: in READY and JOINED.
-        highest_id: Of this node, and of those that it has overheard waiting to be admitted.
+        waiting_ids: Of this node, and of those that it has overheard waiting to be admitted.
     """
 
     due_ms = 0
@@ -85,7 +85,7 @@ class Joining:
         self.state = state
         self.is_participating = state == frame_types.JOINED
         self.chip = chip
-        self.highest_id = raft.id
+        self.waiting_ids = {raft.id}
         self._initial_states = {}  # {id: NEW or READY} of the other initial voters
         self._bootstrap_until_ms = 0
         self._tries = 0
@@ -142,7 +142,7 @@ class Joining:
         """Count the HELLOs of other waiting nodes. A replay only delays our HELLOs and relaying."""
         if message.type == frame_types.HELLO and message.state == frame_types.LOST:
             self._rivals = min(self._rivals + 1, _RIVALS_MAX)
-            self.highest_id = max(self.highest_id, message.src)
+            self.waiting_ids.add(message.src)
 
     def on_leader(self) -> None:
         """Send a HELLO soon, because a leader that can admit this node is in range."""

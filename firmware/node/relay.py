@@ -260,9 +260,12 @@ class Relay:
         """
         raft = self._raft
         self._turn_ms = now_ms + _HOLD_BEATS * raft.settings.heartbeat_ms
-        nodes = len(raft.configuration.voters + raft.configuration.learners)
-        if not nodes:  # before it has joined, a node can only guess: the request lists the voters
-            nodes = max(len(request.data), self._joining.highest_id)
+        configuration, waiting_ids = raft.configuration, self._joining.waiting_ids
+        nodes = len(configuration.voters + configuration.learners)
+        if nodes:  # new nodes are not in the configuration, but load the channel too
+            nodes += sum(not configuration.find(node_id)[0] for node_id in waiting_ids)
+        else:  # before it has joined, a node can only guess: the request lists the voters
+            nodes = max(len(request.data), *waiting_ids)
         if nodes <= _SMALL or not raft.random_below(1 + nodes - _SMALL):
             self.relays[raft.id] = self._turn_ms
 

@@ -266,14 +266,19 @@ def test_row_elects_a_leader_whichever_nodes_vote(seed):
     assert world.run_until_true(lambda: world.leader() and all_follow(world), 30_000)
 
 
-@pytest.mark.parametrize(("voters", "erased"), [(5, ()), (5, (2, 3, 8, 9, 10)), (7, (2, 3, 4))])
-def test_few_nodes_of_a_minority_relay_at_a_time(voters, erased):
-    world = led_by(1, 10, voters=voters)
+@pytest.mark.parametrize(
+    ("members", "voters", "erased"),
+    [(10, 5, ()), (10, 5, (2, 3, 8, 9, 10)), (10, 7, (2, 3, 4)), (5, 5, ())],
+)
+def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, erased):
+    world = led_by(1, members, voters=voters)
     for node_id in range(1, voters // 2 + 2):
         world.crash(node_id)
     for node_id in erased:  # they do not know the size of the cluster
         world.wipe(node_id)
         world.restart(node_id)
+    for node_id in range(members + 1, 11):  # no configuration has them
+        world.join(node_id)
     world.run(2000)
     turns = [world.run(3000) or set(relaying(world)) for _ in range(8)]
     assert 0 < sum(map(len, turns)) < (4 if erased else 2) * len(turns)
