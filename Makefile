@@ -32,7 +32,7 @@ FOR := viewer flash web
 
 # Without a screen, the demo runs in the terminal and does not need Qt.
 SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
-DOCS_NEEDS := $(VENV)/docs.installed images
+DOCS_NEEDS := $(VENV)/docs.installed
 
 .DEFAULT_GOAL := help
 .PHONY: help demo weather alarm flash viewer web setup test test-all flaky \
@@ -133,7 +133,6 @@ screenshots: qt $(VENV)/test.installed $(VENV)/docs.installed ## take the screen
 docs: $(DOCS_NEEDS) ## build the website in build/site
 	@$(BIN)/python -m rigs.docs.site build/pages
 	@$(BIN)/python -m rigs.docs.demo_page build/pages/try
-	@$(BIN)/python -m rigs.docs.install_page build/pages/install
 	@$(BIN)/zensical build --strict
 	@echo "to read it: python3 -m http.server --directory build/site"
 

@@ -8,7 +8,6 @@ cluster/    works with a running cluster by radio
 sim/        simulates a cluster in virtual time
 demo/       runs that simulation in real time
 boards/     works with real boards by USB
-install/    the web page that flashes them
 connect.py  `raftnow.connect()`, for scripts on a host
 cli/        the `raftnow` command
 """

@@ -77,12 +77,9 @@ def zone_named(name: str) -> ZoneInfo | None:
         raise ConfigError(text % name) from None
 
 
-def host_zone_name(reported: str = "") -> str:
-    """Return the IANA name of the host's time zone, or "" if it has none, as on Windows.
-
-    In a browser, pass the name that it has `reported`.
-    """
-    name = reported or os.environ.get("TZ") or os.path.realpath("/etc/localtime")
+def host_zone_name() -> str:
+    """Return the IANA name of the host's time zone, or "" if it has none, as on Windows."""
+    name = os.environ.get("TZ") or os.path.realpath("/etc/localtime")
     name = name.removeprefix(":").rpartition("zoneinfo/")[2]
     try:
         zone_named(name)

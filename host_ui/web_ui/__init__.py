@@ -8,10 +8,10 @@
     wall.js                a dashboard of switches and numbers for a wall-mounted tablet
     apps.js                the in-browser demo's examples and app output
     editor.js              its code editor, CodeMirror
-    dom.js                 helpers for HTML elements; also used by tools/install
+    dom.js                 helpers for HTML elements
     links.js               encodes an app in a URL
     compile.js             MicroPython's compiler, mpy-cross
     source.js              the connection to the backend: a web worker or a server
     worker.js              the in-browser demo (tools.demo.browser_demo)
-    python.js              loads Pyodide; also used by tools/install
+    python.js              loads Pyodide
 """

@@ -24,8 +24,6 @@ export class Apps {
     $("run").onclick = () => this.run();
     $("restore").onclick = () => this.editor.replace(this.example.source);
     $("share").onclick = () => this.share();
-    // For tools/install. Opening the link in a new tab is no click.
-    $("to-boards").onclick = $("to-boards").onpointerdown = () => localStorage.setItem("app", this.editor.text);
     this.open(this.first);
   }
 

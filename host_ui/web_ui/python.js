@@ -6,17 +6,17 @@ import { loadPyodide } from "./pyodide/pyodide.mjs";
 const NO_PADDING = { disablePadding: true };
 const beside = (name) => new URL(name, import.meta.url).href;
 
-/** Load Pyodide and the modules in `archives`, calling `onProgress(bytes loaded)`. Rejects if a download fails. */
-export async function begin(archives, onProgress) {
+/** Load Pyodide and the modules in `archive`, calling `onProgress(bytes loaded)`. Rejects if a download fails. */
+export async function begin(archive, onProgress) {
   const get = self.fetch;
   try {
-    return await load(archives, onProgress, get);
+    return await load(archive, onProgress, get);
   } finally {
     self.fetch = get;
   }
 }
 
-async function load(archives, onProgress, get) {
+async function load(archive, onProgress, get) {
   let loaded = 0;
   // The large files are stored gzipped, because few servers compress them.
   self.fetch = async (address) => {
@@ -35,13 +35,13 @@ async function load(archives, onProgress, get) {
     return new Response(body.pipeThrough(new DecompressionStream("gzip")), { headers: { "Content-Type": type } });
   };
   const download = async (name) => (await fetch(name)).arrayBuffer();
-  const [inside, ...sources] = await Promise.all([beside("pyodide/pyodide.asm.mjs"), ...archives].map(download));
+  const [inside, source] = await Promise.all([beside("pyodide/pyodide.asm.mjs"), archive].map(download));
   const { default: createPyodideModule } = await import(URL.createObjectURL(new Blob([inside], { type: "text/javascript" })));
   const python = await loadPyodide({ createPyodideModule });
   python.registerJsModule("noble_aes", {
     turn: (direction, key, iv, data) => (iv ? cbc(key, iv, NO_PADDING) : ecb(key, NO_PADDING))[direction](data),
   });
-  for (const source of sources) python.unpackArchive(source, "zip");
+  python.unpackArchive(source, "zip");
   python.runPython(`
 import sys
 sys.path.insert(0, "")

@@ -4,7 +4,7 @@ import { begin } from "./python.js";
 
 const STEP_MS = 8;
 
-const python = await begin(["raftnow.zip"], (loaded) => postMessage({ loaded }));
+const python = await begin("raftnow.zip", (loaded) => postMessage({ loaded }));
 const demo = python.runPython(`
 from raftnow.tools.demo.browser_demo import BrowserDemo
 BrowserDemo()

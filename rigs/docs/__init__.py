@@ -6,5 +6,5 @@ api.py                                 the reference of the app, host and testin
 wire_format.py                         the reference of the wire protocol
 site.py                                collects the pages of the website
 screenshots.py, film.py, browsing.py   screenshots of the viewer and the web UI
-demo_page.py, install_page.py          the two pages that run Python in the browser
+demo_page.py                           the page that runs the demo in the browser
 """

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
 
@@ -36,7 +36,7 @@ KINDS = (".py", ".txt", ".json")  # suffixes of the files that go into the archi
 
 @contextlib.contextmanager
 def packages() -> Iterator[Path]:
-    """Install the pages' npm packages in a temporary folder, and yield its node_modules."""
+    """Install the page's npm packages in a temporary folder, and yield its node_modules."""
     with tempfile.TemporaryDirectory() as folder:
         for file in LOCK.iterdir():
             shutil.copy(file, folder)
@@ -48,23 +48,20 @@ def packages() -> Iterator[Path]:
         yield Path(folder, "node_modules")
 
 
-def pack(archive: Path, ours: Iterable[str], others: Iterable[str]) -> None:
-    """Write a ZIP `archive` for Pyodide, with our files and folders `ours` and the installed
-    packages `others`.
-    """
+def pack(archive: Path) -> None:
+    """Write a ZIP `archive` for Pyodide, with the files of OURS and PACKAGES."""
     files = {}
-    for name in ours:
+    for name in OURS:
         path = ROOT / name
         for file in [path] if path.is_file() else sorted(path.rglob("*.*")):
             inside = file.relative_to(ROOT).as_posix().removeprefix("raftnow/")
             files["raftnow/" + inside] = file
-    for package in others:
+    for package in PACKAGES:
         for file in metadata.files(package) or ():
             files[str(file)] = Path(file.locate())
     with zipfile.ZipFile(archive, "w", zipfile.ZIP_DEFLATED, compresslevel=9) as pack:
         for name, file in files.items():
-            is_zone = name.startswith("tzdata/zoneinfo/") and not file.suffix
-            if (file.suffix in KINDS or is_zone) and file.is_file():
+            if file.suffix in KINDS and file.is_file():
                 pack.write(file, name)
 
 
@@ -99,7 +96,7 @@ def make(folder: Path) -> int:
         lock = json.loads((modules / "pyodide" / "pyodide-lock.json").read_text())
         lock["packages"] = {}  # none is loaded
         (folder / "pyodide" / "pyodide-lock.json").write_text(json.dumps(lock))
-    pack(folder / "raftnow.zip", OURS, PACKAGES)
+    pack(folder / "raftnow.zip")
     at_start = (file for file in folder.rglob("*") if file.is_file() and file.name not in COMPILER)
     size = sum(file.stat().st_size for file in at_start)
     (folder / "source.json").write_text(json.dumps({"bytes": size}))

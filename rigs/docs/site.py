@@ -12,11 +12,8 @@ from pathlib import Path
 
 from raftnow.tools.build import ROOT
 
-# Two pages exist only on the website. In the repository, links lead to a section about them.
-WEBSITE_ONLY = {
-    "docs/how-to/install.md#the-demo-in-a-browser": "try/index.html",
-    "docs/how-to/install.md#flashing-from-a-browser": "install/index.html",
-}
+# This page exists only on the website. In the repository, links lead to a section about it.
+WEBSITE_ONLY = {"docs/how-to/install.md#the-demo-in-a-browser": "try/index.html"}
 _MOVED = WEBSITE_ONLY | {"README.md": "index.md"}
 _COPIED = (".md", ".png", ".gif", ".svg")
 _LINK = re.compile(r"(?<=\]\()(?!\w+://|#)[^)\s]+")

@@ -754,23 +754,6 @@ def test_path_traversal_in_a_board_backup_is_rejected(tmp_path):
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
 
 
-def test_board_gets_one_full_attempt_after_a_long_wait_for_its_port(monkeypatch):
-    """In a browser, the user may take longer to select the port than a board may take to boot."""
-    clock_s = [0.0]
-    board = SimpleNamespace(stop=lambda: None)
-
-    def open_port(name):
-        if clock_s[0]:
-            return board
-        clock_s[0] = 2 * serial.START_S
-        raise BoardError("the board is gone")
-
-    clock = SimpleNamespace(monotonic=lambda: clock_s[0], sleep=lambda seconds: None)
-    monkeypatch.setattr(serial, "time", clock)
-    monkeypatch.setattr(serial, "SerialBoard", open_port)
-    assert serial.connect(SimpleNamespace(name="port", find_again=lambda: None)) is board
-
-
 def test_flash_sets_name_and_vote_and_keeps_them(file):
     one, other = (provision.BoardIdentity("0123456789a%d" % n, "") for n in (1, 2))
     flash.Flasher(file, FakeReporter(), name="shed", vote=False)._assign([one])

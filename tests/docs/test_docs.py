@@ -167,7 +167,7 @@ def test_navigation_lists_every_page():
 def test_readme_links_to_the_pages_that_only_the_website_has(tmp_path):
     site.collect(tmp_path)
     index = (tmp_path / "index.md").read_text()
-    assert "](try/index.html)" in index and "](install/index.html)" in index
+    assert "](try/index.html)" in index
 
 
 def test_every_setting_has_a_meaning_for_the_reference():

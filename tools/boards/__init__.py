@@ -25,7 +25,7 @@ class BoardError(UserError):
 
 
 class Reporter(Protocol):
-    """Shows the progress of flashing and asks questions, in a terminal or in a browser."""
+    """Shows the progress of flashing, and asks the user for confirmation."""
 
     def info(self, port: str, text: str) -> None:
         """Show a step of the board at `port`."""

@@ -85,7 +85,7 @@ class ImageWriter:
         with self._lock:
             if key not in self._images:
                 modules = self.firmware() | app_modules(provision.modules_of(app))
-                image = firmware_image(self._plain(kind, file), modules)
+                image = firmware_image(images.get(kind, file), modules)
                 self._images[key] = with_fast_flash(image) if self._has_fast_flash() else image
             return self._images[key]
 
@@ -95,14 +95,6 @@ class ImageWriter:
     def firmware(self) -> dict[str, bytes]:
         """Return the compiled modules of the raftnow firmware."""
         return build.modules()
-
-    def official(self, kind: images.Kind) -> images.Image:
-        """Return the official image."""
-        return images.get(kind)
-
-    def _plain(self, kind: images.Kind, file: pathlib.Path | None) -> images.Image:
-        """Return an image without raftnow, which is restored if a board fails to boot ours."""
-        return images.get(kind, file) if file else self.official(kind)
 
     def write(
         self,
@@ -149,7 +141,7 @@ class ImageWriter:
                 raise
             self._reporter.info(port.name, "does not start: restoring the official MicroPython")
             output = error.output or _console(port)
-            image = self._plain(*self._written.pop(port))
+            image = images.get(*self._written.pop(port))
             with Chip(port) as chip:
                 chip.write(image, True, partial(self._reporter.progress, port.name))
             name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
