@@ -17,6 +17,7 @@ ARGS :=
 APP :=
 NODES :=
 EXAMPLE :=
+MICROPYTHON :=
 MINUTES :=
 NAME :=
 ONLY :=
@@ -30,6 +31,9 @@ SEEDS :=
 STATES :=
 FOR := viewer flash web
 
+# The tests read this variable (rigs/interpreter.py).
+export RAFTNOW_MICROPYTHON := $(MICROPYTHON)
+
 # Without a screen, the demo runs in the terminal and does not need Qt.
 SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed
@@ -39,10 +43,11 @@ DOCS_NEEDS := $(VENV)/docs.installed
 	lint sim fuzz shrink explore spec powercuts mutants \
 	soak home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
-help: ## show this list
-	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 16
+help:
+	@awk -F ':.*## ' '/^##@/ { print gap substr($$0, 5); gap = "\n" } \
+		/^[a-z-]+:.*## / { printf "  %-16s%s\n", $$1, $$2 }' Makefile
 
-# For users.
+##@ Use raftnow
 
 demo: $(VENV)/base.installed $(if $(SCREEN),qt) ## try it without hardware; APP=file runs your app, EXAMPLE=integers none
 	@$(RAFTNOW) demo $(if $(APP),--app "$(APP)") $(EXAMPLE:%=--example %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
@@ -64,9 +69,9 @@ web: $(VENV)/web.installed ## show your cluster in a browser
 
 setup: $(FOR:%=$(VENV)/%.installed) ## only install what the commands need; FOR=web: for one extra
 
-# Tests. Each campaign ends with one line of JSON.
+##@ Test it
 
-test: $(VENV)/test.installed images libraries ## run the fast tests; SEED=n chooses their random numbers
+test: $(VENV)/test.installed images libraries ## run the fast tests; SEED=n, MICROPYTHON=another interpreter
 	@$(PYTEST) -m "not slow" $(ARGS)
 
 # The tests with a browser or a broker often wait, so a third worker keeps two cores busy.
@@ -82,6 +87,9 @@ lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VEN
 	@$(BIN)/lint-imports --no-cache --no-logo
 	@$(BIN)/basedpyright
 	@$(BIN)/basedpyright --project pyright-host.json --pythonpath $(BIN)/python
+
+##@ Search for faults, and measure
+# Each campaign ends with one line of JSON.
 
 sim: $(VENV)/flash.installed ## one simulator run with random faults; SEED=n chooses it
 	@$(RIGS) sim $(SEED:%=--seed %) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
@@ -122,7 +130,7 @@ ram: $(VENV)/test.installed images libraries ## measure how much of a board's me
 platforms: $(VENV)/test.installed ## test the wheel on emulated Windows and Raspberry Pi
 	@$(BIN)/python .ci/platforms
 
-# Documentation.
+##@ Maintain the documentation and the set-up
 
 regen: $(VENV)/test.installed images ## update the generated parts of docs/ and the scenarios; read the diff
 	@$(RIGS) regen
@@ -174,12 +182,14 @@ libraries: $(VENV)/base.installed
 images: $(VENV)/base.installed
 	-@$(BIN)/python -m rigs.official_images
 
-# As root on Debian, install Qt's system libraries if they are missing. For other users, the viewer
-# says what to install.
+# As root on Debian, install those of Qt's system libraries that are missing. For other users, the
+# viewer says what to install. A package that Debian has renamed provides its old name.
 qt: $(VENV)/viewer.installed
-	@[ "$$(id -u)" != 0 ] || ! command -v apt-get >/dev/null \
-		|| dpkg -s $$(cat host_ui/viewer/debian-packages.txt) >/dev/null 2>&1 \
-		|| (set -x; apt-get update -qq && xargs apt-get install -qq --no-install-recommends <host_ui/viewer/debian-packages.txt)
+	@[ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null || exit 0; \
+	missing=$$(dpkg-query --show --showformat '$${db:Status-Status} $${Package} $${Provides}\n' \
+		| grep '^installed ' | tr ', ' '\n\n' | grep -vxF -f - host_ui/viewer/debian-packages.txt); \
+	[ -z "$$missing" ] \
+		|| (set -x; apt-get update -qq && apt-get install -qq --no-install-recommends --no-upgrade $$missing)
 
 EXPORT := uv export --quiet --no-header --no-annotate --no-emit-project --no-default-groups
 WITHOUT = $$(sed -n 's/^\([^ ]*\)==.*/--no-emit-package \1/p' $(1:%=requirements/%.txt))

@@ -1,9 +1,16 @@
-"""The command line that starts MicroPython's Unix port on this host."""
+"""The command line that starts MicroPython's Unix port on this host.
+
+`make test MICROPYTHON=path` chooses another interpreter than the installed one. Virtual boards keep
+the installed one, because they load it as a library in order to replace its clock.
+"""
 
 import importlib.util
+import os
 import pathlib
+import shutil
 import sys
 
+VARIABLE = "RAFTNOW_MICROPYTHON"
 _LAUNCHER = pathlib.Path(__file__).with_name("run_micropython.py")
 
 
@@ -26,6 +33,30 @@ def library() -> pathlib.Path:
     return pathlib.Path(wheel.origin)
 
 
+def chosen() -> str | None:
+    """Return the absolute path of the interpreter that the user has chosen, if any.
+
+    Raises:
+        InterpreterMissing: There is no such program.
+    """
+    name = os.environ.get(VARIABLE)
+    if not name:
+        return None
+    path = shutil.which(os.path.expanduser(name))
+    if path is None:
+        raise InterpreterMissing(
+            f"MICROPYTHON={name} is not a program: give the path of MicroPython's Unix port"
+        )
+    return os.path.abspath(path)
+
+
 def micropython(*arguments: object) -> list[str]:
-    """Return the command that runs MicroPython with `arguments`. Raises as `library` does."""
+    """Return the command that runs MicroPython with `arguments`. Raises InterpreterMissing."""
+    if path := chosen():
+        return [path, *map(str, arguments)]
+    return installed_micropython(*arguments)
+
+
+def installed_micropython(*arguments: object) -> list[str]:
+    """Like `micropython`, but always for the interpreter that virtual boards run."""
     return [sys.executable, "-I", "-S", *map(str, (_LAUNCHER, library().parent, *arguments))]

@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from rigs import interpreter
 from tests.harness import needs
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -19,6 +20,15 @@ pytest_plugins = ["pytester", "tests.harness.isolation"]
 # Without Qt, pytest-qt would abort the whole run, so pyproject.toml disables its autoloading.
 if not needs.missing("qt"):
     pytest_plugins.append("pytestqt.plugin")
+
+
+def pytest_configure():
+    """Reject a mistyped MICROPYTHON, for which the tests would merely be skipped."""
+    try:
+        if path := interpreter.chosen():
+            os.environ[interpreter.VARIABLE] = path  # some tests change the working directory
+    except interpreter.InterpreterMissing as error:
+        raise pytest.UsageError(str(error)) from None
 
 
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups

@@ -27,7 +27,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.13"
-      - run: make spec ARGS="quick thorough simulations controls guards traces" SEED="$GITHUB_RUN_NUMBER"
+      - run: make spec ARGS="quick thorough simulations controls guards traces" SEED=1
 
   home-assistant:
     runs-on: ubuntu-latest

@@ -18,7 +18,7 @@ from mpremote.romfs import VfsRomWriter
 from raftnow.tools.demo.running_demo import DemoError
 from raftnow.tools.image import partitions
 from raftnow.tools.image.partitions import PartitionEntry
-from rigs.interpreter import micropython
+from rigs.interpreter import installed_micropython
 
 HERE = Path(__file__).resolve().parent
 LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
@@ -113,7 +113,7 @@ def _run(path, put=(), remove=(), get=""):
     request = {"image": str(path), "put": dict(put), "remove": remove, "get": get}
     request["partitions"] = read_partitions(path)
     done = subprocess.run(
-        micropython("-X", "heapsize=4M", HERE / "installer.py", HERE / "fakes"),
+        installed_micropython("-X", "heapsize=4M", HERE / "installer.py", HERE / "fakes"),
         input=json.dumps(request),
         env=os.environ | ENVIRONMENT,
         capture_output=True,

@@ -5,13 +5,14 @@ import importlib
 import importlib.util
 import shutil
 import sys
+from collections.abc import Callable
 
 import pytest
 
 from raftnow.tools.image import images
 from rigs import libraries, official_images
 from rigs.docs.browsing import CHROMIUM
-from rigs.interpreter import InterpreterMissing, micropython
+from rigs.interpreter import InterpreterMissing, library, micropython
 
 
 def _qt() -> str | None:
@@ -22,16 +23,16 @@ def _qt() -> str | None:
     return None
 
 
-def _micropython() -> str | None:
+def _interpreter(find: Callable[[], object]) -> str | None:
     try:
-        micropython()
+        find()
     except InterpreterMissing as error:
         return str(error)
     return None
 
 
 def _virtual_boards() -> str | None:
-    return _micropython() if sys.platform == "linux" else "needs Linux, for virtual boards"
+    return _interpreter(library) if sys.platform == "linux" else "needs Linux, for virtual boards"
 
 
 def _images() -> str | None:
@@ -60,7 +61,7 @@ def _browser() -> str | None:
 
 _CHECKS = {
     "qt": _qt,
-    "micropython": _micropython,
+    "micropython": lambda: _interpreter(micropython),
     "virtual boards": _virtual_boards,
     "images": _images,
     "other images": _other_images,

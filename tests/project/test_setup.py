@@ -1,5 +1,6 @@
 """The package's layout, and what the make targets install."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -12,6 +13,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from raftnow.tools.build import ROOT
+from rigs import interpreter
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 DECLARED = PROJECT["project"]["optional-dependencies"] | PROJECT["dependency-groups"]
@@ -83,3 +85,45 @@ def test_make_target_installs_everything_that_its_command_imports(target):
     ]
     assert "zensical" in missing
     python("-c", IMPORT_WITHOUT, IMPORTS[target], *missing)
+
+
+def write_program(path, commands: str) -> None:
+    path.write_text(f"#!/bin/sh\n{commands}\n")
+    path.chmod(0o755)
+
+
+def make(*arguments: str) -> str:
+    command = ["make", "--no-print-directory", *arguments]
+    return subprocess.check_output(command, cwd=ROOT, text=True)
+
+
+def test_make_lists_the_targets_for_users_first():
+    heading, *rows = make().split("\n\n")[0].splitlines()
+    targets = {row.split()[0] for row in rows}
+    assert heading == "Use raftnow"
+    assert {"demo", "flash", "viewer"} <= targets
+    assert "fuzz" not in targets
+
+
+@pytest.mark.parametrize("missing", [[], ["libxcb-cursor0"]])
+def test_root_installs_only_the_debian_packages_that_are_missing(missing, tmp_path, monkeypatch):
+    needed = (ROOT / "host_ui" / "viewer" / "debian-packages.txt").read_text().split()
+    rows = {name: f"installed {name} " for name in needed}
+    rows["libglib2.0-0"] = "installed libglib2.0-0t64 libglib2.0-0 (= 2.84.4)"  # as in Debian 13
+    rows |= {name: f"config-files {name} " for name in missing}
+    write_program(tmp_path / "dpkg-query", "\n".join(f"echo '{row}'" for row in rows.values()))
+    write_program(tmp_path / "id", "echo 0")
+    write_program(tmp_path / "apt-get", 'echo "$@"')
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    words = make("--old-file=build/venv/viewer.installed", "qt").split()
+    assert [word for word in words if word in needed] == missing
+    assert ("install" in words) == bool(missing)
+
+
+def test_another_micropython_can_be_chosen(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(interpreter.VARIABLE, "./mine")
+    with pytest.raises(interpreter.InterpreterMissing, match="./mine is not a program"):
+        interpreter.micropython()
+    write_program(tmp_path / "mine", 'echo "$@"')
+    assert subprocess.check_output(interpreter.micropython("-c", 1), cwd=ROOT) == b"-c 1\n"
