@@ -12,14 +12,18 @@ from textual.events import AppBlur
 from textual.widgets import DataTable, Footer, Input, Label, RichLog
 
 from raftnow.firmware.store.text import format_text
+from raftnow.host_ui.client.faults import FaultError, parse
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.printing import printable
-from raftnow.host_ui.client.simulated import ASLEEP, is_asleep
+from raftnow.host_ui.client.simulated import ASLEEP, first_button, is_asleep
+from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.client.store_text import Key, Value, shortened
+from raftnow.host_ui.model.active_faults import event_text
 from raftnow.host_ui.model.events import FIELDS, Event
 from raftnow.host_ui.model.filter import Filter, FilterError
 from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.node_actions import NodeActions
 from raftnow.host_ui.model.node_state import APP_ERROR, ROLE_SIGNS, NodeState, following
 from raftnow.host_ui.model.timeline import Live
 from raftnow.host_ui.model.watch import POLL_S, Watch
@@ -35,6 +39,7 @@ VALUE_WIDTH = 5
 LETTERS_MAX = 12  # maximum displayed length of a key or value
 COLOURS = {"alarm": "bold red", "silent": "red", "role": "bold yellow", "election": "yellow"}
 COLOURS |= {"app": "red", "reboot": "yellow", "commit": "green", "back": "green"}
+SIMULATED_ONLY = ("move", "select", "press", "switch")  # actions that real boards do not offer
 
 
 class Terminal(App):
@@ -51,15 +56,21 @@ class Terminal(App):
     CSS = """
     #state { height: 1; text-style: bold; width: 100%; padding: 0 1; background: $panel; }
     DataTable { height: auto; max-height: 60%; padding: 0 1; }
+    DataTable > .datatable--cursor { text-style: reverse; }
     RichLog { height: 1fr; border-top: solid $panel; padding: 0 1; }
     Input { height: 1; border: none; display: none; padding: 0 1; }
     """
     BINDINGS = [
         Binding("q", "quit", "quit"),
         Binding("ctrl+c", "quit", show=False, priority=True),
-        Binding("space", "pause", "pause or continue"),
-        Binding("slash", "filter", "filter events"),
-        Binding("t", "theme", "light or dark"),
+        Binding("up", "move(-1)", "node", key_display="↑↓", priority=True),
+        Binding("down", "move(1)", show=False, priority=True),
+        *(Binding(str(node), f"select({node})", show=False) for node in range(1, 10)),
+        Binding("b", "press", "button"),
+        Binding("k", "switch", "off/on"),
+        Binding("space", "pause", "pause"),
+        Binding("slash", "filter", "filter"),
+        Binding("t", "theme", "theme"),
     ]
 
     def __init__(self, watching: Watch, seconds: float = 0, hints: Sequence[str] = ()) -> None:
@@ -72,6 +83,9 @@ class Terminal(App):
         self._paused = False
         self._filter = Filter("", FIELDS)
         self._columns = None
+        self._simulated = SimulationControl(watching.link)
+        self._node_actions = NodeActions(watching.live, watching.link.client, self._simulated)
+        self._selected = 1  # the id of the simulated node on which the keys act
 
     def compose(self) -> ComposeResult:
         self._state = Label("looking for the nodes …", id="state", markup=False)
@@ -101,7 +115,8 @@ class Terminal(App):
                 continue
             at_s = (event.at_ms - self._watching.started_ms) / 1000
             text = Text("%8.3f  " % at_s, "dim")
-            self._event_log.write(text.append(printable(event.text), COLOURS.get(event.kind, "")))
+            words = event_text(self._watching.live.model, event)
+            self._event_log.write(text.append(printable(words), COLOURS.get(event.kind, "")))
 
     def _show(self) -> None:
         if self._paused:
@@ -125,10 +140,20 @@ class Terminal(App):
             self._lay_out(nodes, [*FACTS, *names], widths, hidden)
         simulated = link.client.subscription.state
         for node_id in nodes:
-            parts = simulated.nodes.get(node_id) if simulated else None
+            parts = simulated.nodes.get(node_id, []) if simulated else []
             for column, text in enumerate(_row(model, node_id, keys, parts)):
                 if column not in hidden:
                     self._table.update_cell(str(node_id), str(column), text)
+        if simulated and self._selected in nodes:
+            self._highlight(nodes.index(self._selected))
+
+    def _highlight(self, row: int) -> None:
+        """Mark the row of the selected node."""
+        if self._table.cursor_type != "row":
+            self._table.cursor_type = "row"
+            self.refresh_bindings()  # the nodes have turned out to be simulated
+        if self._table.cursor_row != row:
+            self._table.move_cursor(row=row)
 
     def _lay_out(
         self, nodes: list[int], names: list[str], widths: list[int], hidden: list[int]
@@ -144,6 +169,53 @@ class Terminal(App):
     def on_app_blur(self, event: AppBlur) -> None:
         """Do not dim the key bindings while another window has the focus."""
         event.prevent_default()
+
+    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool:
+        """Tell Textual whether to offer `action`."""
+        return action not in SIMULATED_ONLY or bool(self._simulated)
+
+    def on_data_table_row_highlighted(self, _event: DataTable.RowHighlighted) -> None:
+        """Select the node on which the user has clicked."""
+        if self._table.has_focus and self._columns:
+            self._selected = self._columns[0][self._table.cursor_row]
+
+    def action_select(self, node_id: int) -> None:
+        if node_id in self._watching.live.model.nodes:
+            self._selected = node_id
+            self._show()
+
+    def action_move(self, rows: int) -> None:
+        nodes = self._watching.live.model.node_ids()
+        if nodes:
+            row = nodes.index(self._selected) + rows if self._selected in nodes else 0
+            self.action_select(nodes[row % len(nodes)])
+
+    def _selected_parts(self) -> list[dict] | None:
+        """Return the parts of the selected node, or None if it is switched off."""
+        assert self._simulated.state is not None  # see check_action
+        return self._simulated.state.nodes.get(self._selected)
+
+    def action_press(self) -> None:
+        """Press and release the first button of the selected node."""
+        parts = self._selected_parts()
+        pin = first_button(parts or [])
+        if pin is None:
+            why = "is switched off: press k" if parts is None else "has no button"
+            label = self._watching.live.model.label(self._selected)
+            self.notify(f"{label} {why}", severity="warning")
+            return
+        self._simulated.set_input(self._selected, pin, 1)
+        self._simulated.set_input(self._selected, pin, 0)
+
+    def action_switch(self) -> None:
+        """Switch the selected node off, or on."""
+        now_ms = self._watching.link.now_ms()
+        is_off = self._selected_parts() is None
+        _, fault = self._node_actions.offers(self._selected, is_off, now_ms)["power"]
+        try:
+            self._node_actions.do(parse(fault), now_ms)
+        except FaultError as error:
+            self.notify(str(error), severity="error")
 
     def action_pause(self) -> None:
         self._paused = not self._paused
@@ -212,10 +284,14 @@ def _memory(node: NodeState) -> str | None:
 
 
 def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) -> Iterator[Text]:
+    """Yield the cells of a node. `parts` is None if it is simulated and switched off."""
     node = model.nodes[node_id]
     role = "silent" if node.silent else node.role_name
     sign = "✕" if node.silent else ROLE_SIGNS[role]
-    if is_asleep(parts):
+    if parts is None:
+        role = "off"
+        sign = "✕"
+    elif is_asleep(parts):
         role, sign = ASLEEP, ROLE_SIGNS[None]
     elif node.is_distant:
         role, sign = "far", ROLE_SIGNS[None]

@@ -33,6 +33,11 @@ def quietly() -> Iterator[None]:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
+def has_terminal() -> bool:
+    """Return whether the terminal UI can run. Textual draws on standard error."""
+    return all(stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))
+
+
 def watch(
     cluster: ClusterConfig,
     seconds: float = 0,
@@ -55,8 +60,7 @@ def watch(
         LinkError: If the collector's address is unusable.
         RecordingError: If the recording cannot be written.
     """
-    # Textual draws on standard error.
-    if not plain and all(one.isatty() for one in (sys.stdin, sys.stdout, sys.stderr)):
+    if not plain and has_terminal():
         from raftnow.host_ui.terminal import Terminal
 
         with Watch(cluster, record, with_output) as watching:

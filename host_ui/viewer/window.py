@@ -25,6 +25,7 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.simulated import first_button
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.events import Event, Mark
 from raftnow.host_ui.model.examples import NO_APP
@@ -421,11 +422,12 @@ class Window(QMainWindow):
         """Press the first button of the selected node, or else of the leader."""
         node = self.faults.node
         seen = None if node is None else self.topology.scene.nodes.get(node)
-        buttons = [part["pin"] for part in seen.parts if part["kind"] == "button"] if seen else []
-        if not buttons:
+        pin = first_button(seen.parts) if seen else None
+        if pin is None:
             self.show_error("This node has no button: select another node.")
-        for value in (1, 0) if buttons else ():
-            self.topology.touched.emit(node, buttons[0], value)
+            return
+        self.topology.touched.emit(node, pin, 1)
+        self.topology.touched.emit(node, pin, 0)
 
     def _hold_at(self, at_ms: float) -> None:
         self.player.go(at_ms)

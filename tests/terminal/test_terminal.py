@@ -141,6 +141,41 @@ async def test_control_characters_from_nodes_are_escaped(pilot, app, cluster):
     assert all(map(str.isprintable, lines(app)))
 
 
+def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_time, monkeypatch):
+    async def main(watching):
+        app = Terminal(watching)
+
+        def lamps():
+            return [row.rpartition(" ")[2] for row in lines(app)[2:5]]
+
+        async with app.run_test(size=(80, 24)) as pilot:
+            await until(pilot, lambda: lamps() == ["true"] * 3)
+            assert "b button  k off/on" in lines(app)[-1]
+            await pilot.press("3", "b")
+            await until(pilot, lambda: lamps() == ["false"] * 3)
+            await pilot.press("up", "k")
+            await until(pilot, lambda: lines(app)[3].split()[:3] == ["✕", "2", "off"])
+            assert [node.id for node in demo.world.alive()] == [1, 3]
+            await pilot.press("b", "k")
+            await until(pilot, lambda: any("node 2 has restarted" in row for row in lines(app)))
+            await pilot.press("slash", "k", "1")
+            assert app._line.value == "k1"
+            assert len(demo.world.alive()) == 3
+
+    monkeypatch.setattr("textual._wait.process_time", float)  # or a key press waits for the CPU
+    demo = Demo(3, file=tmp_path / "cluster.toml")
+    demo.live.run_example("lamp")
+    with demo, Watch(demo.cluster) as watching:
+        asyncio.run(main(watching))
+
+
+@on_screen(1)
+async def test_real_boards_are_offered_no_power_switch(pilot, app, cluster):
+    await pilot.press("k", "b")
+    assert "off/on" not in lines(app)[-1]
+    assert cluster.nodes[1].alive
+
+
 def test_simulated_node_in_deep_sleep_is_shown_as_asleep(tmp_path, simulated_time):
     async def main(watching):
         app = Terminal(watching)

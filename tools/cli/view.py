@@ -18,7 +18,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.printing import echo
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
-from raftnow.host_ui.watch import invariant_report, line, quietly
+from raftnow.host_ui.watch import has_terminal, invariant_report, line, quietly
 from raftnow.host_ui.watch import watch as show
 from raftnow.tools.build import ROOT
 from raftnow.tools.cli.common import ClusterFile, fail, has_screen, how_to_install, progress
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 group = typer.Typer()
 QT_PACKAGES = ROOT / "host_ui" / "viewer" / "debian-packages.txt"
+DEMO_PORT = 5310
+TOUR_OPTIONS = {"tour", "port", "seed", "bug"}  # the tour has no use for the demo's other options
 SCREEN_S = 10  # timeout for connecting to the display
 # {example: a command to try}. For other apps, the demo suggests `status`.
 SUGGESTIONS = {"lamp": "set lamp false", "thermostat": "set goal 25", NO_APP: "set 2 34"}
@@ -69,6 +71,7 @@ def _parse_link(text: str, count: int, names: list[str]) -> set[int]:
 
 @group.command()
 def demo(
+    context: typer.Context,
     nodes: Annotated[
         str, typer.Option(help="The number of nodes, or their names, like fan,shed,porch.")
     ] = "5",
@@ -76,7 +79,9 @@ def demo(
         str,
         typer.Option(help="The number or names of further nodes that never vote, and may sleep."),
     ] = "0",
-    port: Annotated[int, typer.Option(help="The UDP port; 0 picks a free one.")] = 5310,
+    port: Annotated[
+        int, typer.Option(help="The UDP port; 0 picks a free one, as the tour does by default.")
+    ] = DEMO_PORT,
     seconds: Annotated[float, typer.Option(help="Exit after this many seconds; 0: never.")] = 0,
     app: Annotated[
         pathlib.Path | None,
@@ -104,12 +109,27 @@ def demo(
     cut: Annotated[
         list[str] | None, typer.Option(help="Put two nodes out of each other's range, like 1-3.")
     ] = None,
-    plain: Plain = False,
+    tour: Annotated[
+        bool,
+        typer.Option(
+            "--tour", help="Show an election, writes and failures as text, and then exit."
+        ),
+    ] = False,
+    plain: Annotated[
+        bool,
+        typer.Option(
+            "--plain", help="Keep running, and print one line for each event: for scripts."
+        ),
+    ] = False,
     bug: Annotated[
         str, typer.Option(help="For lessons: give node 3 this bug, for example double-vote.")
     ] = "",
 ) -> None:
-    """Run a cluster of simulated nodes, in the viewer or the terminal."""
+    """Run a cluster of simulated nodes, in the viewer or the terminal.
+
+    With neither a screen nor a terminal, it plays the tour, unless an option asks for something
+    else. The tour's exit code is 0 if all copies of the store agree.
+    """
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.app.packing import sources
     from raftnow.tools.demo.bugs import BUGS, BrokenDemo
@@ -126,8 +146,14 @@ def demo(
             fail("there is no bug '%s': choose one of %s" % (bug, ", ".join(BUGS)))
         make = partial(BrokenDemo, bug)
         example = NO_APP  # the bugs are shown with the five integers
+    given = _given_options(context)
+    if tour and given - TOUR_OPTIONS:
+        fail(f"--tour cannot be combined with --{min(given - TOUR_OPTIONS)}: leave one of them out")
     modules = sources(app) if app else {}
-    viewer = None if plain else import_viewer()
+    viewer = None if plain or tour else _viewer_if_possible()
+    if tour or (viewer is None and not has_terminal() and given <= {"port", "seed"}):
+        _play_tour(port if "port" in given else 0, seed, bug)
+        return
     gateway = gateway_settings_at(broker) if broker else {}
     # Before the nodes' thread starts: Python 3.11 cannot parse source code in two threads at once.
     footprint = Footprint(app) if app else None
@@ -162,10 +188,7 @@ def demo(
     with running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))
-        command = "raftnow" if shutil.which("raftnow") else sys.argv[0]
-        if command.endswith("__main__.py"):
-            command = sys.executable + " -m raftnow"
-        command += " " + SUGGESTIONS.get("" if app else example, "status")
+        command = _own_command() + " " + SUGGESTIONS.get("" if app else example, "status")
         if cluster.path != CLUSTER_FILE:
             command += " --cluster %s" % cluster.path
         hints = [*forecast, "try in another terminal: " + command]
@@ -187,41 +210,96 @@ def demo(
         raise typer.Exit(code)
 
 
-def import_viewer() -> ModuleType | None:
-    """Import host_ui.viewer.app, or return None if it cannot run.
+def _given_options(context: typer.Context) -> set[str]:
+    """Return the names of the options that the user has typed."""
+    sources = {name: context.get_parameter_source(name) for name in context.params}
+    return {name for name, source in sources.items() if source and source.name == "COMMANDLINE"}
 
-    Prints the reason, unless there is simply no display.
-    """
+
+def _own_command() -> str:
+    """Return what the user has to type to run `raftnow`."""
+    if shutil.which("raftnow"):
+        return "raftnow"
+    if sys.argv[0].endswith("__main__.py"):
+        return f"{sys.executable} -m raftnow"
+    return sys.argv[0]
+
+
+def _play_tour(port: int, seed: int, bug: str) -> None:
+    """Play the tour, and say what to try next. Raises UserError if the tour fails."""
+    from raftnow.tools.demo import tour
+    from raftnow.tools.demo.bugs import BUGS
+
+    say = partial(echo, file=sys.stdout)
+    tour.play(say, port, seed or None, BUGS[bug].special() if bug else None)
+    command = _own_command()
+    say("\nTry next:")
+    say(f"   {command} demo          on a desktop or in a terminal: play with the nodes")
+    say(f"   {command} demo --plain  keeps them running, for 'set', 'get' and scripts")
+    say(f"   {command} flash --all   makes a cluster of the real boards on USB")
+
+
+class NoWindow(Exception):
+    """The viewer cannot run. The message gives the cause, and what to do."""
+
+
+def import_viewer() -> ModuleType:
+    """Import host_ui.viewer.app. Raises NoWindow if it could not open a window."""
     if not has_screen():
-        return None
+        raise NoWindow("there is no screen")
     try:
         from raftnow.host_ui.viewer import app as viewer
     except ModuleNotFoundError as error:
-        text = "no window, because %s is not installed: %s"
-        progress(text % (error.name, how_to_install("viewer")))
-        return None
+        raise NoWindow(f"{error.name} is not installed: {how_to_install('viewer')}") from None
     except ImportError as error:
-        text = "no window, because a library is missing (%s): on Debian, type 'sudo apt install %s'"
-        progress(text % (error, " ".join(QT_PACKAGES.read_text("utf-8").split())))
-        return None
-    # Probe in a subprocess: with an unresponsive display, Qt aborts or hangs.
-    probe = "from PyQt6.QtGui import QGuiApplication; QGuiApplication([])"
-    try:
-        subprocess.run(
-            [sys.executable, "-c", probe], capture_output=True, timeout=SCREEN_S, check=True
-        )
-    except subprocess.SubprocessError:
-        progress("no window, because the screen does not answer: check the variable DISPLAY")
-        return None
+        raise NoWindow(_missing_library(str(error))) from None
+    _probe_screen()
     return viewer
+
+
+def _probe_screen() -> None:
+    """Start Qt in a subprocess, because it aborts or hangs if it fails. Raises NoWindow."""
+    no_answer = "the screen does not answer: check the variable DISPLAY"
+    try:
+        probe = subprocess.run(
+            [sys.executable, "-c", "from PyQt6.QtGui import QGuiApplication; QGuiApplication([])"],
+            # Without this variable, Qt blames libxcb-cursor0 for every failure.
+            env=os.environ | {"QT_DEBUG_PLUGINS": "1", "QT_FORCE_STDERR_LOGGING": "1"},
+            capture_output=True,
+            errors="replace",
+            timeout=SCREEN_S,
+        )
+    except subprocess.TimeoutExpired:
+        raise NoWindow(no_answer) from None
+    if probe.returncode == 0:
+        return
+    library = re.search(r"Cannot load library .*?: .*?(lib[\w+-]+\.so[.\d]*):", probe.stderr)
+    if library and "could not connect to display" not in probe.stderr:
+        raise NoWindow(_missing_library(library[1]))
+    raise NoWindow(no_answer)
+
+
+def _missing_library(which: str) -> str:
+    packages = " ".join(QT_PACKAGES.read_text("utf-8").split())
+    return f"a library is missing ({which}): on Debian, type 'sudo apt install {packages}'"
+
+
+def _viewer_if_possible() -> ModuleType | None:
+    """Import host_ui.viewer.app, or return None. A user who has a screen is told why."""
+    try:
+        return import_viewer()
+    except NoWindow as cause:
+        if has_screen():
+            progress(f"no window, because {cause}")
+        return None
 
 
 def _window(instead: str) -> ModuleType:
     """Import host_ui.viewer.app, or exit and suggest the command `instead`."""
-    window = import_viewer()
-    if window is None:
-        fail("there is no screen for a window: 'raftnow %s' shows the same as text" % instead)
-    return window
+    try:
+        return import_viewer()
+    except NoWindow as cause:
+        fail(f"no window, because {cause}\n'raftnow {instead}' shows the same as text")
 
 
 def load(path: str, is_source: bool) -> "PackedApp":

@@ -1,6 +1,7 @@
 """The demo: the simulator paced by the host's clock, which commands reach as they do a cluster.
 
 demo.py          runs the nodes in a thread, behind a UDP port
+tour.py          plays an election, writes and faults as text, and checks the result
 running_demo.py  lets other commands detect and find a running demo
 live.py          a simulated world that follows real time, and its controls
 node.py          its kind of node

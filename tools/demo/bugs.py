@@ -50,6 +50,10 @@ class Bug:
     show: Callable
     settings: dict = field(default_factory=dict)
 
+    def special(self) -> dict[int, tuple[type[DemoNode], dict]]:
+        """Return the argument of LiveCluster that gives this bug to node NODE."""
+        return {NODE: (self.node_class(), self.settings)}
+
     def node_class(self) -> type[DemoNode]:
         """Return a kind of node whose firmware has this bug."""
         texts = {}
@@ -266,8 +270,7 @@ class BrokenDemo(Demo):
         if nodes < 5:
             raise DemoError("a bug needs five nodes or more, not %d: use --nodes 5" % nodes)
         self.bug = BUGS[bug]
-        special = {NODE: (self.bug.node_class(), self.bug.settings)}
-        super().__init__(nodes, special=special, **options)
+        super().__init__(nodes, special=self.bug.special(), **options)
         self._shown = threading.Event()
         self._showing = threading.Thread(target=self._show, daemon=True)
 

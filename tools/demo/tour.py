@@ -1,0 +1,217 @@
+"""The demo's tour: an election, writes, a power cut and a partition, told as text.
+
+The tour is an ordinary client. All that it prints has reached it through the collector, over UDP.
+"""
+
+import tempfile
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE
+from raftnow.host_ui.client.simulation_control import SimulationControl
+from raftnow.host_ui.client.store_text import value_text
+from raftnow.host_ui.model.examples import EXAMPLES, NO_APP
+from raftnow.raft.message import APPEND, STALE
+from raftnow.raft.wire import FRAME_MAX
+from raftnow.tools.demo.demo import Demo
+from raftnow.tools.demo.running_demo import DemoError
+
+NODES = (1, 2, 3, 4, 5)
+# These times are simulated, so a busy host makes the tour slower but does not make it fail.
+WAIT_S = 10
+MINORITY_S = 3  # how long the client tries to write without a majority
+PAUSE_S = 2  # for the reader
+POLL_S = 0.1
+
+
+def play(
+    say: Callable[[str], None], port: int = 0, seed: int | None = None, special: dict | None = None
+) -> None:
+    """Run five simulated nodes through the tour.
+
+    Args:
+        say: Prints a line.
+        port: The collector's UDP port, or 0 for any free port.
+        seed: See LiveCluster.
+        special: See LiveCluster.
+
+    Raises:
+        UserError: The copies of the store differ, a step has failed, or the port is in use.
+    """
+    traffic = _Traffic()
+    with (
+        # Other commands must not find these nodes: their writes would change the result.
+        tempfile.TemporaryDirectory() as folder,
+        Demo(len(NODES), port, seed=seed, file=Path(folder, "demo.toml"), special=special) as demo,
+        Link.to(demo.cluster, traffic.count) as link,
+    ):
+        _Tour(link, traffic, say).play()
+
+
+class _Traffic:
+    """Measures the frames that pass the collector. All times are on the collector's clock."""
+
+    def __init__(self) -> None:
+        self.frames = 0
+        self.largest_bytes = 0
+        self.last_frame_ms: dict[int, int] = {}  # by node
+        self.first_append_ms: dict[int, int] = {}  # by term
+
+    def count(self, received: ReceivedFrame) -> None:
+        self.frames += 1
+        self.largest_bytes = max(self.largest_bytes, len(received.frame))
+        message = received.message
+        if message is None or received.ticks_ms is None:
+            return
+        self.last_frame_ms[message.src] = received.ticks_ms
+        if message.type == APPEND:
+            self.first_append_ms.setdefault(message.term, received.ticks_ms)
+
+
+class _Tour:
+    """The steps of the tour. Each one checks what it says."""
+
+    def __init__(self, link: Link, traffic: _Traffic, say: Callable[[str], None]) -> None:
+        self._link = link
+        self._controls = SimulationControl(link)
+        self._traffic = traffic
+        self._say = say
+        self._expected = dict(EXAMPLES[NO_APP].values)  # the result of all committed writes
+        self._off: set[int] = set()
+        self._cut_off: set[int] = set()
+
+    def play(self) -> None:
+        say = self._say
+        say("raftnow keeps the same data on several ESP32 boards, with Raft over ESP-NOW radio.")
+        say("Here, five simulated nodes run the boards' code and share an array of five integers.")
+        say(f"A collector bridges their radio to a client, on UDP port {self._link.port}.")
+        self._elect()
+        self._replicate()
+        failover_ms = self._fail_over()
+        self._partition()
+        self._reunite()
+        traffic = self._traffic
+        say("\nAll five copies agree, and have every committed write. Measured in this run:")
+        say(f"   failover       {failover_ms} ms without a leader (real chips are slower)")
+        say(
+            f"   largest frame  {traffic.largest_bytes} of the {FRAME_MAX} bytes that ESP-NOW"
+            f" allows, among {traffic.frames:,} frames"
+        )
+
+    def _elect(self) -> None:
+        self._say("\n1. The nodes start, and elect a leader.")
+        self._announce_leader()
+        self._wait_for_copies(NODES)
+
+    def _replicate(self) -> None:
+        self._begin("2. The client writes through a follower. Every node gets a copy.")
+        self._commit(1, 34)
+        self._show_copies()
+
+    def _fail_over(self) -> int:
+        """Return the ms from the old leader's last frame to the new leader's first heartbeat."""
+        leader = self._link.wait_leader(WAIT_S)
+        self._begin(f"3. Node {leader}, the leader, loses power. The others carry on.")
+        self._controls.kill(leader)
+        self._off.add(leader)
+        term = self._announce_leader(other_than=leader)
+        self._commit(2, 55)
+        return self._traffic.first_append_ms[term] - self._traffic.last_frame_ms[leader]
+
+    def _partition(self) -> None:
+        alone = self._follower()
+        self._begin(f"4. Node {alone} is cut off from the others. Only a majority can write.")
+        self._controls.part([[alone], [node for node in NODES if node != alone]])
+        self._cut_off.add(alone)
+        if self._write(alone, 3, 99, MINORITY_S):
+            raise DemoError(f"node {alone} has committed a write without a majority")
+        self._commit(4, 89)
+        self._show_copies()
+
+    def _reunite(self) -> None:
+        self._begin("5. The power and the radio link return. Both nodes catch up.")
+        self._controls.heal()
+        self._cut_off.clear()
+        self._controls.start(self._off.pop())
+        self._show_copies()
+
+    def _begin(self, heading: str) -> None:
+        self._pause(PAUSE_S)
+        self._say("\n" + heading)
+
+    def _pause(self, seconds: float) -> None:
+        self._link.run(lambda: False, seconds)
+
+    def _connected(self) -> list[int]:
+        return [node for node in NODES if node not in self._off | self._cut_off]
+
+    def _follower(self) -> int:
+        leader = self._link.wait_leader(WAIT_S)
+        return next(node for node in self._connected() if node != leader)
+
+    def _announce_leader(self, other_than: int | None = None) -> int:
+        """Wait for a leader, and return its term."""
+        self._link.wait_leader(WAIT_S, other_than)
+        assert self._link.client.leader is not None
+        term, leader = self._link.client.leader
+        self._say(f"   node {leader} leads term {term}")
+        return term
+
+    def _write(self, node: int, key: int, value: int, timeout_s: int) -> bool:
+        """Write through `node`, and return whether the write was committed."""
+        # `Link.set` would try another node if this one cannot commit.
+        command = self._link.client.set(node, key, value, self._link.now_ms())
+        command.result_timeout_ms = 1000 * timeout_s
+        self._link.run(lambda: command.finished, timeout_s + WAIT_S)
+        result = command.text
+        if command.state == STATE_INDETERMINATE:
+            result = f"not committed, the client gives up after {timeout_s} s"
+        self._say(f"   set [{key}] = {value} through node {node}: {result}")
+        return command.state == DONE
+
+    def _commit(self, key: int, value: int) -> None:
+        if not self._write(self._follower(), key, value, WAIT_S):
+            raise DemoError("a majority is connected, but it has not committed the write")
+        self._expected[str(key)] = value
+
+    def _copy(self, node: int) -> dict:
+        """Return the node's own copy of the store, or {} if the node does not answer."""
+        return self._link.read(node, WAIT_S, STALE).values_as(dict) or {}
+
+    def _wait_for_copies(self, nodes: Collection[int]) -> dict[int, dict]:
+        """Return {node: its copy}, once all have the committed writes or WAIT_S has passed."""
+        end_s = self._link.passed_s() + WAIT_S
+        while True:
+            copies = {node: self._copy(node) for node in nodes}
+            if not self._differing(copies) or self._link.passed_s() > end_s:
+                return copies
+            self._pause(POLL_S)
+
+    def _differing(self, copies: dict[int, dict]) -> list[int]:
+        return [node for node, copy in copies.items() if copy != self._expected]
+
+    def _show_copies(self) -> None:
+        """Print each node's copy. Raises DemoError if that of a connected node is wrong."""
+        copies = self._wait_for_copies(self._connected())
+        leader = self._link.leader()
+        for node in NODES:
+            if node in self._off:
+                state = "no power"
+            elif node in self._cut_off:
+                state = f"cut off   {self._array(self._copy(node))}"
+            else:
+                role = "leader" if node == leader else "follower"
+                state = f"{role:<8}  {self._array(copies[node])}"
+            self._say(f"     node {node}  {state}")
+        if differing := self._differing(copies):
+            raise DemoError(
+                f"the copies do not agree: node {differing[0]} should have"
+                f" {self._array(self._expected)}"
+            )
+
+    def _array(self, copy: dict) -> str:
+        if not copy:
+            return "no data"
+        return "[" + ", ".join(value_text(copy.get(key)) for key in self._expected) + "]"
