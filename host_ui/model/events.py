@@ -44,5 +44,7 @@ class Mark:
     dst: int | None
     seq: int
     term: int
-    loaded: bool  # False for a heartbeat, an ack without news, and the frames of a pre-vote
+    loaded: (
+        bool  # False for a heartbeat, an ack without news, a receipt, and the frames of a pre-vote
+    )
     author: int | None = None  # for one hop of a relayed frame: the node that created the frame

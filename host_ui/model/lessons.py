@@ -9,6 +9,7 @@ from raftnow.host_ui.model.recording import ANSWER, QUESTION, SHOWS, STEP, Note
 # {scenario name: title}, in order of difficulty.
 LESSONS = {
     "one_write": "One write: set 1 to 34",
+    "leader_dies": "The leader dies, and the others elect",
     "split_vote": "Two nodes ask for votes at once",
     "minority_heals": "The leader is in the minority partition",
     "all_lose_power": "All nodes lose power",
@@ -99,6 +100,32 @@ class Lesson:
         """True if playback is paused, and `resume` leads to another step."""
         return not (self._player.playing or self.asks or self.is_over)
 
+    @property
+    def can_go_back(self) -> bool:
+        """True once playback has left the first step."""
+        return self._previous() is not None
+
+    def _previous(self) -> int | None:
+        """Return the number of the last step that playback has left, if any."""
+        reached = [number for number in self.steps if number <= self._player.number]
+        if self.step is not None:
+            reached.pop()
+        return max(reached, default=None)
+
+    def back(self) -> None:
+        """Return to the previous step. If that is the question, it is asked again."""
+        number = self._previous()
+        if number is None:
+            return
+        if self.steps[number].kind == QUESTION:
+            self.guessed = None
+        self._pause_at(number)
+
+    def _pause_at(self, number: int) -> None:
+        # The detour over the previous item makes the time go back, too.
+        self._player.step(number - 1 - self._player.number)
+        self._player.step(1)
+
     def resume(self) -> None:
         """Play until the next step."""
         self._player.playing = True
@@ -115,8 +142,7 @@ class Lesson:
         for number, step in self.steps.items():
             if step.kind == QUESTION and self.guessed is None and player.number >= number:
                 if player.playing or not self.asks:
-                    player.step(number - 1 - player.number)  # so that the time goes back, too
-                    player.step(1)
+                    self._pause_at(number)
 
     @property
     def text(self) -> tuple[str, str]:

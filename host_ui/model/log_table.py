@@ -125,9 +125,15 @@ def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
         if key[:1] == LOCK:
             yield f"{'lock' if value else 'unlock'} {key[1:].decode()}"
         elif value is None:
-            yield f"delete {key.decode()}"
+            yield f"delete {_key_name(key)}"
         else:
-            yield f"{key.decode()} {'+=' if op == ADD else '='} {format_text(value)}"
+            yield f"{_key_name(key)} {'+=' if op == ADD else '='} {format_text(value)}"
+
+
+def _key_name(key: bytes) -> str:
+    """Put an integer key in brackets, because `0 = 7` would read as a wrong sum."""
+    name = key.decode()
+    return f"[{name}]" if name.removeprefix("-").isdecimal() else name
 
 
 def _members(data: bytes) -> str:

@@ -29,12 +29,14 @@ from raftnow.host_ui.model.events import (
     ROLE,
     Mark,
 )
+from raftnow.host_ui.model.journeys import DELAY_MAX_MS, HOP_MS
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.host_ui.model.model import PUSH_MS, SILENT_MS, Model
 from raftnow.host_ui.model.node_state import LOW_MEMORY, NodeState, Store
 from raftnow.host_ui.model.report import Report
 from raftnow.raft.membership import decode
 from raftnow.raft.message import (
+    ACCEPTED,
     ACK,
     APPEND,
     CANDIDATE,
@@ -60,7 +62,7 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import SRC_AT
 
 VIA_MS = 3000  # a relay request holds this long (firmware.node.relay)
-MARK_MS = 1000  # longer than the topology view shows a mark
+MARK_MS = DELAY_MAX_MS + HOP_MS  # the topology view shows no older mark
 COMMITS_MAX = 512  # commit events for one frame
 TERMS_MAX = 256
 STORES_MAX = 64
@@ -145,6 +147,8 @@ def _mark(model: Model, received: ReceivedFrame, message: Message, is_news: bool
     loaded = {APPEND: bool(message.entries), ACK: is_news}.get(message.type, True)
     if message.type in (VOTE_REQUEST, VOTE):
         loaded = not message.flags & PRE_VOTE
+    elif message.type == RESULT:
+        loaded = message.code != ACCEPTED
     who = message.src, _addressee(model, message), message.seq, message.term
     model.marks.append(Mark(received.at_ms, message.type, *who, loaded))
     model.mark_count += 1

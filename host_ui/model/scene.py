@@ -43,6 +43,11 @@ def sign_of(mark: Mark) -> str:
     return "entry" if mark.type == APPEND and mark.loaded else _SIGNS[mark.type]
 
 
+def word_of(mark: Mark) -> str:
+    """Return the caption of the frame's symbol, for a view that has no legend."""
+    return {FORWARD: "write", RESULT: "result"}.get(mark.type) or sign_of(mark)
+
+
 def routed(marks: Iterable[Mark], model: Model) -> Iterator[Mark]:
     """Yield those `marks` that have a sign, which leaves out status polls and the like.
 
@@ -161,6 +166,13 @@ def _leads(model: Model, leader: int) -> str:
     return f"{model.label(leader)} leads".replace(f"node {leader} ", f"Node {leader} ")
 
 
+def _with_term(word: str, term: int | None) -> str:
+    """Return a text like `leader, term 2`. The role or the term may be unknown."""
+    if term is None:
+        return word
+    return f"{word}, term {term}" if word else f"term {term}"
+
+
 class SceneBuilder:
     """A builder of Scenes that keeps track of faults from one Scene to the next.
 
@@ -215,12 +227,19 @@ class SceneBuilder:
             return _leads(model, leader), following(count, known)
         for leader, group in model.groups().items():
             votes, voters = self._votes(model, group)
-            if 2 * votes > voters and (leader not in nodes or model.nodes[leader].silent):
+            if 2 * votes > voters and self._may_be_out_of_range(model, leader):
                 return _leads(model, leader), "say the others: this host does not receive it"
         votes, voters = self._votes(model, nodes)
         if 2 * votes <= voters:
             return "No leader", f"only {votes} of {voters} voters are reachable: no majority"
         return "No leader", "nothing can be committed until one is elected"
+
+    def _may_be_out_of_range(self, model: Model, node_id: int) -> bool:
+        """Return True if this host does not receive the node, and does not know it to be off."""
+        if node_id in self._off:
+            return False
+        node = model.nodes.get(node_id)
+        return node is None or (node.silent and not node.is_off)
 
     def _votes(self, model: Model, group: Collection[int]) -> tuple[int, int]:
         """Return the number of live voters in `group`, and the number of all voters."""
@@ -269,6 +288,7 @@ class SceneBuilder:
     ) -> SceneNode:
         node_id, parts = node.node_id, simulated.get(node.node_id) or []
         style, sign = FOLLOWS, ROLE_SIGNS[None]
+        term = None  # only a node that this host receives shows its term
         if is_asleep(parts):
             word, parts = ASLEEP, parts[:-1]
         elif self.is_gone(node):
@@ -280,10 +300,14 @@ class SceneBuilder:
         else:
             style, sign = _STYLES.get(node.role, FOLLOWS), ROLE_SIGNS[node.role_name]
             word = node.role_name or ""
+            term = node.term
             if len(route := model.route(node_id)) > 1:
                 word = "%s via %s" % (word, model.label(route[1]))
         title = f"{node.label} ({node_id})" if node.name else node.label
-        lines, timer = self._lesson_lines(model, node, word) if self._shows else ([word], None)
+        lines = [_with_term(word, term)]
+        timer = None
+        if self._shows:
+            lines, timer = self._lesson_lines(model, node, word)
         is_on = simulated[node_id] is not None if node_id in simulated else None
         if len(model.nodes) > CROWD:
             title, lines = node.label.removeprefix("node "), []
@@ -295,7 +319,8 @@ class SceneBuilder:
         self, model: Model, node: NodeState, word: str
     ) -> tuple[list[str], float | None]:
         """Return the `lines` and the `timer` of a node in a lesson."""
-        lines, timer = [f"{word}, term {node.term}"], None
+        lines = [_with_term(word, node.term)]
+        timer = None
         if "votes" in self._shows:
             lines.append(f"voted for {model.label(node.vote)}" if node.vote else "has not voted")
         if "timers" in self._shows:

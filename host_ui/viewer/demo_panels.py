@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.theme import look
 
-OWN_APP = "The nodes run your app. To replace it, drop its file or folder on this window."
+OWN_APP = "The nodes have your app. To replace it, drop its file or folder on this window."
 
 
 class DemoBanner(Banner):

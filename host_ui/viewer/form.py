@@ -2,7 +2,8 @@
 
 from collections.abc import Callable
 
-from PyQt6.QtCore import Qt
+from PyQt6.QtCore import Qt, pyqtSignal
+from PyQt6.QtGui import QKeyEvent
 from PyQt6.QtWidgets import (
     QComboBox,
     QGridLayout,
@@ -41,6 +42,8 @@ WHAT = {
 
 class Form(QWidget):
     """A form that sends writes through `link` and reads their progress from `model`."""
+
+    escaped = pyqtSignal()  # the user wants to leave the form
 
     def __init__(self, link: Link, model: Model) -> None:
         super().__init__()
@@ -116,11 +119,18 @@ class Form(QWidget):
         self.result.setText("Any node accepts a write. The leader replicates it to all nodes.")
         self.result.setStyleSheet("")
 
-    def fill(self, key: Key) -> None:
-        """Fill in `key`, and move the focus to the value field."""
+    def fill(self, key: Key, node: int | None) -> None:
+        """Fill in `key` and `node` (None for any), and move the focus to the value field."""
+        self.node.setText("" if node is None else str(node))
         self.key.setText(str(key))
         self.value.setFocus()
         self.value.selectAll()
+
+    def keyPressEvent(self, event: QKeyEvent) -> None:
+        if event.key() == Qt.Key.Key_Escape:
+            self.escaped.emit()
+        else:
+            super().keyPressEvent(event)
 
     def submit(self) -> None:
         """Send the write. If a field is invalid, highlight it and show the reason."""

@@ -19,6 +19,7 @@ class LessonBanner(Banner):
         super().__init__(
             "guide",
             {
+                "&Back": lambda: self.lesson.back(),
                 "&Yes": lambda: self.lesson.guess("Yes"),
                 "&No": lambda: self.lesson.guess("No"),
                 "&Continue": lambda: self.lesson.resume(),
@@ -26,7 +27,8 @@ class LessonBanner(Banner):
             },
         )
         self.lesson = Lesson(name, player)
-        for button in self.buttons.values():
+        _, *forward = self.buttons.values()
+        for button in forward:
             button.setObjectName("main")
         self.label.setAlignment(Qt.AlignmentFlag.AlignTop)
         self._step = None  # the step that was shown last
@@ -40,7 +42,8 @@ class LessonBanner(Banner):
         """Update the text and the buttons for the displayed time."""
         lesson = self.lesson
         lesson.hold()
-        yes, no, resume, following = self.buttons.values()
+        back, yes, no, resume, following = self.buttons.values()
+        back.setEnabled(lesson.can_go_back)
         for one in (yes, no):
             one.setVisible(lesson.asks)
         resume.setVisible(not lesson.asks and not lesson.is_over)

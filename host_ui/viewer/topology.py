@@ -13,6 +13,7 @@ from PyQt6.QtWidgets import QWidget
 
 from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.model.journeys import HOP_MS
 from raftnow.host_ui.model.lessons import FLIGHT_MS
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
@@ -25,10 +26,11 @@ from raftnow.host_ui.model.scene import (
     SceneNode,
     routed,
     sign_of,
+    word_of,
 )
 from raftnow.host_ui.model.style import FRAME_SIGNS
 from raftnow.host_ui.viewer import theme
-from raftnow.host_ui.viewer.moving_marks import MOVING_MS, REACH, MovingMarks, paint_sign
+from raftnow.host_ui.viewer.moving_marks import REACH, Flight, MovingMarks, paint_arrow, paint_sign
 from raftnow.host_ui.viewer.parts import Parts, size_of
 from raftnow.host_ui.viewer.theme import colour
 from raftnow.raft.message import FIRST_CLIENT_ID
@@ -63,8 +65,8 @@ class TopologyView(QWidget):
     def __init__(self, model: Model, shows: Collection[str] = ()) -> None:
         super().__init__()
         self._model = model
-        self.moving = MovingMarks(FLIGHT_MS if shows else MOVING_MS)
-        self._reach = REACH * (2 if shows else 1.2)
+        self.moving = MovingMarks(FLIGHT_MS if shows else HOP_MS)
+        self._is_lesson = bool(shows)
         self._taken = 0  # number of the model's marks that have been started
         self._now_ms = 0.0
         self._builder = SceneBuilder(shows)
@@ -115,6 +117,12 @@ class TopologyView(QWidget):
         return self._builder.is_gone(node)
 
     # Geometry, px.
+
+    @property
+    def _reach(self) -> float:
+        """The radius of a mark. Marks are small where heartbeats at full speed crowd the view."""
+        is_crowded = self.moving.beats and not self._is_lesson
+        return REACH * (1.2 if is_crowded else 2)
 
     def _size(self, seen: SceneNode) -> QSizeF:
         """Return the size of a node's card. It does not shrink while the node is gone."""
@@ -174,11 +182,11 @@ class TopologyView(QWidget):
     def mark_at(self, point: QPointF) -> Mark | None:
         """Return the clickable `Mark` at `point`, or None."""
         marks = self.marks_in_flight() if self.are_marks_clickable else ()
-        near = [mark for mark, at, _ in marks if (at - point).manhattanLength() < 3 * self._reach]
+        near = [mark for mark, at, *_ in marks if (at - point).manhattanLength() < 3 * self._reach]
         return near[-1] if near else None
 
-    def marks_in_flight(self) -> Iterator[tuple[Mark, QPointF, float]]:
-        """Yield (mark, position, opacity from 0 to 1) for each mark that is drawn."""
+    def marks_in_flight(self) -> Iterator[Flight]:
+        """Yield each mark that is drawn."""
         return self.moving.at(self._now_ms, self.boxes, self._reach)
 
     # Painting.
@@ -199,10 +207,7 @@ class TopologyView(QWidget):
         self._paint_groups(painter)
         if self.moving.beats:
             self._paint_legend(painter)
-        for mark, position, left in self.marks_in_flight():
-            painter.setOpacity(left)
-            paint_sign(painter, sign_of(mark), position, self._reach)
-        painter.setOpacity(1)
+        self._paint_marks(painter)
         if (client := self.boxes.get(FIRST_CLIENT_ID)) is not None:
             painter.setPen(QPen(colour("line"), 1.5))
             painter.setBrush(colour("panel"))
@@ -228,12 +233,46 @@ class TopologyView(QWidget):
         font.setBold(bold)
         return font
 
+    def _paint_marks(self, painter: QPainter) -> None:
+        """Draw the marks. Without a legend, each gets a caption if there is space for it."""
+        reach = self._reach
+        flights = list(self.marks_in_flight())
+        taken = list(self.boxes.values())
+        taken += [_centred(flight.position, QSizeF(2, 2) * reach) for flight in flights]
+        for flight in flights:
+            painter.setOpacity(flight.opacity)
+            paint_arrow(painter, sign_of(flight.mark), flight, reach)
+            paint_sign(painter, sign_of(flight.mark), flight.position, reach)
+            if self.moving.beats:
+                continue
+            word = word_of(flight.mark)
+            box = self._caption_box(flight, word)
+            if not any(map(box.intersects, taken)):
+                taken.append(box)
+                _text(painter, box, CENTRE, word, "text", self.font())
+        painter.setOpacity(1)
+
+    def _caption_box(self, flight: Flight, word: str) -> QRectF:
+        """Return a place for `word` beside the mark, on the side that faces away from its link."""
+        size = QFontMetricsF(self.font()).size(0, word)
+        aside = QPointF(-flight.direction.y(), flight.direction.x())
+        half = (abs(aside.x()) * size.width() + abs(aside.y()) * size.height()) / 2
+        return _centred(flight.position + aside * (half + 1.6 * self._reach), size)
+
     def _paint_groups(self, painter: QPainter) -> None:
         """Draw a wall between the groups of a partition, and above each its title."""
-        for number, title in enumerate(self.scene.titles):
-            wide = self.width() / len(self.scene.titles)
-            box = QRectF(number * wide, APART, wide, self.fontMetrics().height() * 1.3)
-            _text(painter, box, CENTRE, title, "text", self._font(1.15, True))
+        titles = self.scene.titles
+        if not titles:
+            return
+        wide = self.width() / len(titles)
+        font = self._font(1.15, True)
+        if _widest(titles, font) > wide - 2 * PAD:
+            titles = [title.replace(": ", ":\n") for title in titles]
+            fits = 0.85 * wide / _widest(titles, self._font(1, True))
+            font = self._font(min(1, fits), True)
+        for number, title in enumerate(titles):
+            box = QRectF(number * wide, APART, wide, 2 * self.fontMetrics().height())
+            _text(painter, box, CENTRE, title, "text", font)
             if number:
                 painter.setPen(QPen(colour("bad"), 3, Qt.PenStyle.DashLine))
                 painter.drawLine(box.topLeft(), QPointF(box.left(), self.height() - 2 * APART))
@@ -336,6 +375,10 @@ class TopologyView(QWidget):
         if node is None:
             return "all nodes (receivers unknown)"
         return "client" if node >= FIRST_CLIENT_ID else self._model.label(node)
+
+
+def _widest(texts: list[str], font: QFont) -> float:
+    return max(QFontMetricsF(font).size(0, text).width() for text in texts)
 
 
 def _centred(middle: QPointF, size: QSizeF) -> QRectF:

@@ -25,6 +25,7 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client.link import Link, clock_ms
+from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.simulated import first_button
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.events import Event, Mark
@@ -191,6 +192,7 @@ class Window(QMainWindow):
         if self.link is not None:
             self.output = Output(self._live.output)
             self.form = Form(self.link, self.history.model)
+            self.form.escaped.connect(self._leave_form)
             if self.demo is not None:
                 self.demo.menu.triggered.connect(self.form.clear)
         self._is_form_wanted = self.demo is None
@@ -337,7 +339,9 @@ class Window(QMainWindow):
         self._live.follow(link, now_ms)
         self._live.output.follow(link)
         for command in link.client.finished():
-            if is_news(command):
+            # A committed write has its event already, from the leader's log.
+            is_logged = command.state == DONE and not command.is_admin_request
+            if is_news(command) and not is_logged:
                 self._live.note(now_ms, command.node, f"{command.words}: {command.text}")
         if self._drop is not None:
             self._drop.tick(now_ms)
@@ -493,15 +497,22 @@ class Window(QMainWindow):
             self.docks.show("store")
             (self.form.value if self.form.key.text() else self.form.key).setFocus()
 
+    def _leave_form(self) -> None:
+        self._is_form_wanted = self.demo is None
+        self.topology.setFocus()  # so that single-key shortcuts work again
+
     def _to_cell(self, row: int, column: int) -> None:
-        self.select(self.model.node_ids()[column])
+        node = self.model.node_ids()[column]
+        self.select(node)
         keys = self.model.keys()
         if row >= 0 and self.form is not None and self.player.live:
             self._to_form()
         if 0 <= row < len(keys):
             self.plot.choose(keys[row])
             if self.form is not None and self.player.live:
-                self.form.fill(keys[row])
+                seen = self.model.nodes[node]
+                can_answer = not seen.silent and not self.topology.is_gone(seen)
+                self.form.fill(keys[row], node if can_answer else None)
 
     def _to_entry(self, row: int, column: int) -> None:
         if row >= 0 and self._has_details:

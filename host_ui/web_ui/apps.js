@@ -18,6 +18,7 @@ export class Apps {
     this.sendCommand = sendCommand;
     this.first = examples.find(({ name }) => name === first);
     this.running = null; // {example, source} on the nodes
+    this.failure = ""; // a sentence about the nodes on which that app has failed
     this.buttons = new Map();
     this.editor = new Editor($("editor"), () => this.saveDraft(), () => this.run());
     for (const example of examples) this.offer(example, () => this.run());
@@ -41,7 +42,7 @@ export class Apps {
   /** Show the app that a link contains, without running it. */
   async openLink(letters) {
     const source = await unpacked(letters);
-    const hint = "The link's app runs on all nodes.";
+    const hint = "The nodes have the link's app.";
     const example = { name: letters, title: "From the link", hint, source, isUntrusted: true };
     this.offer(example);
     this.open(example);
@@ -85,8 +86,12 @@ export class Apps {
     this.showStatus();
   }
 
-  /** Show the output in a view state. */
-  show({ printed, is_output_new }) {
+  /** Show the output and the app's errors in a view state. */
+  show({ printed, is_output_new, nodes }) {
+    const failed = nodes.filter((node) => node.warning).length;
+    const where = failed === nodes.length ? "all nodes" : `${failed} of ${nodes.length} nodes`;
+    this.failure = failed ? `The app has failed on ${where}. Its output says why.` : "";
+    this.showHint();
     if (is_output_new) this.editor.clearFailure();
     this.print(printed, this.running.source);
   }
@@ -110,8 +115,14 @@ export class Apps {
     $("untrusted-app").hidden = !example.isUntrusted || running?.example === example;
     set($("app-status"), { textContent: isRunning ? "" : "not running yet" });
     document.body.classList.toggle("no-app", running?.source === "");
+    this.showHint();
+  }
+
+  showHint() {
+    const { running, failure } = this;
     const isEdited = running && running.source !== running.example.source;
-    set($("hint"), { textContent: isEdited ? "Your app runs on all nodes." : (running?.example.hint ?? "") });
+    const hint = isEdited ? "The nodes have your app." : (running?.example.hint ?? "");
+    set($("hint"), { textContent: failure || hint });
   }
 
   async share() {

@@ -10,7 +10,8 @@ from raftnow.host_ui.client.requests import DONE, STATE_REJECTED, Command
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.client.store_text import editable_text, read_key
 from raftnow.host_ui.model.active_faults import event_text
-from raftnow.host_ui.model.events import Event
+from raftnow.host_ui.model.events import Event, Mark
+from raftnow.host_ui.model.journeys import HOP_MS, Journeys
 from raftnow.host_ui.model.lessons import FLIGHT_MS, LESSONS, Lesson
 from raftnow.host_ui.model.log_table import log_table
 from raftnow.host_ui.model.model import Model
@@ -27,9 +28,10 @@ from raftnow.host_ui.model.scene import (
     range_of,
     routed,
     sign_of,
+    word_of,
 )
 from raftnow.host_ui.model.store_table import node_heads, store_table
-from raftnow.host_ui.model.style import EVENT_SIGNS, FRAME_SIGNS, SUBTITLES
+from raftnow.host_ui.model.style import ARROW, EVENT_SIGNS, FRAME_SIGNS, SUBTITLES
 from raftnow.host_ui.model.timeline import History, Live
 from raftnow.raft.message import FIRST_CLIENT_ID
 
@@ -68,6 +70,7 @@ class Presenter:
     def _watch(self, player: Player) -> None:
         self._player = player
         self._builder = SceneBuilder(self._lesson.shows if self._lesson else ())
+        self._journeys = Journeys()
         self._model = None  # the Model of the last view state
         self._events = self._marks = 0  # number of that Model's events and marks already sent
 
@@ -86,6 +89,7 @@ class Presenter:
         is_new = model is not self._model or model.event_count < self._events
         if is_new:
             self._model, self._events, self._marks = model, 0, model.mark_count
+            self._journeys = Journeys()
         events = model.events_after(self._events)[-EVENTS_MAX:]
         marks = model.marks_after(self._marks)
         marks = [] if self._lesson else list(routed(marks, model))  # see _in_flight
@@ -110,7 +114,9 @@ class Presenter:
             "keys": self._keys(model),
             "is_new": is_new,
             "events": [self._event(model, event) for event in events],
-            "marks": [[sign_of(m), m.src, m.dst, m.loaded] for m in marks[-MARKS_MAX:]],
+            "marks": [self._mark(mark) for mark in marks[-MARKS_MAX:]],
+            "hop_ms": HOP_MS,
+            "arrow": ARROW,
             "signs": FRAME_SIGNS,
             "subtitles": SUBTITLES,
             "printed": printed,
@@ -122,6 +128,10 @@ class Presenter:
             # If this is less than the page has sent, it lacks a result.
             "finished": self._executed - len(self._commands),
         }
+
+    def _mark(self, mark: Mark) -> list:
+        """Return [sign, sender, addressee, caption, the result of `Journeys.schedule`]."""
+        return [sign_of(mark), mark.src, mark.dst, word_of(mark), self._journeys.schedule(mark)]
 
     def _node(self, seen: SceneNode, model: Model, now_ms: int) -> dict:
         node = model.nodes[seen.node_id]
@@ -172,6 +182,7 @@ class Presenter:
             "shows": sorted(lesson.shows),
             "asks": lesson.asks,
             "can_continue": lesson.can_continue,
+            "can_go_back": lesson.can_go_back,
             "is_over": lesson.is_over,
             "in_flight": self._in_flight(),
             "verdict": verdict,
@@ -269,6 +280,11 @@ class Presenter:
     def do_guess(self, word: str) -> None:
         if self._lesson:
             self._lesson.guess(word)
+
+    def do_back(self) -> None:
+        """Return to the previous step of a lesson."""
+        if self._lesson:
+            self._lesson.back()
 
     def do_continue(self) -> None:
         """Play a lesson until its next step."""

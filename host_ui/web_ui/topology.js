@@ -3,7 +3,9 @@
 
 import { $, make, renew, set, shade } from "./dom.js";
 
-const FLIGHT_MS = 450; // animation time; a real transmission takes about a millisecond
+const SMALL = 5.4; // px: the radius of a mark among heartbeats at full speed
+const LARGE = 9;
+const TITLE_EMS = 16; // the width of a group's title, with its margins
 const APART = 24; // px between two cards, and around all
 const ZOOM_AT_PX = 560; // in a larger view, the cards are magnified
 const STRETCH = 1.4; // the greatest ratio of a ring's width to its height
@@ -23,6 +25,16 @@ function mark([colour, corners, isHollow]) {
   return draw(corners.length ? "polygon" : "circle", { points: corners.join(" "), r: 0.8, class: "mark", style });
 }
 
+/** Create a mark of radius `reach` that travels at `angle`, with host_ui.model.style.ARROW and a caption. */
+function traveller(sign, arrow, angle, reach, caption = "") {
+  const lines = arrow.map((points) => draw("polyline", { points: points.join(" ") }));
+  const pointer = draw("g", { class: "arrow", stroke: sign[0], transform: `rotate(${(angle * 180) / Math.PI})` }, ...lines);
+  const x = -Math.sin(angle) * 2 * reach;
+  const y = Math.cos(angle) * 2 * reach;
+  const text = draw("text", { x, y, class: "caption", style: `text-anchor: ${x < 0 ? "end" : "start"}` }, caption);
+  return draw("g", { class: "traveller" }, draw("g", { transform: `scale(${reach})` }, pointer, mark(sign)), text);
+}
+
 /** Draws into `root`. `sendCommand` is the source's; `choose(id)` is called when a node is clicked. */
 export class TopologyView {
   constructor(root, sendCommand, choose) {
@@ -35,7 +47,7 @@ export class TopologyView {
 
   /** Draw the nodes of `viewState`. `chosen` is the id of the selected node. */
   show(viewState, chosen) {
-    const { nodes, groups, marks, signs, time, lesson } = viewState;
+    const { nodes, groups, marks, signs, arrow, hop_ms, time, lesson } = viewState;
     const symbol = (sign) => draw("svg", { viewBox: "-1.5 -1.5 3 3" }, mark(sign));
     renew($("legend"), signs, () => Object.entries(signs).map(([name, sign]) => make("span", {}, symbol(sign), name)));
     for (const [id, node] of this.nodes) {
@@ -49,17 +61,22 @@ export class TopologyView {
     const listeners = (id) => alive.filter((other) => groups.every((group) => group.includes(id) === group.includes(other)));
     const paths = (from, to) =>
       (to === null ? listeners(from) : [to]).map((id) => this.path(from, id, to === null)).filter(Boolean);
-    for (const [name, from, to, isLoaded] of marks) {
-      if (!isLoaded && !document.body.classList.contains("details")) continue;
-      for (const path of paths(from, to)) this.fly(signs[name], path, FLIGHT_MS / Math.min(1, time.speed));
+    const hasDetails = document.body.classList.contains("details");
+    const speed = Math.min(1, time.speed);
+    for (const [name, from, to, caption, delayMs] of marks) {
+      if (!hasDetails && delayMs === null) continue;
+      for (const path of paths(from, to)) {
+        if (hasDetails) this.fly(traveller(signs[name], arrow, path.angle, SMALL), path, hop_ms / speed, 0);
+        else this.fly(traveller(signs[name], arrow, path.angle, LARGE, caption), path, hop_ms / speed, delayMs / speed);
+      }
     }
     // A lesson says where each frame is.
-    for (const old of this.air.querySelectorAll(lesson ? ".mark" : ".placed")) old.remove();
+    for (const old of this.air.querySelectorAll(lesson ? ".traveller" : ".placed")) old.remove();
     for (const [name, from, to, share] of lesson?.in_flight ?? []) {
       for (const path of paths(from, to)) {
-        const element = this.air.appendChild(mark(signs[name]));
+        const element = this.air.appendChild(traveller(signs[name], arrow, path.angle, LARGE));
         element.classList.add("placed");
-        element.style.transform = `${path(share)} scale(1.7)`;
+        element.style.transform = path.at(share);
       }
     }
   }
@@ -110,35 +127,38 @@ export class TopologyView {
     this.client.hidden = !client || [...this.boxes.values()].some(covers);
     if (!this.client.hidden) put(client, this.client, ...middle, [74, 28]);
     const line = ([x1, y1], [x2, y2], kind = "") => draw("line", { x1, y1, x2, y2, class: kind });
+    const style = `font-size: min(1em, ${column / TITLE_EMS}px)`;
     this.ground.replaceChildren(
       ...links.map(([one, other]) => line(this.boxes.get(one), this.boxes.get(other))),
-      ...titles.map((title, at) => draw("text", { x: (at + 0.5) * column, y: top - 20 }, title)),
+      ...titles.map((title, at) => draw("text", { x: (at + 0.5) * column, y: top - 20, style }, title)),
       ...titles.slice(1).map((_, at) => line([(at + 1) * column, margin], [(at + 1) * column, height - margin], "wall")),
     );
   }
 
-  /** Return a function from the share of a frame's way (0 to 1) to its mark's transform; null if there is
-   * no way. A broadcast ends before it arrives, because its receivers are unknown. */
+  /** Return a frame's way, or null if there is none: its `angle`, and `at`, which turns a share of the way (0 to 1)
+   * into its mark's transform. A broadcast ends before it arrives, because its receivers are unknown. */
   path(from, to, isForAll) {
     const [start, end] = [from, to].map((id) => this.boxes.get(Math.min(id, this.clientId ?? id)));
     if (!start || !end || start === end) return null;
     const [dx, dy] = [end[0] - start[0], end[1] - start[1]];
     const inside = ([, , wide, high]) => 0.5 / Math.max(Math.abs(dx) / (wide + 36), Math.abs(dy) / (high + 36), 1);
     const aside = 6 / Math.hypot(dx, dy); // so that marks in opposite directions do not overlap
-    return (done) => {
+    const at = (done) => {
       const flown = (still.matches ? 0.5 : done) * (isForAll ? 0.85 : 1);
       const share = inside(start) + flown * (1 - inside(end) - inside(start));
-      return `translate(${start[0] + dx * share - dy * aside}px, ${start[1] + dy * share + dx * aside}px) scale(5.4)`;
+      return `translate(${start[0] + dx * share - dy * aside}px, ${start[1] + dy * share + dx * aside}px)`;
     };
+    return { at, angle: Math.atan2(dy, dx) };
   }
 
-  /** Animate a frame along `path`. */
-  fly(sign, path, lasts) {
+  /** Animate `element` along `path`. The times are in ms. */
+  fly(element, path, duration, delay) {
     if (this.flying > 150 || document.hidden) return;
-    const element = this.air.appendChild(mark(sign));
+    element.style.opacity = 0; // until its delay has passed
+    this.air.append(element);
     this.flying += 1;
-    const steps = [{ transform: path(0), opacity: 1 }, { opacity: 1, offset: 0.75 }, { transform: path(1), opacity: 0 }];
-    const flight = element.animate(steps, lasts);
+    const steps = [{ transform: path.at(0), opacity: 1 }, { opacity: 1, offset: 0.75 }, { transform: path.at(1), opacity: 0 }];
+    const flight = element.animate(steps, { duration, delay });
     flight.onfinish = flight.oncancel = () => {
       this.flying -= 1;
       element.remove();

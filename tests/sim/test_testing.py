@@ -181,3 +181,16 @@ def test_app_that_would_wear_out_the_flash_gets_a_warning(
             sim.set("goal", value)
     told = ["the flash of each board wears out" in str(each.message) for each in recwarn]
     assert told == [True] * is_worn
+
+
+def test_pytest_shows_the_failing_line_of_an_app_in_a_folder(tmp_path):
+    (tmp_path / "app.py").write_text(
+        "import heater\nasync def main(cluster):\n    heater.start()\n"
+    )
+    for line in ("watts = 1 // 0", "volts = 2 // 0"):
+        (tmp_path / "heater.py").write_text(f"def start():\n    {line}\n")
+        with pytest.raises(SimulationFailure) as failure, Simulation(tmp_path) as sim:
+            sim.run(2)
+        report = str(failure.getrepr(style="short"))
+        assert "???" not in report
+        assert f"    {line}\n" in report

@@ -44,12 +44,14 @@ class Picture(NamedTuple):
         in_flight: (sign, sender, addressee or None) of each frame in flight.
         groups: The sides of a partition.
         stores: {key: the text of its value on each node}.
+        headline: Who leads, as the top of the window says.
     """
 
     nodes: dict[int, Node]
     in_flight: set[tuple[str, int, int | None]] | None = None
     groups: list[list[int]] | None = None
     stores: dict[str, list[str]] | None = None
+    headline: str | None = None
 
     def having(self, role: str) -> list[int]:
         return [node_id for node_id, node in self.nodes.items() if node.role == role]

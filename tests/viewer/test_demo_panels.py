@@ -5,6 +5,7 @@ from PyQt6.QtCore import Qt
 from PyQt6.QtWidgets import QLineEdit, QMenuBar, QPushButton, QToolButton
 
 from raftnow.host_ui.model.examples import ABOUT, EXAMPLES, FIRST, NO_APP
+from raftnow.host_ui.model.scene import word_of
 from raftnow.host_ui.viewer.docks import is_seen
 from raftnow.host_ui.viewer.keys import NODE
 from raftnow.tools.demo.demo import Demo
@@ -57,11 +58,10 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     """To write through a chosen node, to partition and heal, and to see heartbeats and terms."""
     window.demo.choices[NO_APP].trigger()  # Examples, Five integers
     qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
-    window.store.cellClicked.emit(1, 0)
-    qtbot.keyClicks(window.focusWidget(), "34\t")
-    qtbot.keyClicks(window.focusWidget(), "3")
+    window.store.cellClicked.emit(1, 2)  # in the column of node 3
+    qtbot.keyClicks(window.focusWidget(), "34")
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
-    qtbot.waitUntil(lambda: all(row[-1] == "1 = 34 ✓" for row in writes(window)))
+    qtbot.waitUntil(lambda: all(row[-1] == "[1] = 34 ✓" for row in writes(window)))
     assert window.form.command.node == 3
     at = window.topology.boxes[window.model.leader()].center().toPoint()
     qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
@@ -75,6 +75,54 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
     window.demo.choices[FIRST].trigger()
     assert window.form.result.text().startswith("Any node") and not window.form.value.text()
+
+
+def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
+    window.store.cellClicked.emit(0, 0)
+    qtbot.keyClicks(window.focusWidget(), "false\r")
+    qtbot.waitUntil(lambda: window.form.command.finished)
+    qtbot.wait(500)
+    assert sum("false" in event.text for event in window.events.model.rows) == 1
+    qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Escape)
+    assert window.focusWidget() is window.topology
+    qtbot.waitUntil(lambda: not window.form.isVisible())
+
+
+def journey(window, qtbot):
+    """Return the captions of the marks in the order of their appearance, until all have arrived."""
+    stages = []
+
+    def has_ended():
+        captions = {word_of(flight.mark) for flight in window.topology.marks_in_flight()}
+        if new := captions.difference(*stages):
+            stages.append(new)
+            assert new <= {text for text, *_ in written(window.topology)}
+        return {"ack"} in stages and not captions
+
+    qtbot.waitUntil(has_ended)
+    return stages
+
+
+def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(window, qtbot):
+    journey(window, qtbot)  # of the first value
+    leader = window.model.leader()
+    click(window, qtbot, leader % 5 + 1, "button", 0)
+    assert journey(window, qtbot) == [{"write"}, {"entry"}, {"ack"}]
+    switch(window, qtbot, leader)
+    assert journey(window, qtbot) == [{"vote request"}, {"vote"}, {"entry"}, {"ack"}]
+    texts = [text for text, *_ in written(window.topology)]
+    assert texts.count(f"leader, term {window.model.term}") == 1
+    assert texts.count(f"follower, term {window.model.term}") == 3
+
+
+def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtbot):
+    window.resize(800, 550)
+    window.faults.inject("partition 1 2 / 3 4 5")
+    qtbot.waitUntil(lambda: window.topology.scene.titles)
+    half = window.topology.width() / 2
+    titles = [one for one in written(window.topology) if "majority" in one[0]]
+    for side, (_, left, _, wide, _) in zip((0, 1), titles, strict=True):
+        assert side * half + 4 < left < left + wide < (side + 1) * half - 4
 
 
 def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_path):

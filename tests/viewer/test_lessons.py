@@ -41,7 +41,7 @@ def picture(window):
     for at in range(store.columnCount()):
         for key, text in column(window, at).items():
             stores.setdefault(key, []).append(text)
-    marks = [mark for mark, _, _ in window.topology.marks_in_flight()]
+    marks = [flight.mark for flight in window.topology.marks_in_flight()]
     in_flight = {(sign_of(mark), mark.src, mark.dst) for mark in marks}
     return Picture(nodes, in_flight, window.topology.scene.groups, stores)
 
@@ -51,7 +51,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     scenario, window = Scenario(found(name)), open_lesson(name, open_window)
     assert scenario.title == LESSONS[name] and scenario.question.endswith("?")
     banner, heights, texts = window.lesson, set(), []
-    yes, _, resume, following = banner.buttons.values()
+    _, yes, _, resume, following = banner.buttons.values()
     for number in range(1, len(banner.lesson.steps) + 1):
         next_step(window, qtbot)
         title, _, text = banner.label.text().partition("<br>")
@@ -82,6 +82,28 @@ def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_
     player.toggle()
     next_step(window, qtbot)
     assert lesson.asks
+
+
+def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbot):
+    window = open_lesson("leader_dies", open_window)
+    back = window.lesson.buttons["&Back"]
+
+    def shown():
+        next_step(window, qtbot)
+        return window.lesson.label.text(), window.lesson.lesson.asks, picture(window)
+
+    steps = [shown()]
+    while not window.lesson.lesson.is_over:
+        window.focusWidget().click()
+        steps.append(shown())
+    for step in reversed(steps[:-1]):
+        back.click()
+        assert shown() == step
+    assert not back.isEnabled()
+    window.player.go(window.player.at_ms + 5)  # between two steps
+    next_step(window, qtbot)
+    back.click()
+    assert shown() == steps[0]
 
 
 def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):

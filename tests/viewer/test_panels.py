@@ -69,7 +69,7 @@ def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     window.actions_by_name["details"].trigger()
     last = 4
     qtbot.waitUntil(lambda: window.logs.columnCount() == last + 1)
-    qtbot.waitUntil(lambda: window.logs.item(4, last).text() == "2 = 34")
+    qtbot.waitUntil(lambda: window.logs.item(4, last).text() == "[2] = 34")
     assert "set key 2 to 34\ncommitted" in window.logs.item(4, last).toolTip()
     window.logs.cellClicked.emit(4, last)
     message = window.frames.received.message
@@ -121,7 +121,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
     window.actions_by_name["details"].trigger()
     qtbot.waitUntil(lambda: len(list(topology.marks_in_flight())) > 5)
-    assert not any(topology.mark_at(at) for _, at, _ in topology.marks_in_flight()), "too fast"
+    assert not any(topology.mark_at(at) for _, at, *_ in topology.marks_in_flight()), "too fast"
     window.player.toggle()
     qtbot.waitUntil(lambda: topology.are_marks_clickable)
     settle(window, qtbot)  # the timeline has opened
@@ -143,7 +143,7 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
     qtbot.keyClick(window.store, Qt.Key.Key_Right)
     qtbot.keyClick(window.store, Qt.Key.Key_Return)
     assert (window.topology.selected, window.form.key.text()) == (2, "1") and window.player.live
-    assert window.form.node.text() == "", "a click does not fill in the node"
+    assert window.form.node.text() == "2"
 
 
 def test_screen_readers_get_the_text_of_each_label(window):

@@ -7,11 +7,12 @@ from PyQt6.QtCore import QPointF, QRectF
 from PyQt6.QtGui import QImage, QPainter
 
 from raftnow.host_ui.model.events import Mark
+from raftnow.host_ui.model.journeys import HOP_MS
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.host_ui.model.scene import SceneBuilder
 from raftnow.host_ui.model.style import FRAME_SIGNS
-from raftnow.host_ui.viewer.moving_marks import MARKS_MAX, MOVING_MS, MovingMarks
+from raftnow.host_ui.viewer.moving_marks import MARKS_MAX, MovingMarks
 from raftnow.host_ui.viewer.topology import TopologyView
 from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, VOTE_REQUEST
 from raftnow.tools.demo.demo import Demo
@@ -78,8 +79,8 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     assert all(map(QRectF(topology.rect()).contains, boxes))
     marks = [Mark(0, ACK, one, other, 7, 1, True) for one in (1, 2) for other in model.nodes]
     topology.moving.start(marks, lambda node: ())
-    flight = [topology.moving.at(ms, topology.boxes) for ms in range(0, MOVING_MS, 30)]
-    points = [point for moment in flight for _, point, _ in moment]
+    flight = [topology.moving.at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
+    points = [point for moment in flight for _, point, *_ in moment]
     assert points and not any(box.contains(point) for box in boxes for point in points)
 
 
@@ -105,6 +106,7 @@ def test_group_title_counts_live_voters(is_dead, title):
 def test_headline_believes_a_majority_whose_leader_is_out_of_range():
     model = Model(nodes={n: NodeState(n, 0, role=FOLLOWER, leader=3) for n in (1, 2)})
     assert SceneBuilder().show(model, 0).headline == "Node 3 leads"
+    assert SceneBuilder().show(model, 0, {3: None}).headline == "No leader", "it is switched off"
     model.nodes[2].leader = None
     assert SceneBuilder().show(model, 0).headline == "No leader"
 
@@ -118,13 +120,14 @@ def test_unicast_mark_arrives_and_broadcast_mark_fades():
     def at(now_ms):
         return list(moving.at(now_ms, boxes))
 
-    one, all_2, all_3 = at(MOVING_MS / 2)
+    one, all_2, all_3 = at(HOP_MS / 2)
     assert (one[0].seq, all_2[0].seq, all_3[0].seq) == (7, 8, 8)
     assert (one[1] - QPointF(100, -100)).manhattanLength() < 10 and one[2] == 1
-    (_, arrived, _), (_, faded, left), _ = at(MOVING_MS - 1)
+    assert all_3.direction == QPointF(0, 1)
+    (_, arrived, *_), (_, faded, left, _), _ = at(HOP_MS - 1)
     arrived, faded = arrived - boxes[1].center(), faded - boxes[2].center()
     assert arrived.manhattanLength() < 40 < faded.manhattanLength()
-    assert left < 0.1 and at(MOVING_MS) == []
+    assert left < 0.1 and at(HOP_MS) == []
     flood = (Mark(0, ACK, 2, 1, seq, 1, True) for seq in range(9999))
     moving.start(flood, lambda node: boxes)
     assert len(at(1)) == MARKS_MAX

@@ -72,7 +72,7 @@ def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
         qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
     qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.result.text())
     do(window, qtbot, "set", 2, 35)
-    said = "set key 2 to 35: committed"
+    said = "set key 2 to 35 (entry"
     qtbot.waitUntil(lambda: any(said in event.text for event in window.events.model.rows))
 
 

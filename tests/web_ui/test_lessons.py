@@ -47,7 +47,7 @@ def web_steps(name: str) -> Iterator[tuple[str, Picture]]:
         in_flight = {tuple(frame[:3]) for frame in lesson["in_flight"]}
         stores = {head: [cell[0] for cell in cells] for head, _, cells in state["store"][1]}
         assert not state["marks"], "the page would animate these after the lesson has paused"
-        yield lesson["text"], Picture(nodes, in_flight, state["groups"], stores)
+        yield lesson["text"], Picture(nodes, in_flight, state["groups"], stores, state["title"])
         if lesson["is_over"]:
             return
         demo.execute(json.dumps(["guess", "No"] if lesson["asks"] else ["continue"]))
@@ -70,6 +70,11 @@ def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, si
     for (text, shown), (printed, true) in zip(web_steps(name), printed_steps(name), strict=True):
         assert text.endswith(printed) and disagreements(text, shown) == [], text
         assert facts(shown) == facts(true), text
+        newest = max(true.having("leader"), key=lambda one: true.nodes[one].term, default=None)
+        if newest is None:
+            assert shown.headline in ("No leader", "No node is reachable"), text
+        else:
+            assert shown.headline == f"Node {newest} leads", text
 
 
 @pytest.mark.parametrize(

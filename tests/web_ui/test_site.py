@@ -127,7 +127,10 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
         page.click("#" + button)
     page.get_by_role("button", name="Next lesson").wait_for()
     assert page.locator("#keys tr").nth(2).inner_text().split() == ["1", *["34"] * 5]
-    assert page.locator("#log-table .committed", has_text="1 = 34").count() == 5
+    assert page.locator("#log-table .committed", has_text="[1] = 34").count() == 5
+    page.get_by_role("button", name="Back", exact=True).click()
+    page.get_by_text("step 5 of 6").wait_for()
+    page.locator(".placed .arrow").first.wait_for()
     page.click("#leave")
     page.wait_for_selector("#lesson", state="hidden")
     first = leader(page)
@@ -159,7 +162,9 @@ def test_failing_line_is_marked_and_edits_are_never_lost(page, address):
     write_and_run(page, "async def main(c):\n    print('ran')\n    1 / 0\n")
     page.locator(".failing", has_text="1 / 0").wait_for()
     assert "all nodes: ran" in page.text_content("#printed")
+    page.get_by_text("The app has failed on all nodes").wait_for()
     choose(page, "Pump")
+    page.get_by_text("The holder of a lock runs the pump. Switch").wait_for()
     assert "1 / 0" not in page.inner_text(EDITOR)
     choose(page, "Lamps (edited)")
     page.click("#restore")

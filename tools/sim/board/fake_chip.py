@@ -9,6 +9,7 @@ import __future__
 import ast
 import calendar
 import importlib.util
+import linecache
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -361,7 +362,9 @@ class Modules:
         path = name.replace(".", "/")
         if path not in self._sources:
             package, path = name, path + "/__init__"  # a package need not have that file
-        code = _compile_app(self._sources.get(path, b""), path + ".py")
+        source = self._sources.get(path, b"")
+        _show_in_tracebacks(source, path + ".py")
+        code = _compile_app(source, path + ".py")
         module = self._run(_module(name, __package__=package), code)
         if parent is not None:
             setattr(parent, child, module)
@@ -424,6 +427,13 @@ def _compile_app(source: bytes, file: str) -> CodeType:
     except SyntaxError as error:  # as for `await` in a generator; mpy-cross has accepted it
         text = "%s: only boards can run this module. Supply a fake %s"
         raise SyntaxError(text % (error.msg, stdlib.HOW_TO_SUPPLY), error.args[1]) from None
+
+
+def _show_in_tracebacks(source: bytes, file: str) -> None:
+    """Let tracebacks and pytest quote `source`, although `file` is only its path on a board."""
+    lines = [line.decode(errors="replace") + "\n" for line in source.splitlines()]
+    # Without a modification time, the cache does not compare its entry with a file on the host.
+    linecache.cache[file] = (len(source), None, lines, file)
 
 
 def _module(name: str, **names: object) -> ModuleType:

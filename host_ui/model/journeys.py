@@ -1,0 +1,41 @@
+"""Spreads the frames of a write or an election over time, so that the eye can follow them.
+
+A write takes a few milliseconds, so its frames would all seem to fly at once. Instead, a mark
+leaves a node only when the marks before it have arrived there: first the write travels to the
+leader, then the entry to the followers, and then their acks travel back.
+"""
+
+from raftnow.host_ui.model.events import Mark
+
+HOP_MS = 550  # how long a mark travels; a real transmission takes about a millisecond
+# The result of a client's write through a follower waits for five other marks.
+DELAY_MAX_MS = 5 * HOP_MS
+
+
+class Journeys:
+    """Decides when the marks of a view without details leave their senders."""
+
+    def __init__(self) -> None:
+        # {(frame type, sender, addressee or None): when its last mark arrives, in ms}
+        self._arrivals: dict[tuple[int, int, int | None], int] = {}
+
+    def schedule(self, mark: Mark) -> int | None:
+        """Return by how many ms to delay `mark`, or None to leave it out.
+
+        Call this once for each mark, in order. To keep the view calm, it leaves out heartbeats and
+        the like, and a mark that looks like one that is still under way.
+        """
+        if not mark.loaded:
+            return None
+        self._arrivals = {way: ms for way, ms in self._arrivals.items() if ms > mark.at_ms}
+        way = (mark.type, mark.src, mark.dst)
+        if way in self._arrivals:
+            return None
+        leaves_ms = mark.at_ms
+        for (_, sender, addressee), arrives_ms in self._arrivals.items():
+            if sender != mark.src and addressee in (mark.src, None):
+                leaves_ms = max(leaves_ms, arrives_ms)
+        if leaves_ms - mark.at_ms > DELAY_MAX_MS:
+            return None
+        self._arrivals[way] = leaves_ms + HOP_MS
+        return leaves_ms - mark.at_ms
