@@ -1,7 +1,8 @@
 """A CPython implementation of the subset of MicroPython's `cryptolib` that `firmware.auth` uses.
 
 AES comes from the `cryptography` package. Creating a cipher there is slower than encrypting a
-frame, so one ECB cipher is cached per key, and this module does the CBC chaining itself.
+frame, so one ECB cipher is cached per key, and this module does the CBC chaining itself. The last
+results are cached too, because in a simulation every receiver of a frame repeats the same work.
 """
 
 from collections.abc import Callable
@@ -26,6 +27,30 @@ def _xor(left: _Buffer, right: _Buffer) -> bytes:
     return mixed.to_bytes(len(left), "little")
 
 
+@lru_cache(maxsize=256)
+def _encrypted(key: bytes, iv: bytes | None, data: bytes) -> bytes:
+    """Encrypt `data` with CBC or, without an `iv`, with ECB."""
+    _check_length(data)
+    encrypt, _ = _blocks(key)
+    if iv is None:
+        return encrypt(data)
+    blocks = []
+    for at in range(0, len(data), _BLOCK):
+        iv = encrypt(_xor(data[at : at + _BLOCK], iv))
+        blocks.append(iv)
+    return b"".join(blocks)
+
+
+@lru_cache(maxsize=256)
+def _decrypted(key: bytes, iv: bytes | None, data: bytes) -> bytes:
+    """Undo `_encrypted`."""
+    _check_length(data)
+    _, decrypt = _blocks(key)
+    if iv is None:
+        return decrypt(data)
+    return _xor(decrypt(data), (iv + data)[:-_BLOCK])
+
+
 class aes:  # noqa: N801  its name in MicroPython
     """An AES cipher with the interface of `cryptolib.aes`.
 
@@ -41,9 +66,8 @@ class aes:  # noqa: N801  its name in MicroPython
     def __init__(self, key: _Buffer, mode: int, iv: bytes | bytearray = bytes(_BLOCK)) -> None:
         if len(key) not in (16, 32) or mode not in (_ECB, _CBC) or len(iv) != _BLOCK:
             raise ValueError("key, mode or iv")
-        self._encrypt, self._decrypt = _blocks(bytes(key))
-        self._is_chained = mode == _CBC
-        self._last = bytes(iv)
+        self._key = bytes(key)
+        self._iv = bytes(iv) if mode == _CBC else None
 
     def encrypt(self, data: _Buffer, out: bytearray | memoryview) -> None:
         """Encrypt `data` into `out`, which may be the same buffer.
@@ -51,27 +75,19 @@ class aes:  # noqa: N801  its name in MicroPython
         Raises:
             ValueError: The length of `data` is not a multiple of 16.
         """
-        size = _checked_length(data)
-        if not self._is_chained:
-            out[:size] = self._encrypt(data)
-            return
-        data, last, encrypt = bytes(data), self._last, self._encrypt
-        for at in range(0, size, _BLOCK):
-            out[at : at + _BLOCK] = last = encrypt(_xor(data[at : at + _BLOCK], last))
-        self._last = last
+        encrypted = _encrypted(self._key, self._iv, bytes(data))
+        out[: len(encrypted)] = encrypted
+        if self._iv and encrypted:
+            self._iv = encrypted[-_BLOCK:]
 
     def decrypt(self, data: _Buffer, out: bytearray | memoryview) -> None:
         """Decrypt `data` into `out`, with the same requirements as `encrypt`."""
-        size = _checked_length(data)
-        clear = self._decrypt(data)
-        if self._is_chained:
-            before = self._last + bytes(data)
-            self._last = before[size:]
-            clear = _xor(clear, before[:size])
-        out[:size] = clear
+        encrypted = bytes(data)
+        out[: len(encrypted)] = _decrypted(self._key, self._iv, encrypted)
+        if self._iv and encrypted:
+            self._iv = encrypted[-_BLOCK:]
 
 
-def _checked_length(data: _Buffer) -> int:
+def _check_length(data: bytes) -> None:
     if len(data) % _BLOCK:
         raise ValueError("blksize % 16")
-    return len(data)

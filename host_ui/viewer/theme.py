@@ -91,8 +91,10 @@ def apply(theme: Theme) -> None:
     """Apply `theme` to all windows, at the current font size."""
     vars(look).update(vars(theme))
     app = application()
-    app.setPalette(look.palette())
-    app.setStyleSheet(look.style_sheet(app.font().pointSizeF()))
+    style_sheet = look.style_sheet(app.font().pointSizeF())
+    if style_sheet != app.styleSheet():  # Qt would restyle every widget of every window
+        app.setPalette(look.palette())
+        app.setStyleSheet(style_sheet)
 
 
 def colour(name: str) -> QColor:

@@ -41,6 +41,7 @@ def pytest_addoption(parser):
 
 def pytest_configure():
     clock.install()
+    gc.set_threshold(100_000)  # each test ends with a collection, so few are needed in between
     os.environ.pop(seeding.SEED_FILE, None)  # that of a test which runs pytest
     seeding.use_seed(_seed_of("collection"))
     # By default, Hypothesis fails a test by the wall clock, tries the failures of earlier runs

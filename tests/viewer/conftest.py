@@ -22,6 +22,11 @@ def pytest_pycollect_makemodule():
     needs.skip_without("qt")
 
 
+@pytest.fixture(scope="session")
+def qapp_args():
+    return ["raftnow", "-style", "Fusion"]
+
+
 @pytest.fixture
 def qtbot(qtbot, simulated_time, monkeypatch):
     """Return pytest-qt's fixture, whose waits let simulated time pass and draw the frames."""
@@ -68,7 +73,6 @@ def open_window(qapp, qtbot, tmp_path):
     from raftnow.host_ui.viewer.window import Window
 
     def opened(demo=None, look=theme.DARK, **options):
-        qapp.setStyle("Fusion")
         link = demo and links.enter_context(Link.to(demo.cluster))
         options |= {"run_scenario": run_scenario, "recordings": tmp_path / "recordings"}
         window = Window(link, "raftnow", look, **options)
@@ -80,6 +84,8 @@ def open_window(qapp, qtbot, tmp_path):
 
     with contextlib.ExitStack() as links:
         yield opened
+    while Window.others:  # each later change of the theme would restyle these windows
+        Window.others.pop().deleteLater()
 
 
 @pytest.fixture
