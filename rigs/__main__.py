@@ -268,11 +268,12 @@ def regen():
 
 @group.command()
 def screenshots():
-    """Take the screenshots in docs/ from the running demo."""
+    """Take the screenshots in docs/, and the README's lines of the tour, from the demo."""
     if not has_screen():
         os.environ["QT_QPA_PLATFORM"] = "offscreen"
-    from rigs.docs import browsing, film, screenshots
+    from rigs.docs import browsing, film, screenshots, transcript
 
+    transcript.take()
     screenshots.take(screenshots.FOLDER)
     film.shoot(screenshots.FOLDER / film.NAME)
     browsing.take(screenshots.FOLDER)

@@ -90,7 +90,7 @@ def short_waits(request, monkeypatch):
 @pytest.fixture
 def simulated_time():
     """Run the test, and each Demo that it starts, in simulated time (rigs/clock.py)."""
-    from tests.support.demo_cluster import demos_in_simulated_time  # only these tests need the demo
+    from rigs.demo_clock import demos_in_simulated_time  # only these tests need the demo
 
     with demos_in_simulated_time():
         yield

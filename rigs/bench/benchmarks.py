@@ -1,6 +1,7 @@
 """The benchmarks of airtime, and of losing the leader or the channel."""
 
 from raftnow.raft.message import ACK, APPEND, COMMITTED
+from raftnow.tools.sim.timing import FLASH_MHZ
 from rigs.bench.cluster import BenchCluster, spread
 
 _LOSSES = (0.0, 0.05, 0.2)
@@ -33,7 +34,7 @@ def _airtime(writes: int, nodes: int, loss: float) -> dict:
     }
 
 
-def failover(deaths=200, nodes=5, losses=_LOSSES):
+def failover(deaths=200, nodes=5, losses=_LOSSES, flash_mhz=FLASH_MHZ):
     """Failover time in ms, from the last frame of a leader that loses power to the next leader and
     to the next committed write.
 
@@ -41,7 +42,7 @@ def failover(deaths=200, nodes=5, losses=_LOSSES):
     """
     rows = []
     for loss in losses:
-        cluster = BenchCluster(nodes, loss)
+        cluster = BenchCluster(nodes, loss, flash_mhz=flash_mhz)
         leads, writes, split = [], [], 0
         for _ in range(deaths):
             dead = cluster.leader()

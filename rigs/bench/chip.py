@@ -6,6 +6,7 @@ from statistics import fmean
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import APPEND
 from raftnow.tools.sim.timing import FAST_FLASH_MHZ, FLASH_MHZ, MHZ
+from rigs.bench.benchmarks import failover
 from rigs.bench.cluster import BenchCluster, spread
 from rigs.bench.viewer import Viewer
 
@@ -62,14 +63,16 @@ def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, flash_mhz=FLASH_MHZ):
 
 
 def flash_speed():
-    """The figures of `latency`, and the `committed` writes per second of 8 tasks per node, without
-    and with `fast_flash`.
+    """The figures of `latency`, the `committed` writes per second of 8 tasks per node, and the
+    median ms of a `failover` at 5 % frame loss, without and with `fast_flash`.
     """
     rows = []
     for flash_mhz in FLASH_MHZ, FAST_FLASH_MHZ:
         (times,) = latency(nodes=(5,), flash_mhz=flash_mhz)
         (writes,) = throughput((8,), flash_mhz=flash_mhz)
-        rows.append({"flash_mhz": flash_mhz} | times | {"committed": writes["committed"]})
+        (deaths,) = failover(losses=(0.05,), flash_mhz=flash_mhz)
+        others = {"committed": writes["committed"], "failover": deaths["leader_median"]}
+        rows.append({"flash_mhz": flash_mhz} | times | others)
     return rows
 
 

@@ -70,17 +70,18 @@ def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.REA
 
 def _key_figures(rows):
     """Return the README's table, from the `rows` of all benchmarks."""
-    write = next(row for row in rows["latency"] if row["nodes"] == 5)
-    failover = next(row for row in rows["failover"] if row["loss"] == 0.05)
-    most = max(row["committed"] for row in rows["throughput"])
+    speeds = rows["flash_speed"]
     figures = (
-        ("Write at a follower, median", "latency", "%.0f ms" % write["follower_median"]),
-        ("Peak throughput", "throughput", "%.0f writes/s" % most),
-        ("New leader at 5 % frame loss, median", "failover", "%.0f ms" % failover["leader_median"]),
+        ("Write at a follower, median", "latency", "follower_median", "ms"),
+        ("Peak throughput", "throughput", "committed", "writes/s"),
+        ("New leader at 5 % frame loss, median", "failover", "failover", "ms"),
     )
-    link = "[%s](docs/reference/benchmarks.md#%s)"
-    lines = [(link % (text, benchmark), value) for text, benchmark, value in figures]
-    return markup.table(("Five nodes", "Result"), lines)
+    lines = []
+    for text, benchmark, column, unit in figures:
+        link = f"[{text}](docs/reference/benchmarks.md#{benchmark})"
+        lines.append([link, *(f"{speed[column]:.0f} {unit}" for speed in speeds)])
+    heads = [f"Flash at {speed['flash_mhz']} MHz" for speed in speeds]
+    return markup.table(["Five nodes", *heads], lines)
 
 
 def _markdown(lines):

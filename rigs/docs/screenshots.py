@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import pathlib
+import time
 
 from PyQt6.QtCore import Qt
 from PyQt6.QtTest import QTest
@@ -11,25 +12,31 @@ from PyQt6.QtWidgets import QApplication
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.model.examples import FIRST
+from raftnow.host_ui.model.journeys import HOP_MS
 from raftnow.host_ui.viewer import qt, theme
-from raftnow.host_ui.viewer.window import Window
+from raftnow.host_ui.viewer.window import FRAME_MS, Window
 from raftnow.tools.build import DATA, ROOT
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.scenario.scenario import run_scenario
+from rigs.demo_clock import demos_in_simulated_time
 
 FOLDER = ROOT / "docs" / "screenshots"
 SIZE = 1366, 768  # of a small laptop
 HOUSE = ROOT / "examples" / "house.py"
 LESSON = "one_write"
 WAIT_MS = 20000
+STEP_MS = 30  # of simulated time between two repaints
 
 
 def take(folder: pathlib.Path) -> None:
     """Save all screenshots in `folder`. Raises UserError."""
     with window_of() as (_, window):
+        wait_until_calm(window)
         press(window)
+        wait_until_calm(window)
         press(window)
-        photograph(window, folder / "demo.png")
+        pause(round(1.3 * HOP_MS))  # the entry is now on its way to the followers
+        save(window, folder / "demo.png")
         a_leader_dies(window)
         photograph(window, folder / "leader-died.png")
         the_radio_is_cut(window)
@@ -69,9 +76,14 @@ def take_lesson(path: pathlib.Path) -> None:
 @contextlib.contextmanager
 def window_of(look=theme.DARK, size=SIZE, app=None):
     """Run the demo, with `app` or its first example, and a viewer window for a `with` block, which
-    starts once there is a leader.
+    starts once there is a leader. Time is simulated, and passes only in `pause` and `wait`.
     """
     _start_qt()
+    with demos_in_simulated_time():
+        yield from _open_window(look, size, app)
+
+
+def _open_window(look, size, app):
     demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml")
     if app is None:
         demo.live.run_example(FIRST)
@@ -92,23 +104,36 @@ def photograph(window, path):
     """Save a screenshot of the viewer once it has painted the latest state."""
     painted = window.topology.painted  # labels appear a few frames later
     wait(lambda: window.topology.painted > painted + 15, "the newest state")
-    pause(700)
+    pause(4 * HOP_MS)  # the marks of the last write arrive
+    save(window, path)
+
+
+def save(window, path):
+    """Save a screenshot of the viewer as it is now."""
     if not window.grab().save(str(path)):
         raise UserError("could not save %s" % path)
 
 
 def pause(ms: int) -> None:
     """Let the viewer run for `ms`."""
-    # PyQt's stubs declare all static functions of QTest as methods.
-    QTest.qWait(ms)  # pyright: ignore[reportCallIssue]
+    for _ in range(ms // STEP_MS):
+        time.sleep(STEP_MS / 1000)
+        # The viewer's timer keeps real time. PyQt's stubs declare QTest's functions as methods.
+        QTest.qWait(FRAME_MS + 5)  # pyright: ignore[reportCallIssue]
+
+
+def wait_until_calm(window) -> None:
+    """Let the viewer run until all marks have arrived."""
+    pause(HOP_MS)
+    wait(lambda: not any(window.topology.marks_in_flight()), "the last mark")
 
 
 def wait(condition, what):
     """Let the viewer run until `condition()`."""
-    for _ in range(WAIT_MS // 20):
+    for _ in range(WAIT_MS // STEP_MS):
         if condition():
             return
-        pause(20)
+        pause(STEP_MS)
     raise UserError("the demo took too long: waited for %s. Try again" % what)
 
 
@@ -120,7 +145,6 @@ def press(window):
     window.topology.touched.emit(node := max(set(model.followers()) - {leader.node_id}), 0, 1)
     window.topology.touched.emit(node, 0, 0)
     wait(lambda: leader.store.values != before, "the lamps")
-    pause(1000)
 
 
 def write(window, key, value):

@@ -179,6 +179,7 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
 def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     columns = [column for plot in plots.PLOTS.values() for column in plot.columns]
     row = dict.fromkeys(columns, 777) | {"nodes": 5, "loss": 0.05, "tasks": 1, "ttl_ms": 2000}
+    row |= {"flash_mhz": 40, "failover": 777}
     for name in report.BENCHMARKS:
         (tmp_path / (name + ".json")).write_text(json.dumps([row]))
     page = Path(shutil.copy(tables.BENCHMARKS, tmp_path))

@@ -14,34 +14,18 @@ run only while the test waits.
 import contextlib
 import socket
 import tempfile
-import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from types import SimpleNamespace
-from unittest import mock
 
 from raftnow.collector import protocol
 from raftnow.host_ui.client import link, simulated
 from raftnow.raft.message import FORWARD
-from raftnow.tools.demo import bugs, demo
 from raftnow.tools.demo.demo import STEP_S, Demo
 from raftnow.tools.demo.live import random_ranges
 from raftnow.tools.sim.world import World
 from rigs import clock
-
-
-@contextlib.contextmanager
-def demos_in_simulated_time() -> Iterator[None]:
-    """Enter simulated time, in which the threads of each Demo that is then created take part."""
-    threads = SimpleNamespace(Thread=clock.Thread, Event=threading.Event)
-    with (
-        clock.simulated_time(),
-        mock.patch.object(demo, "threading", threads),
-        mock.patch.object(bugs, "threading", threads),
-    ):
-        yield
 
 
 def is_forward(datagram: bytes) -> bool:

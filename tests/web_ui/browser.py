@@ -13,8 +13,8 @@ from aiohttp import web
 
 from raftnow.host_ui.web_server import Server
 from raftnow.tools.demo.demo import Demo
+from rigs.demo_clock import demos_in_simulated_time
 from rigs.docs.browsing import free_port
-from tests.support.demo_cluster import demos_in_simulated_time
 
 _STEP_S = 0.02
 

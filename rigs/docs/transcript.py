@@ -1,0 +1,16 @@
+"""Copy a few lines of the demo's tour into the README. Like a screenshot, they show one run."""
+
+from raftnow.tools.demo import tour
+from rigs.demo_clock import demos_in_simulated_time
+from rigs.docs.markup import with_parts
+from rigs.docs.tables import README
+
+
+def take() -> None:
+    """Play the tour, and update the README. Raises UserError."""
+    lines = []
+    with demos_in_simulated_time():
+        tour.play(lines.append, seed=1)
+    _, _, write, failover, *_ = "\n".join(lines).split("\n\n")
+    excerpt = f"```text\n{write}\n\n{failover}\n```\n"
+    README.write_text(with_parts(README, README.read_text(), {"tour": excerpt}))
