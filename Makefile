@@ -78,7 +78,7 @@ test: $(VENV)/test.installed images libraries ## run the fast tests; SEED=n, MIC
 test-all: test lint $(VENV)/docs.installed ## also run the linters and the slow tests
 	@$(PYTEST) -n 3 -m slow $(ARGS)
 
-flaky: $(VENV)/test.installed images libraries ## run the fast tests with RUNS=n other seeds, in shuffled order
+flaky: $(VENV)/test.installed images libraries ## run the fast and costly tests with RUNS=n other seeds, in shuffled order
 	@$(RIGS) flaky $(RUNS:%=--runs %) $(SEED:%=--seed %) $(ARGS)
 
 lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VENV)/stubs.installed ## check format, style, layers and types

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.build import ROOT
 
-_PYTEST = sys.executable, "-m", "pytest", "-m", "not slow"
+_PYTEST = sys.executable, "-m", "pytest", "-m", "not slow or costly"
 _ON_ALL_CORES = "-n", "auto", "--maxprocesses", "8", "--dist", "loadgroup"
 _FAILED = re.compile(r"^(?:FAILED|ERROR) (.+?)(?:@\w+)?(?: - .*)?$", re.MULTILINE)
 

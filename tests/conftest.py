@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from rigs import interpreter
-from tests.harness import needs
+from tests.harness import marks, needs
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Shells start background jobs with SIGINT ignored. Child processes would inherit that, so tests
@@ -31,9 +31,10 @@ def pytest_configure():
         raise pytest.UsageError(str(error)) from None
 
 
-@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
+@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups, and -m the marks
 def pytest_collection_modifyitems(items):
-    """Keep each file in one process to share its fixtures."""
+    """Defer the costly tests, and keep each file in one process to share its fixtures."""
+    marks.defer_costly(items)
     for item in items:
         if item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
@@ -74,7 +75,7 @@ def isolated_user_config(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def own_demo(request, tmp_path_factory, monkeypatch):
     """Keep commands from finding the demo of another worker, or the user's."""
-    if not request.node.get_closest_marker("slow"):  # their child processes use the real file
+    if marks.runs_like_a_fast_test(request.node):  # child processes of others use the real file
         file = tmp_path_factory.getbasetemp() / "demo" / "cluster.toml"
         for module in ("demo.running_demo", "cli.common", "connect"):
             monkeypatch.setattr("raftnow.tools.%s.CLUSTER_FILE" % module, file)
@@ -83,7 +84,7 @@ def own_demo(request, tmp_path_factory, monkeypatch):
 @pytest.fixture(autouse=True)
 def short_waits(request, monkeypatch):
     """Let a fast test fail quickly."""
-    if not request.node.get_closest_marker("slow"):
+    if marks.runs_like_a_fast_test(request.node):
         monkeypatch.setattr("tests.harness.waiting.CONDITION_S", 5)
 
 

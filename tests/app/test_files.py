@@ -137,6 +137,7 @@ def with_an_app(nodes: int, **options) -> tuple[World, list]:
 
 
 @pytest.mark.parametrize("then", "ab")
+@pytest.mark.costly(fast_cases=1)
 def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(then):
     """While the node is off, the cluster may go back to the old app."""
     for ms in range(0, 1000, 50):

@@ -52,6 +52,7 @@ def verdict(folder, files):
 @pytest.mark.needs("images")
 @pytest.mark.xdist_group("snippets")
 class TestOnBoth:
+    @pytest.mark.costly
     def test_snippets_have_the_same_outcome(self, on_board, simulated):
         compared = [text for name in SECTIONS.keys() - {"rejected"} for text in SECTIONS[name]]
         assert len(compared) >= 100
@@ -227,6 +228,7 @@ def test_function_of_a_library_is_not_an_error_because_it_may_never_be_called(tm
 
 
 @pytest.mark.needs("libraries")
+@pytest.mark.costly
 def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
     app = libraries.install(tmp_path)
     assert verdict(app, {"a.py": "import bme280, microdot, ssd1306\n" + MAIN}) == ""

@@ -49,6 +49,7 @@ def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
     assert (row["locks_lost"], row["elections"]) == (0, 0)
 
 
+@pytest.mark.costly
 def test_sleeping_node_commits_soon_even_if_the_cluster_has_moved():
     quiet, behind, moved = housekeeping.wake_up(2, 3)
     assert quiet["commit_median"] < behind["commit_median"] < moved["commit_median"] < 2000
@@ -118,10 +119,16 @@ def calls_for(writes):
     testbed.run(1000)
     asked, called = testbed[1].driver.replica, []
     answered = []
+
+    def count_call(frame, event, _):
+        # A board's AES is built in, and the calls of the host's depend on what it has cached.
+        if event == "call" and "_cryptolib" not in frame.f_code.co_filename:
+            called.append(1)
+
     for count in (1, writes):  # the first one opens the session
         called.clear()
         answered.clear()
-        sys.setprofile(lambda frame, event, _: called.append(1) if event == "call" else None)
+        sys.setprofile(count_call)
         for value in range(count):
             asked.propose(set_command(0, value), lambda *result: answered.append(result))
         while len(answered) < count:

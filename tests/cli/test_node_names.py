@@ -54,6 +54,7 @@ def test_name_that_a_node_tells_overrules_an_outdated_cluster_file():
 
 
 @pytest.mark.parametrize("is_in_file", [True, False])
+@pytest.mark.costly(fast_cases=1)
 def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
     with DemoCluster(3, names=["house", "to-do", "2 gates"]) as demo:
         if not is_in_file:  # as after the install page

@@ -192,6 +192,7 @@ def test_push_needs_no_learner_that_is_asleep(testbed):
     assert push.holds == [1, 2, 3] and not push.problem
 
 
+@pytest.mark.costly
 def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
     """All nodes erase at the same time, because the same chunk starts a sector on each."""
     testbed = make_testbed()
@@ -208,6 +209,7 @@ def test_write_latency_during_a_push_is_bounded_by_one_erase(make_testbed):
     assert len(took_ms) > 50 and ERASE_MS < max(took_ms) < 2 * ERASE_MS, took_ms
 
 
+@pytest.mark.costly
 def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     """Cut a follower, the leader, all nodes, the client or the collector, at twenty points."""
     testbed = make_testbed(n=3, loss=0.05)
@@ -236,6 +238,7 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
     assert ended.count(True) >= 15 and not all(ended)
 
 
+@pytest.mark.costly
 def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     testbed = make_testbed(loss=0.1)
     testbed[1].off()
@@ -324,6 +327,7 @@ def test_app_that_fails_on_a_majority_is_rolled_back_once(testbed):
     assert testbed.apps() == {number_of(OLD)}, "there is nothing to go back to"
 
 
+@pytest.mark.costly
 def test_rollback_reason_is_reported_until_the_next_push(testbed):
     def app_error():
         reading = testbed.client.read(1, testbed.now_ms, STALE, APP_STATUS)
@@ -354,6 +358,7 @@ def test_stable_app_is_not_rolled_back(testbed):
     assert testbed.apps() == {number_of(OLD)}
 
 
+@pytest.mark.costly
 def test_three_apps_sent_at_once_all_arrive(make_testbed):
     """They are sent in sequence. A complete app is kept until its client has activated it."""
     testbed = make_testbed(n=3, loss=0.05)
@@ -436,6 +441,7 @@ def test_corrupt_app_file_does_not_crash_a_node(testbed):
 
 
 @pytest.mark.parametrize("operation", ["names", "open", "rename", "remove", "free_kb"])
+@pytest.mark.costly(fast_cases=1)
 def test_node_survives_and_reports_an_error_of_its_file_system(testbed, operation):
     def fail(*arguments):
         raise OSError(5)

@@ -67,6 +67,7 @@ async def test_script_has_the_store_api_of_an_app(cluster, demo):
 
 
 @pytest.mark.parametrize("node", [None, 2])
+@pytest.mark.costly(fast_cases=1)
 def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(demo, node):
     """The first copy of its write is lost, so it cannot tell which copy the rejection is for."""
 

@@ -56,6 +56,7 @@ def heal(demo):
 
 
 @pytest.mark.parametrize("situation", LINKS)
+@pytest.mark.costly(fast_cases=1)
 def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
     async def script():
         async with raftnow.connect(demo.cluster.path, timeout=5) as cluster:
@@ -92,6 +93,7 @@ def test_script_that_blocks_is_not_told_that_its_watch_is_behind(demo):
     asyncio.run(script())
 
 
+@pytest.mark.costly
 def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
     demo.world.after(1_000_000, cut, demo, "minority")
     demo.world.after(12_000_000, heal, demo)
@@ -109,6 +111,7 @@ def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
 
 
 @pytest.mark.parametrize("situation", LINKS)
+@pytest.mark.costly(fast_cases=1)
 def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situation):
     with Watch(demo.cluster) as watching:
         presenter, events = Presenter(watching.link, watching.live), []

@@ -93,6 +93,7 @@ def stop(world: World) -> None:
 
 
 @pytest.mark.parametrize("seed", slow_except([0], range(4)))
+@pytest.mark.costly
 def test_no_line_is_lost_at_five_lines_a_second(seed):
     world, follower, printed = followed(seed, nodes=5)
     world.lose(Random(seed).choice((0.05, 0.1)))
@@ -116,6 +117,7 @@ def test_output_is_skipped_also_for_a_node_that_the_host_has_not_received_yet():
 
 
 @pytest.mark.parametrize("seed", slow_except([0], range(8)))
+@pytest.mark.costly
 def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
     world, follower, printed = followed(seed)
     random = Random(seed)
@@ -137,6 +139,7 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
 
 
 @pytest.mark.parametrize("seed", slow_except([0], range(3)))
+@pytest.mark.costly
 def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_write(seed):
     world, follower, printed = followed(seed)
     world.own_app = {"app": FLOODS.encode()}
@@ -284,6 +287,7 @@ def test_restart_restarts_one_node_once_and_needs_no_leader(demo):
     assert "fan does not answer" in str(run_cli("restart", "fan", on=demo).exception)
 
 
+@pytest.mark.costly
 def test_ended_app_is_a_problem_until_it_is_restarted(demo):
     source = "import sys\nasync def main(c):\n  if await c.add(c.node.name) == 1: sys.exit()"
     demo.world.own_app = {"app": source.encode()}

@@ -148,6 +148,7 @@ def test_read_that_cannot_catch_up_ends_and_says_why():
 
 
 @pytest.mark.parametrize("seed", range(30))
+@pytest.mark.costly(fast_cases=2)
 def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(seed):
     rng, client, node = random.Random(seed), make_client(), StoreNode("x" * 40)
     reading, in_flight, done = None, [], 0
@@ -195,6 +196,7 @@ async def main(cluster):
 """
 
 
+@pytest.mark.costly
 def test_backup_of_a_full_store_succeeds_while_three_apps_write():
     demo = DemoCluster(nodes=3)
     demo.world.own_app = {"writers": WRITERS}

@@ -21,6 +21,7 @@ ZONES = """
 
 
 @pytest.mark.parametrize("name", ZONES.split())
+@pytest.mark.costly(fast_cases=3)
 def test_local_time_of_a_node_is_that_of_zoneinfo(name):
     rules = Config(ClusterConfig.create("garden", [1], timezone=name).node_config(1)).zone_rules
     service, zone = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock()), ZoneInfo(name)

@@ -453,6 +453,7 @@ def test_status_says_why_a_21st_node_cannot_join():
     assert "'raftnow cluster remove'" in problem["do"]
 
 
+@pytest.mark.costly
 def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
     demo.world.wipe(3)
     demo.nodes[3].identity.chip += 1
@@ -554,6 +555,7 @@ def test_rolling_update_goes_on_if_no_other_node_can_lead(demo):
 
 
 @pytest.mark.parametrize("listed", [[(3, 1, VOTER, 99)], []], ids=["its predecessor", "nobody"])
+@pytest.mark.costly(fast_cases=1)
 def test_recovery_uses_the_present_identity_of_a_node_that_is_still_catching_up(demo, listed):
     """Its log may list another chip with its id. With that, the last node discarded its data."""
     time.sleep(2)

@@ -37,6 +37,7 @@ def test_node_that_only_the_collector_cannot_receive_is_not_silent():
     assert problems == ["node 3 works, but is out of the collector's range"]
 
 
+@pytest.mark.costly
 def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_too():
     with DemoCluster(nodes=4) as demo, Watch(demo.cluster) as watching:
 
@@ -63,6 +64,7 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
 
 
 @pytest.mark.parametrize("option", ["--row", "--cut 1-3", "--cut a-b-c --nodes a-b,b,c"])
+@pytest.mark.costly(fast_cases=1)
 def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     demo = DemoCluster(nodes=3)
     importlib.import_module("raftnow.tools.demo.bugs")  # it derives a class from the real Demo

@@ -44,6 +44,7 @@ def garden():
         yield one
 
 
+@pytest.mark.costly
 def test_differences_are_shown_and_applied_only_after_confirmation(garden, monkeypatch):
     def change(cluster):
         cluster.settings["ephemeral_s"], cluster.timezone = 9, "Asia/Tokyo"
@@ -125,6 +126,7 @@ def mute_at_the_lowest_power(garden):
         node.radio.is_mute = lambda node=node: node.config.txpower == 2
 
 
+@pytest.mark.costly
 def test_failure_of_one_node_is_reported(garden):
     mute_at_the_lowest_power(garden)
     garden.edit(lambda cluster: setattr(cluster.boards[0], "txpower", 2))
@@ -151,6 +153,7 @@ def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(gar
     assert len(set(garden.each("pushed"))) == 1
 
 
+@pytest.mark.costly
 def test_single_node_keeps_new_settings_only_if_the_host_reaches_it():
     with Garden(nodes=1, names=["shed"]) as garden:
         mute_at_the_lowest_power(garden)
@@ -188,6 +191,7 @@ def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
     assert ClusterConfig.load(garden.cluster.path).revision == 0
 
 
+@pytest.mark.costly
 def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkeypatch):
     received, drain = [], Client.received
     monkeypatch.setattr(Client, "received", lambda c: received.extend(got := drain(c)) or got)

@@ -14,6 +14,7 @@ STEP_MS = 10
 
 @pytest.mark.parametrize("suspended_ms", [4_000, 3_600_000])
 @pytest.mark.parametrize("monotonic_stops", [False, True])
+@pytest.mark.costly(fast_cases=1)
 def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_stops):
     """On Linux, time.monotonic() stops during sleep, and the client's clock does not."""
     clock = SimpleNamespace(client_ms=1000, monotonic_ms=1000)
@@ -42,6 +43,7 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
 
 
 @pytest.mark.parametrize("step_ms", [700, 1600, 2600])
+@pytest.mark.costly(fast_cases=1)
 def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_ms):
     clock = SimpleNamespace(ms=1000)
     monkeypatch.setattr(link, "clock_ms", lambda: clock.ms)

@@ -47,6 +47,7 @@ def test_tour_ends_in_agreement_and_its_figures_are_those_of_the_air(run, no_scr
     assert number_in(output, r"failover +(\d+) ms") == pytest.approx(led_ms - died_ms, abs=1)
 
 
+@pytest.mark.costly
 def test_tour_fails_if_a_copy_differs(no_screen, monkeypatch):
     monkeypatch.setattr("raftnow.tools.demo.tour.WAIT_S", 2)
     output = output_of("demo", "--tour", "--bug", "wrong-sum", code=1)

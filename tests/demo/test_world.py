@@ -124,6 +124,7 @@ def held(world):
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
+@pytest.mark.costly(fast_cases=2)
 def test_each_example_starts_in_place_of_the_first_one(name):
     world, output = lives()
     live = world.find(LiveCluster)

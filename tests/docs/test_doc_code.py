@@ -23,6 +23,7 @@ WRITTEN = "lamp", "visitors", "presses", "online/node1"  # each app without a te
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@pytest.mark.costly(fast_cases=3)
 def test_every_python_block_runs(page, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     files = python_files(page)

@@ -38,6 +38,7 @@ def project(tmp_path, monkeypatch):
         Path(name).write_text(source)
 
 
+@pytest.mark.costly
 def test_its_test_passes():
     runpy.run_path("test_cellar.py")["test_fan_runs_by_day_while_the_cellar_is_damp"]()
 

@@ -36,6 +36,7 @@ def test_a_button_switches_all_lamps_and_they_stay_on_without_the_leader():
         sim.run_until(lambda: levels(sim) == [1, 1, 1], timeout=2)
 
 
+@pytest.mark.costly
 def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back():
     with started("wall_switch") as sim:
         sim.partition([1])
@@ -50,6 +51,7 @@ def test_wall_switch_works_alone_and_the_others_follow_when_the_quorum_is_back()
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.costly(fast_cases=1)
 def test_only_one_quiz_buzzer_sounds_when_all_are_pressed_at_once(seed):
     with started("buzzer", seed=seed) as sim:
         for _ in range(2):
@@ -215,6 +217,7 @@ async def main(cluster):
         ("__import__('time').sleep_us(20_000_000)", BLOCKED_MS / 1000 + 2),
     ],
 )
+@pytest.mark.costly(fast_cases=1)
 def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout):
     with Simulation(app_file(ENDS % ending), allow=BaseException) as sim:
         sim.always(lambda: len(pumping(sim)) <= 1)
@@ -224,6 +227,7 @@ def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout
         assert sim.get("here") is None
 
 
+@pytest.mark.costly
 def test_checkup_shows_what_the_hardware_checklist_says():
     wears_out = pytest.warns(UserWarning, match="wears out")
     with wears_out, started("checkup", allow=BaseException) as sim:

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from raftnow.tools.build import ROOT, inlined_sources, modules
-from rigs.interpreter import micropython
+from rigs.interpreter import chosen, micropython
 from tests.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
@@ -16,8 +16,10 @@ MODULES = {
     "%s.%s" % (path.parent.name, path.stem): path.read_text().count("\ndef test_")
     for path in sorted(PORTABLE.glob("*/test_*.py"))
 }
-SLOW = {"node.test_epochs", "node.test_peers"}
-SLOW |= {"services.test_gateway", "services.test_gateway_faults"}
+# `make test` runs every module on CPython. It repeats the core's here, and a few of the others.
+FAST = {name for name in MODULES if name.startswith(("raft.", "board.", "config."))}
+FAST -= {"raft.test_snapshot", "raft.test_membership"}
+FAST |= {"node.test_service", "services.test_restarts", "storage.test_journal", "store.test_text"}
 
 
 @pytest.fixture(scope="module")
@@ -42,13 +44,14 @@ def run_portable(folder, *names):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
-@pytest.mark.parametrize("module", slow_except(set(MODULES) - SLOW, MODULES))
+@pytest.mark.parametrize("module", slow_except(MODULES if chosen() else FAST, MODULES))
 def test_on_micropython(module, built):
     done = run_portable(ROOT if module == "raft.test_raw_node" else built, module)  # not on boards
     assert done.returncode == 0, done.stdout + done.stderr
     assert f"{MODULES[module]} passed, 0 failed" in done.stdout
 
 
+@pytest.mark.costly
 def test_source_also_runs_as_it_is_written():
     """A custom firmware freezes it in that form (manifest.py)."""
     done = run_portable(ROOT, "api.test_cluster")

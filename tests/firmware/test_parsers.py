@@ -164,6 +164,7 @@ IN_CONFIG = [
     st.dictionaries(st.text(), json_values, max_size=1),
 )
 @settings(max_examples=300, deadline=None)
+@pytest.mark.costly
 def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
     try:
         config = Config(NODE | changed | more)

@@ -20,6 +20,7 @@ from hypothesis.internal.conjecture import providers
 
 from raftnow.tools.sim.board.app_node import AppNode
 from rigs import clock
+from tests.harness.marks import runs_like_a_fast_test
 from tests.harness.seeding import sitecustomize as seeding
 
 SEED = os.environ.setdefault("PYTHONHASHSEED", "1")
@@ -89,7 +90,7 @@ def isolated_test(request):
     seeding.use_seed(seed)
     if hypothesis.is_hypothesis_test(request.function):
         hypothesis.seed(seed)(request.function)
-    is_real = any(map(test.get_closest_marker, ("slow", "real_time")))
+    is_real = test.get_closest_marker("real_time") or not runs_like_a_fast_test(test)
     threads = threading.enumerate()
     gc.freeze()  # from now on, the garbage collector sees only what this test creates
     with _closing_nodes(), contextlib.nullcontext() if is_real else _without_real_time():

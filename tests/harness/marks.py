@@ -1,4 +1,4 @@
-"""Marks for parametrized tests."""
+"""Marks that divide the tests between `make test` and `make test-all`."""
 
 from collections.abc import Iterable
 
@@ -8,3 +8,23 @@ import pytest
 def slow_except(fast: Iterable, cases: Iterable) -> list:
     """Return `cases` for `parametrize`, of which the fast suite runs only those in `fast`."""
     return [case if case in fast else pytest.param(case, marks=pytest.mark.slow) for case in cases]
+
+
+def defer_costly(items: Iterable[pytest.Item]) -> None:
+    """Mark each `costly` test as slow, except for `fast_cases` of its cases, evenly spread."""
+    tests: dict[str, list[pytest.Item]] = {}
+    for item in items:
+        if item.get_closest_marker("costly") and not item.get_closest_marker("slow"):
+            tests.setdefault(item.nodeid.partition("[")[0], []).append(item)
+    for cases in tests.values():
+        count = cases[0].get_closest_marker("costly").kwargs.get("fast_cases", 0)
+        fast = {number * (len(cases) - 1) // max(1, count - 1) for number in range(count)}
+        for position, case in enumerate(cases):
+            if position not in fast:
+                case.add_marker(pytest.mark.slow(is_only_costly=True))
+
+
+def runs_like_a_fast_test(item: pytest.Item) -> bool:
+    """Return whether the test gets simulated time, short waits and a demo file of its own."""
+    slow = item.get_closest_marker("slow")
+    return slow is None or "is_only_costly" in slow.kwargs

@@ -29,6 +29,7 @@ def official(chip):
 
 
 @pytest.mark.parametrize("chip", slow_except(["ESP32", "ESP32-C3"], images.KINDS))
+@pytest.mark.costly(fast_cases=1)
 def test_freezing_patches_only_a_few_words_of_the_official_application(chip):
     """tests/firmware/test_official.py shows that MicroPython can read our tables."""
     image = check_freezing(official(chip))
@@ -139,6 +140,7 @@ def test_a_dry_run_needs_no_board(monkeypatch):
 
 
 @pytest.mark.parametrize("chip", slow_except(["ESP32"], images.KINDS))
+@pytest.mark.costly
 def test_an_application_can_extend_beyond_the_stock_partition(chip):
     """The added pages must also be free in the chip's address space."""
     size = partitions.APPLICATION.size - HEADROOM - len(official(chip).application[1])

@@ -108,6 +108,7 @@ def test_recording_round_trips(file, items):
     assert state(load_history(file).model) == state(straight(items))
 
 
+@pytest.mark.costly
 def test_live_recording_includes_earlier_and_later_items(tmp_path, items):
     live = live_after(items[:1000])
     writer = live.record(tmp_path / "goes-on.raftlog")
@@ -212,6 +213,7 @@ def test_watch_can_record(tmp_path, capsys):
         watch(cluster.cluster, 1, plain=True, record=path)
 
 
+@pytest.mark.costly
 def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch):
     path = tmp_path / "sim.raftlog"
     recorded = campaign.run(7, 3, 4, record=path)

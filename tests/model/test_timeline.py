@@ -45,6 +45,7 @@ def at(items, at_ms):
 
 
 @pytest.mark.parametrize("kind", ["live", "replay"])
+@pytest.mark.costly(fast_cases=1)
 def test_cursor_rebuilds_the_state_at_any_time(request, items, kind):
     history = request.getfixturevalue(kind)
     moments = random.Random(1)
@@ -115,6 +116,7 @@ def test_cursor_skips_evicted_items(items):
 
 
 @pytest.mark.parametrize("keep_ms", [10_000, 10**9])
+@pytest.mark.costly(fast_cases=1)
 def test_memory_is_bounded(monkeypatch, keep_ms):
     """Items are evicted by age, and by count."""
     monkeypatch.setattr(timeline, "LINES_MAX", 500)

@@ -247,6 +247,7 @@ def test_replayed_frames_raise_no_alarm():
 @pytest.mark.parametrize(
     "seed, profile, until_ms", [(125, "basic", 3000), (126, "timed", 5000), (7, "timed", 4000)]
 )
+@pytest.mark.costly(fast_cases=1)
 def test_faults_alone_cause_no_alarm(seed, profile, until_ms):
     """Check all frames of a simulator run with losses, replays, restarts and membership changes.
 

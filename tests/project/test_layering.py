@@ -58,6 +58,7 @@ def test_board_modules_have_no_import_cycle():
 
 
 @pytest.mark.parametrize("module", ["interfaces", "raw_node"])
+@pytest.mark.costly(fast_cases=1)
 def test_boards_neither_have_nor_import_the_interfaces_or_the_library(module):
     assert "/raftnow/raft/core.py" in firmware_files()
     assert "/raftnow/raft/%s.py" % module not in firmware_files()

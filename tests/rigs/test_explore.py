@@ -31,6 +31,7 @@ def states_of(budget, steps):
         yield explored, state
 
 
+@pytest.mark.costly
 def test_packed_state_captures_the_entire_core():
     """A step depends only on the packed state, not on the states that the core was in before."""
     budget = dict.fromkeys(model.KINDS, 200)
@@ -77,6 +78,7 @@ def caught(what, budget, **options):
 
 
 @pytest.mark.real_time
+@pytest.mark.costly
 def test_caught_voting_twice(monkeypatch):
     inject("a node votes twice in one term", monkeypatch)
     caught("election safety", {"timeout": 2})

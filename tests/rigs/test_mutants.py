@@ -51,6 +51,7 @@ def test_unknown_killer_is_an_error_and_no_kill(killer):
 
 
 @pytest.mark.real_time
+@pytest.mark.costly
 def test_mutant_survives_unless_every_killer_detects_it(given):
     killers = "figure_8_not_committed, first_start"
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)

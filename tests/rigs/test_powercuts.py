@@ -44,6 +44,7 @@ class ErasesAtOnce(RingStorage):
 @pytest.mark.parametrize(
     "storage,says", [(MarksFirst, "damaged"), (LeavesNothing, "not "), (ErasesAtOnce, "not ")]
 )
+@pytest.mark.costly(fast_cases=1)
 def test_faulty_storage_is_detected(storage, says):
     lost = [powercuts.check_run(storage, seed)[2] or "" for seed in range(1, 9)]
     assert any(says in text for text in lost), lost

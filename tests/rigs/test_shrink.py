@@ -58,6 +58,7 @@ def test_failing_seed_shrinks_to_a_scenario_with_the_same_violation(
     assert written(tmp_path, text).played().splitlines()[-1].startswith("safe; ")
 
 
+@pytest.mark.costly
 def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     path = tmp_path / "scenario.txt"
     seed, _ = first_broken()

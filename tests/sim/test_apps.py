@@ -79,6 +79,7 @@ def go_back(world, number):
 
 
 @pytest.mark.parametrize(("nodes", "seconds"), [(1, 0), (3, 0), (1, 121), (1, 127)])
+@pytest.mark.costly(fast_cases=1)
 def test_app_that_fails_on_most_nodes_is_rolled_back_only_in_its_trial(nodes, seconds):
     """One that always fails after 59 s does so for the second time after two minutes."""
     world, old, new = with_two_apps(nodes)

@@ -102,6 +102,7 @@ def test_collector_with_the_next_secret_makes_a_recovered_cluster_switch(is_free
     assert world.run_until_true(lambda: node.running.transport.codec.secrets.secret_number, 5000)
 
 
+@pytest.mark.costly
 def test_a_node_that_was_off_finds_the_others():
     for seed in range(5):
         world = settled(seed)

@@ -31,6 +31,7 @@ def running_for_a_while(seed, nodes, **options):
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("survivor", [3, 4], ids=["voter", "learner"])
+@pytest.mark.costly(fast_cases=2)
 def test_time_survives_the_restart_of_all_nodes_but_one(survivor, seed):
     world, has_kept_time = running_for_a_while(seed, 4, voters=3)
     for node_id in set(world.nodes) - {survivor}:

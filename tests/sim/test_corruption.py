@@ -64,6 +64,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
 
 
 @pytest.mark.parametrize(("nodes", "voters"), [(2, 1), (2, 2), (3, 1), (3, 2), (4, 1)])
+@pytest.mark.costly(fast_cases=2)
 def test_with_few_voters_a_damaged_leader_never_stops_a_healthy_node(nodes, voters):
     world = unchecked_world(1, nodes, voters=voters)
     victim = world.run_until_true(world.leader, FOUND_MS)

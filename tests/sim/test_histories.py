@@ -58,6 +58,7 @@ def test_history_records_all_operations_and_results():
     check_linearizability(world)
 
 
+@pytest.mark.costly
 def test_runs_with_faults_have_reads_of_every_level():
     levels, count = set(), 0
     for seed in (1, 2, 5, 7):

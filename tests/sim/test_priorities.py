@@ -34,6 +34,7 @@ def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
     ("nodes", "on_leader", "on_followers"),
     [(3, 8, 0), (3, 0, 8), (5, 4, 4), pytest.param(15, 1, 1, marks=pytest.mark.slow)],
 )
+@pytest.mark.costly(fast_cases=1)
 def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
     cluster = BenchCluster(nodes)
     world, node_id = cluster.world, cluster.followers()[0]
@@ -55,6 +56,7 @@ def test_ten_returning_nodes_cost_a_healthy_voter_no_write():
     assert row["failed"] == 0 and row["write_p99"] < 600 and row["seconds"] < 4
 
 
+@pytest.mark.costly
 def test_follower_catches_up_under_the_highest_load():
     (row,) = catching_up.loaded_catch_up(repeats=1, tasks=16)
     assert row["failed"] == 0 and row["seconds"] < 15  # it is 15 if the follower never catches up
@@ -78,6 +80,7 @@ def test_overloaded_leader_paces_its_followers_until_the_load_has_passed(monkeyp
 
 
 @pytest.mark.parametrize("sizes", [(100,), (100, 100, 1)])
+@pytest.mark.costly(fast_cases=1)
 def test_entries_that_reach_nobody_are_not_retransmitted_without_a_pause(sizes):
     """The world checks the airtime. Each rejection caused a retransmission, and that the next."""
     world = settled(1)

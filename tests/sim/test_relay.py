@@ -96,6 +96,7 @@ def test_relaying_ends_when_the_relay_node_becomes_leader():
     assert world.leader() == 2 and not relaying(world) and not world.relays()
 
 
+@pytest.mark.costly
 def test_short_outage_of_a_relay_node_causes_no_election():
     """Regression: the far nodes and their relay node are a majority, and timed out together."""
     world = led_by(2, 5)
@@ -110,6 +111,7 @@ def test_short_outage_of_a_relay_node_causes_no_election():
 
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("link", [(1, 3), (3, 1)])
+@pytest.mark.costly(fast_cases=1)
 def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     world = led_by(1, nodes)
     world.cut(*link)
@@ -169,6 +171,7 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
     assert world.run_until_true(world.relays, 6000)
 
 
+@pytest.mark.costly
 def test_node_that_no_relay_can_help_backs_off():
     world = led_by(1, 7)
     deaf = world.nodes[7]
@@ -181,6 +184,7 @@ def test_node_that_no_relay_can_help_backs_off():
     assert max(samples) == 1 and sum(samples) < len(samples) / 2
 
 
+@pytest.mark.costly
 def test_copies_count_against_the_airtime_share():
     world = led_by(1, 3, settings={"airtime_percent": 30, "rate": "far"})
     world.row()
@@ -197,6 +201,7 @@ def test_copies_count_against_the_airtime_share():
 
 
 @pytest.mark.parametrize("target", [1, 5])
+@pytest.mark.costly(fast_cases=1)
 def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
     """Node 1 is in the leader's range, but in nobody else's."""
     world = in_a_row(2, 5)
@@ -240,6 +245,7 @@ def test_far_learner_is_not_promoted():
     ],
     ids=["demoted", "removed", "erased", "vote=false", "replaced"],
 )
+@pytest.mark.costly(fast_cases=1)
 def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
     world = in_a_row(2, 3)
     assert change(world) is not False
@@ -270,6 +276,7 @@ def test_row_elects_a_leader_whichever_nodes_vote(seed):
     ("members", "voters", "erased"),
     [(10, 5, ()), (10, 5, (2, 3, 8, 9, 10)), (10, 7, (2, 3, 4)), (5, 5, ())],
 )
+@pytest.mark.costly
 def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, erased):
     world = led_by(1, members, voters=voters)
     for node_id in range(1, voters // 2 + 2):
@@ -341,6 +348,7 @@ def test_two_relay_nodes_that_cannot_sense_each_other():
 
 
 @pytest.mark.parametrize("loss", [0, 0.05])
+@pytest.mark.costly(fast_cases=1)
 def test_fully_connected_cluster_sends_not_one_frame_more(loss):
     """This covers the first start, writes, a failover, a dead node and a node that joins."""
     sent = []

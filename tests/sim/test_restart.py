@@ -1,5 +1,7 @@
 """When a node restarts, and what it costs to know its last values afterwards."""
 
+import pytest
+
 from raftnow.firmware.services.time_of_day import SNTP
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.world import World
@@ -18,6 +20,7 @@ def test_new_board_with_an_old_id_does_not_repeat_its_boot_numbers():
     assert led(nodes=3).add_node(3).boots == 1
 
 
+@pytest.mark.costly
 def test_lone_node_restarts_only_if_its_radio_fails():
     world = after_a_write(50_000)
     node = world.nodes[world.leader() % 3 + 1]

@@ -41,6 +41,7 @@ def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_l
     assert len(world.stores()[leader]) == 3 and len(world.checks.leaders) == 1
 
 
+@pytest.mark.costly
 def test_scan_of_a_voter_that_the_quorum_needs_does_not_cost_the_leader_its_lock():
     world, wifi = with_a_gateway(2)
     holder = keep_own_lock(world, world.leader(), 1000)

@@ -172,6 +172,7 @@ def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
     assert site.roll_out(3, learners | {1: MUTE}) == [2, 2, 2]
 
 
+@pytest.mark.costly
 def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
     last = site.world.nodes[site.world.leader()]
     assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
@@ -198,6 +199,7 @@ def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
 
 
 @pytest.mark.parametrize("resets", [TRIAL_BOOTS_MAX - 1, TRIAL_BOOTS_MAX])
+@pytest.mark.costly(fast_cases=1)
 def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets):
     site = Site()
     weak = site.followers()[0]
@@ -212,6 +214,7 @@ def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets)
 
 
 @pytest.mark.parametrize(("own", "tries"), [({}, 1), (INVALID, TRIAL_BOOTS_MAX)])
+@pytest.mark.costly(fast_cases=1)
 def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone(own, tries):
     site = Site()
     late = site.followers()[0]
@@ -230,6 +233,7 @@ def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone
     assert len({node.apps.running_app for node in site.world.alive()}) == 1
 
 
+@pytest.mark.costly
 def test_turn_of_a_node_that_dies_expires():
     site = Site(nodes=5)
     site.begin(1)

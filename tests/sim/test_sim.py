@@ -113,6 +113,7 @@ def test_profile_can_be_chosen():
 
 
 @pytest.mark.parametrize("seed", range(1, 21))
+@pytest.mark.costly(fast_cases=3)
 def test_leader_is_elected_within_two_timeouts_after_a_power_cycle(seed):
     """Time is counted from the boot of the node that completes a majority.
 
@@ -140,6 +141,7 @@ def test_follower_that_cannot_reach_the_leader_keeps_following():
     assert not world.run_until_true(lambda: follower.raft.leader != leader, 1000 * LONG_S)
 
 
+@pytest.mark.costly
 def test_faults_that_have_ended_leave_the_links_alone():
     """The last phase of a fuzz run relies on whole links, or cuts off a node itself."""
     for seed in range(1, 6):
@@ -161,6 +163,7 @@ def test_a_full_receive_buffer_drops_the_newest():
     assert node.radio.receive() == 250 and node.radio.frame[0] == 0
 
 
+@pytest.mark.costly
 def test_replay_attack_does_no_harm():
     """`make sim ONLY=replays SECONDS=3600` does this for an hour."""
     world, faults = campaign.prepare(1, 5, 20, only="replays")
@@ -177,6 +180,7 @@ def test_replay_attack_does_no_harm():
 
 @pytest.mark.parametrize("kind", [VOTE_REQUEST, DISCOVER])
 @pytest.mark.parametrize("mhz, apart_ms", [(None, 4), (240, 20)])
+@pytest.mark.costly(fast_cases=1)
 def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     """An attacker replays frames from a leadership transfer or a channel scan.
 

@@ -54,6 +54,7 @@ def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
     assert not window.output.isVisible() and len(writes(window)[0]) == 2
 
 
+@pytest.mark.costly
 def test_a_student_needs_three_clicks_at_most(window, qtbot):
     """To write through a chosen node, to partition and heal, and to see heartbeats and terms."""
     window.demo.choices[NO_APP].trigger()  # Examples, Five integers
@@ -77,6 +78,7 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     assert window.form.result.text().startswith("Any node") and not window.form.value.text()
 
 
+@pytest.mark.costly
 def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
     window.store.cellClicked.emit(0, 0)
     qtbot.keyClicks(window.focusWidget(), "false\r")
@@ -103,6 +105,7 @@ def journey(window, qtbot):
     return stages
 
 
+@pytest.mark.costly
 def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(window, qtbot):
     journey(window, qtbot)  # of the first value
     leader = window.model.leader()
@@ -115,6 +118,7 @@ def test_write_and_election_travel_hop_by_hop_and_each_node_shows_its_term(windo
     assert texts.count(f"follower, term {window.model.term}") == 3
 
 
+@pytest.mark.costly
 def test_titles_of_a_partition_stay_on_their_sides_in_a_small_window(window, qtbot):
     window.resize(800, 550)
     window.faults.inject("partition 1 2 / 3 4 5")

@@ -80,6 +80,7 @@ def test_faults_are_active_until_they_expire_or_are_ended():
     assert active_faults(model, 2000) == {}
 
 
+@pytest.mark.costly
 def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluster):
     cluster.kill(1, 2, 3)
     qtbot.waitUntil(lambda: window.model.leader() is None)
@@ -138,6 +139,7 @@ def test_nodes_keep_their_positions_when_the_leader_dies(window, qtbot, cluster,
     assert all(one == before for one in [*seen, positions(window)])
 
 
+@pytest.mark.costly
 def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
     topology = window.topology
     window.faults.inject("partition 1 4 / 2 3 5")

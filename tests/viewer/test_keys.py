@@ -1,5 +1,6 @@
 """Every listed keyboard shortcut has its documented effect."""
 
+import pytest
 from PyQt6.QtGui import QKeySequence
 from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
 
@@ -55,6 +56,7 @@ def prepare(window, name):
     window.topology.setFocus()
 
 
+@pytest.mark.costly
 def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtbot, monkeypatch):
     window = open_window(cluster, offers_examples=True)
     window.asked = 0

@@ -47,6 +47,7 @@ def picture(window):
 
 
 @pytest.mark.parametrize("name", LESSONS)
+@pytest.mark.costly(fast_cases=1)
 def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     scenario, window = Scenario(found(name)), open_lesson(name, open_window)
     assert scenario.title == LESSONS[name] and scenario.question.endswith("?")
@@ -84,6 +85,7 @@ def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_
     assert lesson.asks
 
 
+@pytest.mark.costly
 def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbot):
     window = open_lesson("leader_dies", open_window)
     back = window.lesson.buttons["&Back"]
@@ -113,6 +115,7 @@ def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
     assert history.model.nodes[1].is_off and b"".join(frames_csv(history))
 
 
+@pytest.mark.costly
 def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluster, qtbot):
     live = open_window(cluster)
     live.lessons.actions()[0].trigger()

@@ -49,6 +49,7 @@ def test_status_names_the_holder_and_the_owners(demo):
     assert "ephemeral keys of shed: up/shed" in lines
 
 
+@pytest.mark.costly
 def test_views_follow_a_lock_to_its_next_holder(demo):
     live = Live(demo.cluster.name, 0)
     with Link.to(demo.cluster, lambda received: live.take((received,))) as link:

@@ -104,6 +104,7 @@ def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
     qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
 
 
+@pytest.mark.costly
 def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     cluster.nodes[3].storage.years = lambda uptime_s: 1
     qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")

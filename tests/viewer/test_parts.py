@@ -49,6 +49,7 @@ def click(window, qtbot, *which, share=0.5, **how):
     qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **how)
 
 
+@pytest.mark.costly
 def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     def lamp():
         return shown(window, 2, "lamp", 2, "level")
@@ -67,6 +68,7 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
 
 
+@pytest.mark.costly
 def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qtbot):
     def is_lit(across, down):
         picture, box = window.topology.grab().toImage(), areas(window)[1, "display", 21][0]
@@ -80,6 +82,7 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
     qtbot.waitUntil(lambda: 30 < shown(window, 1, "thermometer", 4, "value") < 40)
 
 
+@pytest.mark.costly
 def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(window, qtbot):
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 14)

@@ -38,6 +38,7 @@ def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     assert not recorded.timeline.isVisible()
 
 
+@pytest.mark.costly
 def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.model.nodes[1].silent)

@@ -95,6 +95,7 @@ def test_form_supports_add_and_compare_and_set(window, qtbot):
         ("1", "0", "4000000000", "value", "does not fit into 32 bits"),
     ],
 )
+@pytest.mark.costly(fast_cases=2)
 def test_form_highlights_and_explains_an_invalid_field(window, node, index, value, field, words):
     fill(window, node, index, value)
     window.form.submit()
@@ -102,6 +103,7 @@ def test_form_highlights_and_explains_an_invalid_field(window, node, index, valu
     assert getattr(window.form, field).property("wrong") and window.form.key.text() == index
 
 
+@pytest.mark.costly
 def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
     with DemoCluster(bytes_max=100) as cluster:
         one = open_window(cluster)
@@ -124,6 +126,7 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
             assert words in one.form.result.text() and wrong.property("wrong")
 
 
+@pytest.mark.costly
 def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster, monkeypatch):
     do(window, qtbot, "set", 0, 1)  # it opens a session
     cluster.network.loses = is_forward
@@ -138,6 +141,7 @@ def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster,
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 
 
+@pytest.mark.costly
 def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: re.search("Node 2 leads.*4 of 5 nodes", window.header.label.text()))

@@ -62,6 +62,7 @@ def test_terminal_shows_what_each_step_says(name):
 
 
 @pytest.mark.parametrize("name", LESSONS)
+@pytest.mark.costly(fast_cases=2)
 def test_web_ui_shows_what_each_step_says_and_agrees_with_the_simulator(name, simulated_time):
     def facts(picture):
         count = 3 if "votes" in Scenario(found(name)).shows else 2

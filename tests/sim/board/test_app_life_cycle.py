@@ -117,6 +117,7 @@ async def main(cluster):
     assert boots(world) == [1, 1, 1]
 
 
+@pytest.mark.costly
 def test_app_that_lets_an_outage_escape_restarts_without_backoff_or_rollback():
     world, output = runs(IDLE, 3)
     source = "async def main(cluster):\n    while True:\n        await cluster.add('n')\n"

@@ -52,6 +52,7 @@ def outputs(app, seed: int) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("seed", [10, 12, 19])
+@pytest.mark.costly(fast_cases=1)
 def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(app_file, monkeypatch, seed):
     app = app_file(APP)
     # After any step, a node pauses for this long, which could delay a frame and so change its fate.

@@ -62,6 +62,7 @@ WAITING = [name for name in ENTERING if "asyncio.sleep(2)" not in BODIES[name]]
 
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("body", WAITING)
+@pytest.mark.costly(fast_cases=8)
 def test_output_is_off_before_the_next_holder_enters(body, ending):
     pumps = Pumps(lock_apps.source(body, ttl=1))
     pumps.cut_off()  # or it would be the next holder itself
@@ -70,12 +71,14 @@ def test_output_is_off_before_the_next_holder_enters(body, ending):
 
 
 @pytest.mark.parametrize("body", [name for name in ENTERING if name not in WAITING])
+@pytest.mark.costly(fast_cases=2)
 def test_output_is_off_when_the_body_ends_its_app(body):
     pumps = Pumps(lock_apps.source(body, ttl=1))
     pumps.await_next_holder()
 
 
 @pytest.mark.parametrize("body", WAITING)
+@pytest.mark.costly(fast_cases=3)
 def test_output_is_off_when_the_app_is_replaced(body):
     pumps = Pumps(lock_apps.source(body))
     push(pumps.world, "idle", IDLE)
@@ -95,6 +98,7 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
 @pytest.mark.parametrize(
     "body", ["careful", "short finally", "sleeps", "sleeps briefly", "sleeps in a child"]
 )
+@pytest.mark.costly(fast_cases=2)
 def test_body_that_leaves_in_time_causes_no_restart(body):
     pumps = Pumps(lock_apps.source(body))
     pumps.cut_off()
@@ -113,6 +117,7 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
         ("busy when cancelled", "while True: pass"),
     ],
 )
+@pytest.mark.costly(fast_cases=2)
 def test_body_that_stays_is_reported_with_its_line(body, statement):
     pumps = Pumps(lock_apps.source(body))
     pumps.cut_off()
@@ -123,6 +128,7 @@ def test_body_that_stays_is_reported_with_its_line(body, statement):
 
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("body", ["bare except", "busy when cancelled"])
+@pytest.mark.costly(fast_cases=2)
 def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, ending):
     def fail(policy, frames):
         raise MemoryError

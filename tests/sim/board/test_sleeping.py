@@ -28,6 +28,7 @@ async def main(cluster):
 
 
 @pytest.mark.parametrize("sleep_ms", SLEEPS)
+@pytest.mark.costly(fast_cases=1)
 def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
     row = measure(sleep_ms, seconds=6)
     assert (row["elections"], row["locks_lost"]) == (0, 0) and row["longest_gap"] <= 130
@@ -52,6 +53,7 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     ],
     ids=itertools.count(),
 )
+@pytest.mark.costly(fast_cases=2)
 def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps(source):
     pumps = Pumps(source)
     pumps.cut_off()
@@ -91,6 +93,7 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
     [((0.5, 3.9, 2.8), 3.4), ((0.7, 1.7, 2.6), 0.4), ((1.3, 4.8, 1.8), 18.4)],
     ids=["while it reads the members", "while it activates", "a new leader lacks the app"],
 )
+@pytest.mark.costly
 def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
     monkeypatch.setattr(Link, "is_simulated", True)
     (tmp_path / "idle.py").write_text(IDLE)
@@ -148,6 +151,7 @@ def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():
     [("cluster.node.id == {leader}", 1), ("True", 0), ("cluster.leader == cluster.node", 2)],
     ids=["only its app", "every app", "the app of any leader"],
 )
+@pytest.mark.costly(fast_cases=1)
 def test_leader_whose_app_keeps_blocking_hands_over_without_bouncing(condition, changes):
     world, _ = runs(IDLE, 3)
     leader = world.leader()

@@ -82,6 +82,7 @@ def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
 
 
 @pytest.mark.parametrize("way", ["waits", "pauses"])
+@pytest.mark.costly(fast_cases=1)
 def test_all_nodes_join_one_at_a_time_and_the_cluster_follows_the_router(way):
     channel, nodes = random.choice((1, 6, 13)), random.choice((1, 2, 3) if way == "waits" else (3,))
     world, _, lines = running(way, nodes, 0, random.randrange(1000))
@@ -104,6 +105,7 @@ def test_app_leaves_the_connection_of_the_active_gateway_alone():
     assert not connected(world) and (wifi.broker.connection, wifi.scans()) == (connection, scans)
 
 
+@pytest.mark.costly
 def test_cluster_stays_with_the_router_that_a_node_has_joined(capsys):
     world, wifi, _ = running("waits", 3, 1)
     world.run(500)

@@ -70,6 +70,7 @@ def test_lease_expires_in_time_with_bounded_clock_drift(seed):
     assert isolated_leader(seed, 10_000).checks.counts["reads"] > 0
 
 
+@pytest.mark.costly
 def test_caught_clock_drift_beyond_the_bound():
     """A leader whose clock is far too slow uses its lease after the lease grants have expired."""
     with pytest.raises(Violation) as violation:
@@ -90,6 +91,7 @@ def test_caught_by_the_linearizability_check_alone(monkeypatch):
 
 
 @pytest.mark.real_time
+@pytest.mark.costly
 def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     inject("no node campaigns", monkeypatch)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # threads see the injected bug

@@ -115,6 +115,7 @@ def test_wrong_log_index_is_rejected():
 
 
 @pytest.mark.parametrize("bytes_max", [100, 300])
+@pytest.mark.costly(fast_cases=1)
 def test_specification_agrees_with_the_store_on_random_commands(bytes_max):
     store, random = KeyValueStore(bytes_max), Random(bytes_max)
     values, workload, codes = contents(store), Workload(store), set()
