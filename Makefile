@@ -39,7 +39,7 @@ SCREEN := $(DISPLAY)$(WAYLAND_DISPLAY)$(filter Darwin,$(shell uname))
 DOCS_NEEDS := $(VENV)/docs.installed
 
 .DEFAULT_GOAL := help
-.PHONY: help demo weather alarm flash viewer web setup test test-all flaky \
+.PHONY: help demo weather alarm flash collector viewer web setup test test-all flaky \
 	lint sim fuzz shrink explore spec powercuts mutants \
 	soak home-assistant bench costs ram regen screenshots platforms docs lock images libraries qt clean
 
@@ -63,6 +63,9 @@ flash: $(VENV)/flash.installed ## make a cluster of the boards on USB; APP=file,
 
 viewer: qt ## show your cluster in the desktop viewer
 	@$(RAFTNOW) viewer $(ARGS)
+
+collector: $(VENV)/flash.installed ## flash one board as a collector, to watch without a cable; PORT=its serial port
+	@$(RAFTNOW) flash --role collector $(if $(PORT),--port "$(PORT)") $(ARGS)
 
 web: $(VENV)/web.installed ## show your cluster in a browser
 	@$(RAFTNOW) web $(ARGS)

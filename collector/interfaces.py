@@ -1,6 +1,18 @@
-"""What a collector needs from its radio. This module is for type checkers, and is not on boards."""
+"""What a collector needs from its hardware. This module is for type checkers, and not on boards."""
 
 from typing import Any, Protocol
+
+
+class Station(Protocol):
+    """A connection to a router, such as collector.wifi.WifiStation."""
+
+    is_connected: bool
+
+    def visit(self, channel: int, /) -> object:
+        """Leave the router's network, and tune to `channel`."""
+
+    def settle(self, channel: int, /) -> object:
+        """Join the network again, which was on `channel`."""
 
 
 class CollectorRadio(Protocol):

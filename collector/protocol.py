@@ -24,7 +24,8 @@ the others as a record, so that they see all of the traffic.
 A record is: ticks u32 ms, RSSI i8 dBm, MAC 6 bytes, length u8, frame. A gap in the datagram
 sequence means loss between collector and host. The collector does not have the cluster secret, and
 cannot decrypt the frames. `dropped` counts, since the collector started, the overheard frames for
-which its serial line had no room. Frames for a client are never dropped.
+which the USB link had no room; it is 0 on a collector board. An RSSI or a MAC of zeros is unknown.
+`channel` is where the collector has found the cluster, or wants it to be.
 """
 
 from struct import pack, pack_into, unpack_from

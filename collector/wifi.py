@@ -2,6 +2,7 @@
 
 import network
 
+from raftnow.firmware.config.collector import ACCESS_POINT_CHANNELS
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -9,7 +10,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.board.espnow import EspNowRadio
     from raftnow.firmware.config.collector import CollectorSettings
 
-_POLL_MS = const(500)
+_POLL_MS = const(100)
 _LOG_MS = const(10_000)
 
 
@@ -34,9 +35,13 @@ class AccessPoint:
         self._radio.tune(channel)
 
     def settle(self, channel: int) -> None:
-        """Move the network to `channel`. Hosts reconnect automatically."""
-        wlan, settings = self._wlan, self._settings
-        wlan.active(False)
+        """Move the network to `channel`, if that is possible. Hosts reconnect automatically."""
+        if channel > ACCESS_POINT_CHANNELS:
+            print("raftnow: the cluster is on channel %d, where no network can be opened" % channel)
+            channel = 1  # Hosts can still connect there, and learn the reason.
+        wlan = self._wlan
+        settings = self._settings
+        self.visit(channel)
         wlan.active(True)
         if settings.password:
             security = network.AUTH_WPA2_PSK
@@ -52,33 +57,45 @@ class AccessPoint:
 class WifiStation:
     """The collector's connection to a router, which determines the channel."""
 
-    visit = settle = None
-
     def __init__(self, radio: "EspNowRadio", settings: "CollectorSettings") -> None:
         self._radio = radio
-        self._ssid = settings.ssid
+        self._settings = settings
         self._wlan = network.WLAN(network.STA_IF)
-        self._wlan.connect(settings.ssid, settings.password)
-        self._was_connected = False
+        self.is_connected = False
+        self._is_away = False  # between `visit` and `settle`
         self._due_ms = 0
         self._log_ms = 0
+        self.settle(radio.channel)
+
+    def visit(self, channel: int) -> None:
+        """Tune to `channel` briefly, outside the router's network: that would pin the channel."""
+        if not self._is_away:
+            self._is_away = True
+            self.is_connected = False
+            self._wlan.disconnect()
+        self._radio.tune(channel)
+
+    def settle(self, channel: int) -> None:
+        """Join the router's network, which is expected on `channel`."""
+        self._is_away = False
+        self._radio.tune(channel)
+        self._wlan.connect(self._settings.ssid, self._settings.password)
 
     def poll(self, now_ms: int) -> None:
         """Detect a new connection or channel. The Wi-Fi driver reconnects automatically."""
-        if now_ms < self._due_ms:
+        if self._is_away or now_ms < self._due_ms:
             return
         self._due_ms = now_ms + _POLL_MS
+        ssid = self._settings.ssid
         is_connected = self._wlan.isconnected()
         if is_connected:
-            if not self._was_connected:
+            if not self.is_connected:
                 # The Wi-Fi driver enables power saving on each connection, which loses frames.
                 self._wlan.config(pm=network.WLAN.PM_NONE)
-            if self._radio.follow() or not self._was_connected:
+            if self._radio.follow() or not self.is_connected:
                 address = self._wlan.ifconfig()[0]
-                print(
-                    "raftnow: in %s, channel %d, as %s" % (self._ssid, self._radio.channel, address)
-                )
+                print("raftnow: in %s, channel %d, as %s" % (ssid, self._radio.channel, address))
         elif now_ms >= self._log_ms:
             self._log_ms = now_ms + _LOG_MS
-            print("raftnow: not in the network %s: status %s" % (self._ssid, self._wlan.status()))
-        self._was_connected = is_connected
+            print("raftnow: not in the network %s: status %s" % (ssid, self._wlan.status()))
+        self.is_connected = is_connected

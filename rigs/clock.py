@@ -248,6 +248,8 @@ def install() -> None:
     """
     from serial.serialutil import Timeout
 
+    from raftnow.host_ui.client.usb import server
+
     for name, zero_ns in ("monotonic", 0), ("perf_counter", 0), ("time", _UNIX_NS):
         setattr(time, name, functools.partial(_read_s, name + "_ns", zero_ns))
         setattr(time, name + "_ns", functools.partial(_read_ns, name + "_ns", zero_ns))
@@ -258,6 +260,7 @@ def install() -> None:
         (selectors.DefaultSelector, "select", _select_events),  # asyncio
         (Timeout, "TIME", staticmethod(time.monotonic)),  # pyserial
         (subprocess, "time", _real_time),  # it sleeps while a child process exits
+        (server, "Thread", _thread_on_my_clock),  # the USB link
     ):
         setattr(owner, name, replacement)
 
@@ -344,6 +347,11 @@ class Thread(threading.Thread):
             time.sleep(_JOIN_S)
         if self._has_ended:
             super().join()
+
+
+def _thread_on_my_clock(**options: Any) -> threading.Thread:
+    """Return a thread that keeps the same time as the calling one."""
+    return Thread(**options) if _my_clock() else threading.Thread(**options)
 
 
 def call_later(seconds: float, function: Callable[..., object], *arguments: object) -> None:

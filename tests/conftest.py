@@ -66,9 +66,10 @@ def pytest_make_collect_report():
 
 @pytest.fixture(autouse=True, scope="session")
 def isolated_user_config(tmp_path_factory):
-    """Keep the viewer in tests from changing the user's own preferences."""
+    """Keep the viewer in tests from the user's preferences, and the USB link from the user's."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
         yield
 
 

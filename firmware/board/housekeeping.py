@@ -109,9 +109,11 @@ class IdleGc:
 
     Attributes:
         anchor: The result of firmware.board.hardware.grow_heap, which must stay alive.
+        lent_bytes: Heap that counts as free, because its user gives it up when the app needs it.
     """
 
     anchor = b""
+    lent_bytes = 0
 
     def __init__(self, collect: "Callable[[], object]", measure: "Callable[[], int]") -> None:
         self._collect = collect
@@ -142,6 +144,6 @@ class IdleGc:
         """Collect now, after `frames` since boot. Return the bytes that are free for the app."""
         self._collect()
         self._due, self._measure_at = frames + _GARBAGE_FRAMES, frames + _MEASURE_FRAMES
-        free_bytes = self._measure()
+        free_bytes = self._measure() + self.lent_bytes
         self._free = free_bytes, min(free_bytes, self._free[1]) if self._free else free_bytes
         return free_bytes

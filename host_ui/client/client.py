@@ -445,9 +445,9 @@ class Client:
     def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:  # noqa: C901
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
-        if not any(mac):
-            rssi = mac = None  # the collector itself sent this frame, for another client
-        received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi, mac)
+        # A zero means that the collector does not know the value, as for a frame that it has sent.
+        mac = mac if any(mac) else None
+        received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi or None, mac)
         message, reason = received.message, received.reason
         self._received.append(received)
         if message is None:

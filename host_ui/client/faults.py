@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Protocol, runtime_checkable
 
-from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_TRANSFER
+from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_RESTART, ADMIN_TRANSFER
 from raftnow.firmware.services.faults import (
     DEAFEN,
     HEAL,
@@ -55,6 +55,7 @@ KINDS = {
 }
 ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": ADMIN_REMOVE}
 POWER = ("kill", "start")
+ALWAYS_ALLOWED = (*ADMIN_OPERATIONS, "reboot")  # Boards accept these without `faults = true`.
 LASTING = ("mute", "deafen", "cut", "partition")
 TIMED = ("pause", "time-out")  # these take milliseconds
 _TOKEN = re.compile(
@@ -259,6 +260,8 @@ class FaultInjector:
                 self.client.admin_request(leader, ADMIN_OPERATIONS[kind], b, now_ms)
                 for b in fault.nodes
             ]
+        if kind == "reboot" and not self._power:
+            return [self._restart(node, now_ms) for node in fault.nodes]
         if fault == Fault("heal") and self._power and isinstance(self._power, SimulatedRadio):
             self._power.heal()
         lasts_s = fault.lasts_s or LASTS_S  # the frame has this field for every fault
@@ -268,6 +271,13 @@ class FaultInjector:
             self.client.fault(node_id, code, now_ms, fault.amount, lasts_s, others, str(fault))
             for node_id, others in self._targets(fault)
         ]
+
+    def _restart(self, node: int, now_ms: int) -> Command:
+        """Restart a board as `raftnow restart` does, which needs no permission for faults."""
+        if node not in self.client.nodes:
+            raise FaultError(f"{self.client.label(node)} does not answer: is it on?")
+        _, epoch = self.client.nodes[node].boot
+        return self.client.admin_request(node, ADMIN_RESTART, epoch, now_ms)
 
     def _targets(self, fault: Fault) -> list[tuple[int, tuple[int, ...]]]:
         """Return [(node that applies the fault, peers whose frames it drops)]."""

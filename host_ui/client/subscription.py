@@ -21,7 +21,7 @@ class Subscription:
         self.last_seen_ms: int | None = None  # the collector's last response
         self.channel = None
         self.lost = 0  # number of datagrams from the collector that were lost
-        self.dropped = 0  # number of overheard frames for which its serial line had no room
+        self.dropped = 0  # number of overheard frames for which the USB link had no room
         self.rejected = 0  # number of our datagrams that it rejected
         self.rejection = None  # message for the last rejection
         self.state = None  # the latest SimulationState, if the nodes are simulated
@@ -38,6 +38,12 @@ class Subscription:
     def use_secret(self, secret: bytes) -> None:
         """Switch to another cluster secret."""
         self._authenticator = protocol.authenticator(SecretRing(secret).discovery_key(0))
+
+    def restart(self) -> None:
+        """Subscribe at once to another collector, which has counters of its own."""
+        self._due_ms = 0
+        self._sequence = None
+        self._dropped_total = None
 
     def due(self, now_ms: int) -> list[bytes]:
         """Return the datagrams to send now to keep the subscription alive."""

@@ -12,7 +12,7 @@ from raftnow.raft.message import FOLLOWER, LEADER
 # {NodeState.role_name: its symbol in tables}
 ROLE_SIGNS = {"leader": "♛", "candidate": "▲", "pre-candidate": "△", "follower": "●"}
 ROLE_SIGNS |= {"learner": "○", "joining": "○", None: "·"}
-DISTANT = "far from collector"  # shown instead of the role of a node that `is_distant`
+DISTANT = "far from host"  # shown instead of the role of a node that `is_distant`
 
 # A burst of writes can take this much more than a quiet cluster needs, and the app is then stopped.
 LOW_MEMORY_KB = 3

@@ -413,7 +413,7 @@ def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> 
         was_silent = node.silent and seen_ms + SILENT_MS <= before_ms
         is_distant = was_silent and table.get(node.node_id) != old.get(node.node_id)
         if is_distant and not node.is_distant:
-            text = "%s works, but is out of the collector's range" % node.label
+            text = "%s works, but is out of this host's range" % node.label
             model.add_event(now_ms, NOTE, node.node_id, text)
         node.is_distant = is_distant
 

@@ -193,9 +193,7 @@ class Live(History):
         if self._is_deaf != bool(diagnosis):
             self._is_deaf = bool(diagnosis)
             self.note(now_ms, None, diagnosis or self._back)
-            self._back = (
-                "the collector is online again" if link.silence_reason() else "nodes are online"
-            )
+            self._back = "the link works again" if link.silence_reason() else "nodes are online"
 
     def _add_absent(self, link: Link, now_ms: int) -> None:
         """Add the nodes that have been asleep or off from the start: no frame reveals them."""

@@ -20,6 +20,7 @@ from PyQt6.QtWidgets import (
 )
 
 from raftnow.host_ui.client.faults import (
+    ALWAYS_ALLOWED,
     KINDS,
     LASTING,
     LASTS_S,
@@ -41,6 +42,7 @@ from raftnow.host_ui.viewer.qt import not_null
 from raftnow.host_ui.viewer.topology import TopologyView
 
 HELP = "Select a fault. You can edit it below, for example: mute 3 30% for 10 s"
+HOW_TO_ALLOW = "To allow faults, set faults = true in cluster.toml, and flash the boards again"
 IN_THE_PAST = "The past cannot be changed: press End to return to now, and try again."
 
 
@@ -75,6 +77,9 @@ class FaultBanner(Banner):
         if link is not None and isinstance(player.history, Live):
             self._actions = NodeActions(player.history, link.client, simulated)
         self.links = QMenu("Cut its link to", self)
+        self.hint = QAction(HOW_TO_ALLOW, self)  # the last line of the Node menu
+        self.hint.setEnabled(False)
+        self.hint.setVisible(False)
 
     def tick(self, now_ms: int) -> None:
         """Show the active faults."""
@@ -90,15 +95,29 @@ class FaultBanner(Banner):
         self.show_text(escape(" · ".join(texts)))
 
     def update_labels(self, actions: dict[str, QAction]) -> None:
-        """Update the Node menu's labels for the selected node."""
-        for name, (label, _) in self._offers().items():
+        """Update the Node menu's labels for the selected node, and grey out what would fail."""
+        for name, (label, words) in self._offers().items():
             actions[name].setText(label)
+            actions[name].setEnabled(self._is_allowed(words.split()[0]))
+        if self._link is not None:
+            self.links.setEnabled(self._is_allowed("cut"))
+            self.hint.setVisible(not self._is_allowed("cut"))
         model, node = self._model, self.node
         self.links.clear()
         for other in model.node_ids():
             if node not in (None, other):
                 action = not_null(self.links.addAction(model.label(other)))
                 action.triggered.connect(lambda _, other=other: self._cut(node, other))
+
+    def enable_shortcuts(self, actions: dict[str, QAction]) -> None:
+        """Undo the greying when the menu closes, so that a shortcut can say why it fails."""
+        for name in self._offers():
+            actions[name].setEnabled(True)
+
+    def _is_allowed(self, kind: str) -> bool:
+        """Return False if the boards would reject a fault of `kind`."""
+        config = self._link.reload_config() if self._link else None
+        return config is None or config.faults or kind in (*ALWAYS_ALLOWED, *POWER)
 
     def _cut(self, one: int | None, other: int) -> None:
         self.inject(f"cut {one} to {other}")
@@ -139,8 +158,10 @@ class FaultBanner(Banner):
         fault = parse(words, self._link and self._link.client.names)
         if not (self._actions and self._link and self._player.live):
             raise FaultError(IN_THE_PAST)
+        if not self._is_allowed(fault.kind):
+            raise FaultError(f"These boards reject faults. {HOW_TO_ALLOW}.")
         if not (self._is_confirmed or self._simulated):
-            question = "This injects a fault into real boards. It expires automatically. Continue?"
+            question = "This disturbs real boards and their apps. Continue?"
             answer = QMessageBox.question(self.window(), "Faults", question)
             self._is_confirmed = answer == QMessageBox.StandardButton.Yes
             if not self._is_confirmed:
@@ -155,7 +176,7 @@ class FaultBanner(Banner):
         node = self.node or min(nodes, default=1)
         faults = examples(node, [other for other in nodes if other != node])
         can = [fault for fault in faults if self._simulated or fault.kind not in POWER]
-        FaultDialog(self.window(), can, self._do).open()
+        FaultDialog(self.window(), can, self._do, self._is_allowed).open()
 
     def heal(self) -> None:
         """End all faults."""
@@ -163,10 +184,17 @@ class FaultBanner(Banner):
 
 
 class FaultDialog(QDialog):
-    """A dialog that lists and explains `faults`, and calls `do(words)` with the selected one."""
+    """A dialog that lists and explains `faults`, and calls `do(words)` with the selected one.
+
+    A fault is greyed out unless `is_allowed(its kind)`.
+    """
 
     def __init__(
-        self, parent: QWidget | None, faults: Sequence[Fault], do: Callable[[str], object]
+        self,
+        parent: QWidget | None,
+        faults: Sequence[Fault],
+        do: Callable[[str], object],
+        is_allowed: Callable[[str], bool],
     ) -> None:
         super().__init__(parent)
         self._do = do
@@ -177,16 +205,18 @@ class FaultDialog(QDialog):
         self.list.setHeaderHidden(True)
         self.list.setRootIsDecorated(False)
         self.list.setAccessibleName("faults")
-        self.list.addTopLevelItems(
-            [QTreeWidgetItem([str(fault), KINDS[fault.kind][0]]) for fault in faults]
-        )
+        items = [QTreeWidgetItem([str(fault), KINDS[fault.kind][0]]) for fault in faults]
+        self.list.addTopLevelItems(items)
+        for item, fault in zip(items, faults, strict=True):
+            item.setDisabled(not is_allowed(fault.kind))
+        allowed = [item for item in items if not item.isDisabled()]
         self.line = QLineEdit()
         self.line.setAccessibleName("fault")
-        self.wrong = QLabel()
+        self.wrong = QLabel("" if allowed == items else f"{HOW_TO_ALLOW}.")
         self.wrong.setWordWrap(True)
         self.list.currentItemChanged.connect(lambda item: self.line.setText(item.text(0)))
         self.list.itemDoubleClicked.connect(self.accept)
-        self.list.setCurrentItem(self.list.topLevelItem(0))
+        self.list.setCurrentItem(allowed[0])
         buttons = QDialogButtonBox()
         accept = buttons.addButton("Inject", QDialogButtonBox.ButtonRole.AcceptRole)
         not_null(accept).setObjectName("main")

@@ -29,6 +29,7 @@ class Header(QFrame):
         self.label = QLabel()
         self.label.setObjectName("big")
         self.label.setSizePolicy(QSizePolicy.Policy.Ignored, QSizePolicy.Policy.Preferred)
+        self.via = QLabel()
         self.buttons = {}
         for menu in (menu for menu in menus if not menu.isEmpty()):
             self.buttons[menu.title()] = QPushButton(menu.title() + " ▾")
@@ -41,11 +42,19 @@ class Header(QFrame):
         row = QHBoxLayout(self)
         row.setContentsMargins(theme.MARGIN, theme.GAP, theme.MARGIN, theme.GAP)
         row.addWidget(self.label, 1)
+        row.addWidget(self.via)
         for button in self.buttons.values():
             row.addWidget(button)
 
-    def refresh(self, scene: Scene, speed: float) -> None:
-        """Show the headline of `scene`, and the `speed` of simulated time unless that is 1."""
+    def refresh(self, scene: Scene, speed: float, via: str) -> None:
+        """Show the headline of `scene`.
+
+        Args:
+            scene: What the topology view shows.
+            speed: The speed of simulated time, which is shown unless it is 1.
+            via: The board through which the cluster is watched, or "".
+        """
+        self.via.setText(theme.dimmed(escape(f"through {via}")) if via else "")
         pace = {1.0: "", 0.0: " · time is stopped"}.get(speed, " · slow motion")
         summary = theme.dimmed(escape(scene.summary) + pace)
         self.label.setText(f"<b>{escape(scene.headline)}</b> &nbsp; {summary}")

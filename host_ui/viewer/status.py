@@ -60,12 +60,13 @@ class StatusMonitor:
             what = f"{100 * missed / sent:.0f} % of the nodes' frames are lost. "
             if dropped:
                 return what + (
-                    f"The collector dropped {dropped} in {LOSS_S} s, because its serial line is too"
-                    " slow for them. To see all, connect it by Wi-Fi."
+                    f"The USB link dropped {dropped} in {LOSS_S} s, because it is too slow for"
+                    " them. The cluster is not affected. To see all, use a collector."
                 )
             if self._simulated:
                 return what + "This host is too busy for so many nodes: close other programs."
             if datagrams:
                 return what + "Check the network between the collector and this host."
-            return what + "Move the collector closer to the nodes."
+            board = "the node on USB" if self._link.is_usb else "the collector"
+            return what + f"Move {board} closer to the nodes."
         return self._app_error

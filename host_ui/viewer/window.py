@@ -43,6 +43,7 @@ from raftnow.host_ui.viewer.appearance import Appearance
 from raftnow.host_ui.viewer.banner import Banner
 from raftnow.host_ui.viewer.demo_panels import DemoBanner
 from raftnow.host_ui.viewer.docks import Docks, column, is_seen
+from raftnow.host_ui.viewer.empty_store import EmptyStoreOffer
 from raftnow.host_ui.viewer.events import Events, Frames
 from raftnow.host_ui.viewer.faults import IN_THE_PAST, FaultBanner
 from raftnow.host_ui.viewer.form import Form
@@ -167,7 +168,7 @@ class Window(QMainWindow):
     # Panels, menus and layout.
 
     def _make_panels(self, lesson: str, offers_examples: bool) -> None:
-        self.lesson = self.demo = self.form = self.output = None
+        self.lesson = self.demo = self.form = self.output = self.offer = None
         self._shows: Collection[str] = ()
         if lesson:
             self.lesson = LessonBanner(lesson, self.player, self._teach)
@@ -190,6 +191,7 @@ class Window(QMainWindow):
         for panel in (self.store, self.logs, self.events.view):
             panel.setProperty("large", True)  # see the style sheet
         if self.link is not None:
+            self.offer = EmptyStoreOffer(self.link)
             self.output = Output(self._live.output)
             self.form = Form(self.link, self.history.model)
             self.form.escaped.connect(self._leave_form)
@@ -251,6 +253,7 @@ class Window(QMainWindow):
             if row.menu:
                 self.menus[row.menu].addAction(action)
         self.menus[NODE].insertMenu(self.actions_by_name["fault"], self.faults.links)
+        self.menus[NODE].addAction(self.faults.hint)
         for node in range(1, 10):
             action = QAction(self)
             action.setShortcut(QKeySequence(str(node)))
@@ -270,7 +273,7 @@ class Window(QMainWindow):
         self.setCentralWidget(self.topology)
         self.store.setSizePolicy(QSizePolicy.Policy.Expanding, QSizePolicy.Policy.Maximum)
         panels = {name: getattr(self, name) for name, _, _ in PANELS}
-        panels["store"] = column(self.store, self.form)
+        panels["store"] = column(self.store, self.offer, self.form)
         self.docks = Docks(self, panels, self.preferences, self._shows)
         self.menus[VIEW].addSeparator()
         self.menus[VIEW].addActions(self.docks.actions.values())
@@ -283,6 +286,9 @@ class Window(QMainWindow):
     def _connect(self) -> None:
         self.menus[NODE].aboutToShow.connect(
             lambda: self.faults.update_labels(self.actions_by_name)
+        )
+        self.menus[NODE].aboutToHide.connect(
+            lambda: self.faults.enable_shortcuts(self.actions_by_name)
         )
         self.topology.picked.connect(self.select)
         self.topology.switched.connect(self.faults.switch)
@@ -359,7 +365,10 @@ class Window(QMainWindow):
         self.topology.past = f"{ago_s:.1f} s ago. Press End to return to now" if is_past else None
         self.actions_by_name["pause"].setText("&Pause" if player.playing else "&Play")
         state = self._simulated.state if self._simulated else None
-        self.header.refresh(self.topology.scene, state.speed if state else 1)
+        via = self.link.via() if self.link else ""
+        self.header.refresh(self.topology.scene, state.speed if state else 1, via)
+        if self.offer is not None:
+            self.offer.refresh(model, player.live)
         if self._status is not None and now_ms - self._opened_ms > OPENING_MS:
             problems = self._status.diagnosis(), self._live.warning.capitalize()
             self.error_banner.show_text("<br>".join(escape(text) for text in problems if text))

@@ -23,6 +23,7 @@ ALLOCATED_BLOCKS = 0x3FC9BC80  # mp_state_ctx.mem.gc_alloc_amount
 PRINT = 0x420499E8  # mp_hal_stdout_tx_strn_cooked
 WRITE = 0x42029C4A  # mp_hal_stdout_tx_strn
 DUPLICATE = 0x42045A7E  # mp_os_dupterm_tx_strn
+STDIN_RING = 0x3FC97268  # stdin_ringbuf, into which uart.py puts the console's input
 
 # These need the chip, so interpreter.py replaces them.
 CLOCK = 0x403819CE  # esp_timer_get_time

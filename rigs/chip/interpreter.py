@@ -42,6 +42,7 @@ _HEAP = 0x10011000
 _AREAS = 0x10200000  # further areas of the heap follow here, one in each _BLOCK
 _RETURN = 0x40080000  # Functions that we call return to this address.
 _COLLECTED = 0x40080100  # A garbage collection that we watch returns to this one.
+_WRITTEN = 0x40080200  # A write to the console that we watch returns to this one.
 _PERIPHERALS = 0x60000000  # This is ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
 _CODE = 0x40000000  # code lies above this address; writes below it are much faster
@@ -159,6 +160,25 @@ class OfficialInterpreter:
         for address, hook in ((functions.COLLECT, on_begin), (_COLLECTED, on_end)):
             self._cpu.hook_add(unicorn.UC_HOOK_CODE, hook, begin=address, end=address)
 
+    def watch_console(self, on_write: Callable[[bytes], object]) -> None:
+        """Call `on_write(data)` for everything that the image would pass to its UART."""
+        calls = []
+
+        def on_begin(cpu, *_):
+            size = cpu.reg_read(riscv.UC_RISCV_REG_A1)
+            on_write(self.get(cpu.reg_read(riscv.UC_RISCV_REG_A0), size))
+            calls.append((cpu.reg_read(riscv.UC_RISCV_REG_RA), size))
+            cpu.reg_write(riscv.UC_RISCV_REG_RA, _WRITTEN)
+
+        def on_end(cpu, *_):
+            caller, size = calls.pop()
+            cpu.reg_write(riscv.UC_RISCV_REG_RA, caller)
+            cpu.reg_write(riscv.UC_RISCV_REG_A0, size)  # A UART takes all bytes.
+
+        self.put(_WRITTEN, _RET)
+        for address, hook in ((functions.WRITE, on_begin), (_WRITTEN, on_end)):
+            self._cpu.hook_add(unicorn.UC_HOOK_CODE, hook, begin=address, end=address)
+
     def watch_allocations(self, on_allocation: Callable[[int], object]) -> None:
         """Call `on_allocation(bytes)` for every allocation on the heap."""
 
@@ -182,6 +202,10 @@ class OfficialInterpreter:
             area, table, size = struct.unpack("<3I", self._cpu.mem_read(area, 12))
             blocks += "".join(map(_BLOCK_STATES.__getitem__, self._cpu.mem_read(table, size))) + "#"
         return blocks
+
+    def get(self, at: int, size: int) -> bytes:
+        """Read `size` bytes of memory."""
+        return bytes(self._cpu.mem_read(at, size))
 
     def put(self, at: int, data: bytes | bytearray) -> None:
         """Write to memory. The image does not use the addresses from 0x20000000 to 0x3BFFFFFF,

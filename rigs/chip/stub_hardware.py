@@ -1,6 +1,7 @@
 """The parts of a board that scripts on the official image need, but do not measure."""
 
 import os
+import select
 import sys
 
 FRAME = 250
@@ -59,6 +60,18 @@ class StubESPNow:
         pass
 
 
+class StubPoller:
+    """The base of a fake select.poll. For the console, it uses the real one."""
+
+    def register(self, stream, events):
+        if stream is sys.stdin:
+            poller = select.poll()
+            poller.register(stream, events)
+            self.ipoll = poller.ipoll
+        else:
+            self._stream = stream
+
+
 def _restart():
     raise RuntimeError("the firmware has restarted its board")
 
@@ -68,6 +81,12 @@ def put_modules(mac, journal, espnow_class, ipoll, idf_bytes=0):
 
     Wi-Fi has enough memory. It is in blocks that the heap cannot use, unless `idf_bytes` is given.
     """
+
+    def new_poller():
+        poller = StubPoller()
+        poller.ipoll = ipoll
+        return poller
+
     partitions = [journal]
     heap_info = [(0, idf_bytes or 100_000, idf_bytes, 0)]
     wlan = Fake(PM_NONE=0, active=nothing, disconnect=nothing, isconnected=nothing)
@@ -92,7 +111,7 @@ def put_modules(mac, journal, espnow_class, ipoll, idf_bytes=0):
         espnow=Fake(
             ESPNow=espnow_class, MAX_DATA_LEN=FRAME, RATE_1M=0, RATE_6M=11, RATE_LORA_250K=41
         ),
-        select=Fake(poll=Fake(register=nothing, ipoll=ipoll), POLLIN=1),
+        select=Fake(poll=new_poller, POLLIN=1),
     )
 
 

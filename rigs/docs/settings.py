@@ -34,6 +34,8 @@ def parts() -> dict[str, str]:
         "settings": _table(schema.SETTINGS, node, defaults),
         "gateway": _table(schema.GATEWAY, broker, _checked_defaults(broker)),
         "board": _table(schema.BOARD, node, _defaults(BoardEntry)),
+        "state": _table(schema.STATE, collector | node, _defaults(ClusterConfig)),
+        "board_state": _table(schema.BOARD_STATE, node, _defaults(BoardEntry)),
     }
 
 

@@ -4,7 +4,7 @@ import json
 import os
 import tomllib
 
-from raftnow.firmware.board import led
+from raftnow.firmware.board import led, tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
 from raftnow.host_ui.client import entities
 from raftnow.host_ui.client.cluster_config import NODES_MAX
@@ -126,6 +126,11 @@ def app_environment_parts():
     fewer_kb = chips.APP_KB.worst - chips.LARGE_APP_KB
     tasks = "A task takes %d bytes, or %d while it waits in `set`. A gateway's worst case has"
     tasks += " %d writing tasks instead of eight.\nWith 15 nodes, the worst case is %d KB lower.\n"
+    tasks += (
+        f"An open [USB link](../how-to/manage-a-cluster.md#the-usb-link) borrows up to"
+        f" {tap.TAP_BYTES / 1024:g} KB, which still count as free.\n"
+        f"It opens only on a node with {tap.NEEDS_BYTES // 1024} KB free.\n"
+    )
     task_bytes = [_ram_results()["basics"][name] for name in ("task_bytes", "waiting_task_bytes")]
     return {
         "size": table(head, rows),

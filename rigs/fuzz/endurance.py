@@ -11,7 +11,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 
-from raftnow.collector.finder import ChannelFinder
+from raftnow.collector.finder import ChannelAnnouncer
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
@@ -108,8 +108,11 @@ class Endurance:
         )
         discovery_key = SecretRing(config.secret).discovery_key(0)
         identity = [cluster_hash(config.cluster)], discovery_key, config.secret_number
-        finder = ChannelFinder(
-            *identity, radio, self._random.randbytes, int(world.now_ms), None, None
+        station: Any = SimpleNamespace(
+            is_connected=True, visit=lambda channel: None, settle=lambda channel: None
+        )
+        finder = ChannelAnnouncer(
+            *identity, radio, self._random.randbytes, int(world.now_ms), station
         )
         end_ms = world.now_ms + _COLLECTOR_MS
 

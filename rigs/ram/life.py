@@ -39,7 +39,7 @@ from rigs.costs.workload import CHIP, Script, Workload, peers
 from rigs.ram.board import EmulatedBoard
 
 APP = pathlib.Path(__file__).with_name("app.py")
-_IDLE_APP = APP.with_name("idle_app.py")
+IDLE_APP = APP.with_name("idle_app.py")
 TASKS = 8  # that write, on each node
 
 _GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
@@ -130,7 +130,7 @@ class IdleLife(Workload):
 
     def _boot_and_play(self) -> Script:
         yield self._world.leader
-        self._world.push(packing.load(_IDLE_APP).bundle)
+        self._world.push(packing.load(IDLE_APP).bundle)
         yield lambda: "waits" in self.chip.output()
         self.garbage_bytes = 0
         yield from self._idle()

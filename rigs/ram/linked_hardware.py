@@ -4,7 +4,7 @@ import sys
 
 import on_chip  # of rigs/chip
 import uctypes
-from stub_hardware import Fake, nothing, put_files, put_modules
+from stub_hardware import Fake, StubPoller, nothing, put_files, put_modules
 
 # ESP-IDF's free bytes, and whether the radio has started: as in board.py.
 memory = uctypes.struct(
@@ -81,11 +81,8 @@ def _socket(family=2, kind=1):
     return StubSocket() if kind == 1 else StubUdpSocket()
 
 
-class Poller:
+class Poller(StubPoller):
     """It waits for the radio with `ipoll`, and asks the broker's socket with `poll`."""
-
-    def register(self, stream, events):
-        self._stream = stream
 
     def ipoll(self, ms):
         on_chip.ipoll(ms)

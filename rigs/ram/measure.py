@@ -8,14 +8,17 @@ import json
 import pathlib
 from collections.abc import Callable, Sequence
 
+from raftnow.firmware.board.tap import TAP_BYTES
 from raftnow.host_ui.client.entities import expand
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.timing import MHZ
 from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
+from rigs.chip.uart import FIFO_BYTES
 from rigs.costs.store_times import store_times
 from rigs.ram.life import BusyLife, Case, DeepSleeper, IdleLife, Overload
+from rigs.ram.usb_link import LinkCosts
 from rigs.workers import workers
 
 RESULTS = pathlib.Path(__file__).with_name("results.json")  # the docs quote it
@@ -69,13 +72,21 @@ _OVERLOADS = {
 _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
 # For what this emulator lacks: a handler that interrupts the deepest step, and an ESP32's frames.
 _SPARE_STACK_BYTES = 1500
-NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities")  # each can be measured alone
+NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link")  # each can be measured alone
 
 # Upper limits. An idle heartbeat's garbage is mostly that of encrypting its frames.
 LIMITS = {"heartbeat_garbage_bytes": 2500, "waiting_task_bytes": 608}
 # About 5 ms. An empty flash cache alone costs a write 4 ms, of which a running node pays 3.
 LIMITS |= {name + "_ms": 6.5 for name in "get next_key items records set add delete pack".split()}
 LIMITS |= {"restore_ms": 50}  # a follower is silent for less than a heartbeat interval
+LINK_LIMITS = {
+    "open_bytes": TAP_BYTES,
+    "follower_missed_percent": 2,
+    "leader_missed_percent": 2,
+    "largest_write_bytes": FIFO_BYTES,
+    "lost_input_bytes": 0,
+    "elections": 0,
+}
 _LARGE_BLOCK = 8192 + 16  # a bytearray(8192) and its header
 
 
@@ -113,6 +124,8 @@ def _missed(name: str, figures: dict) -> dict:
         return figures
     if name == "basics":
         distances = {what: figures[what] - most for what, most in LIMITS.items()}
+    elif name == "link":
+        distances = {what: figures[what] - most for what, most in LINK_LIMITS.items()}
     elif name == "sleep":
         distances = {"spare_stack_bytes": _SPARE_STACK_BYTES - figures["spare_stack_bytes"]}
     elif name in CASES:
@@ -132,6 +145,8 @@ def _measure_one(name: str) -> tuple[dict, list[str]]:
             return measure_basics(lines.append), lines
         if name == "entities":
             return entity_memory(), lines
+        if name == "link":
+            return LinkCosts(lines.append).figures, lines
         if name in _OVERLOADS:
             return Overload(CASES["gateway"], _OVERLOADS[name], lines.append).messages, lines
         if name == "sleep":

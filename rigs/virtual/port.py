@@ -28,6 +28,7 @@ class SerialPort:
         self._poll = select.poll()
         self._poll.register(self._master, select.POLLIN)
         self._unread = b""
+        self._link = link
         link.unlink(missing_ok=True)
         link.symlink_to(self.path)
 
@@ -35,6 +36,7 @@ class SerialPort:
         return self._master
 
     def close(self):
+        self._link.unlink(missing_ok=True)  # Another terminal may get the same device next.
         os.close(self._master)
 
     def is_open(self):

@@ -187,7 +187,8 @@ class Bench:
 
 
 def main():
-    from raftnow.tools.boards import chip, flash, ports, serial, writer
+    from raftnow.host_ui.client.usb import ports
+    from raftnow.tools.boards import chip, flash, serial, writer
     from raftnow.tools.cli import main as cli
     from raftnow.tools.image import firmware
 

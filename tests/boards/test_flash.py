@@ -22,11 +22,13 @@ from raftnow.firmware.storage.base import APP_FOLDER
 from raftnow.firmware.storage.settings_files import SETTINGS_FILE
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.usb import ports
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import LEARNER, VOTER
 from raftnow.tools.app import packing
-from raftnow.tools.boards import BoardError, chip, flash, ports, provision, serial, writer
+from raftnow.tools.boards import BoardError, chip, flash, provision, serial, writer
 from raftnow.tools.boards.chip import Chip
-from raftnow.tools.boards.ports import Port
+from raftnow.tools.boards.ports import choose
 from raftnow.tools.boards.writer import ImageWriter
 from raftnow.tools.build import ROOT, modules
 from raftnow.tools.image import images, partitions
@@ -439,9 +441,9 @@ def test_unresponsive_port_is_reported(monkeypatch):
 )
 def test_failure_to_open_a_port_is_explained(reporter, monkeypatch, error_args, why):
     def reject(*_, **__):
-        raise serial.serial.SerialException(*error_args)
+        raise ports.serial.SerialException(*error_args)
 
-    monkeypatch.setattr(serial.serial, "serial_for_url", reject)
+    monkeypatch.setattr(ports.serial, "serial_for_url", reject)
     assert not flash.Flasher(NO_FILE, reporter).run([Port("/dev/ttyUSB0")])
     assert len(reporter.lines) == 2 and why in reporter.lines[1]
 
@@ -478,16 +480,16 @@ def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
     connected_ports = []
     monkeypatch.setattr(ports, "find", lambda: connected_ports)
     with pytest.raises(BoardError, match="no board found: plug one in") as rejected:
-        ports.choose(None, True)
+        choose(None, True)
     head, page = re.search("'(.*)' in (.*)$", str(rejected.value)).groups()
     assert "\n## %s\n" % head in (ROOT / page).read_text()
     connected_ports += [Port("/dev/ttyUSB0"), Port("/dev/ttyUSB1")]
     with pytest.raises(
         BoardError, match="there are 2 boards .*: pass --all, or select one with --port"
     ):
-        ports.choose(None, False)
-    assert ports.choose(None, True) == connected_ports
-    assert ports.choose(["/dev/ttyUSB1"], False) == connected_ports[1:]
+        choose(None, False)
+    assert choose(None, True) == connected_ports
+    assert choose(["/dev/ttyUSB1"], False) == connected_ports[1:]
 
 
 def test_used_board_is_erased_only_after_confirmation(mock, small, monkeypatch):
@@ -595,25 +597,10 @@ def test_new_clusters_get_distinct_names_and_ssids(tmp_path):
     assert mine.name != other.name and mine.ssid != other.ssid
 
 
-def test_node_becomes_the_collector_only_if_the_cluster_can_spare_it(file, port, reporter):
-    """A user who flashed all four boards as nodes has none left for the collector."""
-    with pytest.raises(BoardError, match="this is node 1, and the cluster needs it"):
-        flash.Flasher(file, FakeReporter(), role="collector").run([port])
-    cluster = ClusterConfig.load(file)
-    cluster.boards += [BoardEntry("0123456789a%d" % node, "node", node) for node in (2, 3)]
-    cluster.save(file)
-    assert flash.Flasher(file, reporter, role="collector").run([port])
-    assert any("Should it leave, and become the collector?" in line for line in reporter.lines)
-    assert config_at(port)["role"] == "collector"
-    listed = {(board.role, board.id) for board in ClusterConfig.load(file).boards}
-    assert listed == {("node", 2), ("node", 3), ("collector", 0)}
-
-
-def test_flashing_several_nodes_as_collectors_converts_none(file):
-    identities = [provision.BoardIdentity("0123456789a%d" % number, "") for number in range(3)]
-    flash.Flasher(file, FakeReporter())._assign(identities)
-    flash.Flasher(file, FakeReporter(), role="collector")._assign(identities)
-    assert [board.role for board in ClusterConfig.load(file).boards] == ["node"] * 3
+def test_only_one_board_becomes_the_collector(file, reporter):
+    flasher = flash.Flasher(file, reporter, role="collector")
+    with pytest.raises(BoardError, match="one collector is enough"):
+        flasher.run([Port("/dev/ttyX"), Port("/dev/ttyY")])
 
 
 def test_cluster_is_reported_lost_only_if_no_board_remembers_it(boards, file, port, reporter):
@@ -734,7 +721,7 @@ def test_board_swapped_at_a_port_is_not_provisioned_as_the_original(boards, file
     run = flash.Flasher(file, reporter)
     assign = run._assign
 
-    def swap(identities):
+    def swap(identities, ports):
         port.name = other.name
         return assign(identities)
 
@@ -762,14 +749,14 @@ def test_flash_sets_name_and_vote_and_keeps_them(file):
     config = Config(ClusterConfig.load(file).node_config(1))
     assert (config.name, config.settings.vote) == ("shed", False)
     flasher = flash.Flasher(file, FakeReporter())
-    flasher._here = {one.chip, other.chip}
+    flasher.chips = {one.chip, other.chip}
     assert flasher._save_entry(cluster.boards[0]).nodes == [2]  # the initial voters
 
 
 def test_capacity_can_be_chosen_only_when_the_cluster_is_created(file):
     board = provision.BoardIdentity("0123456789ab", "")
     flasher = flash.Flasher(file, FakeReporter(), bytes_max=6000)
-    flasher._here = {board.chip}
+    flasher.chips = {board.chip}
     cluster = flasher._save_entry(flasher._assign([board]).boards[0])
     assert Config(cluster.node_config(1)).bytes_max == 6000
     with pytest.raises(ClusterError, match="cannot be changed, so leave it at 6000"):

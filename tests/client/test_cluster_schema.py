@@ -16,29 +16,32 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
 SECRET = "5e" * 32
 VALID = {
     "name": "garden",
-    "secret": SECRET,
-    "next_secret": "a7" * 32,
-    "nodes": [1, 2, 3],
     "channel": 6,
     "rate": "far",
     "host": "",
     "port": 5310,
-    "generation": 1,
     "faults": False,
-    "secret_number": 0,
     "link": "station",
     "ssid": "attic",
     "password": "long enough",
     "settings": {"button": 0, "led": 2, "led_low": True, "watchdog_s": 20, "txpower": 8}
     | {"bytes_max": 1000, "cpu_mhz": 160, "relay": False, "ephemeral_s": 10}
     | {"planned_voters": 3},
-    "created_with": {"bytes_max": 1000, "planned_voters": 3},
     "gateway": {"wifi": "attic", "wifi_password": "long enough", "broker": "10.0.0.1", "port": 1883}
     | {"user": "me", "password": "secret", "entities": {"lamp": {"component": "light"}}}
     | {"nodes": [1]},
-    "boards": {
-        "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "secret_number": 0}
-        | {"is_ready": True, "was_erased": False, "name": "shed", "vote": True}
+    "boards": {"0123456789ab": {"name": "shed", "vote": True}},
+    "state": {
+        "secret": SECRET,
+        "next_secret": "a7" * 32,
+        "nodes": [1, 2, 3],
+        "generation": 1,
+        "secret_number": 0,
+        "created_with": {"bytes_max": 1000, "planned_voters": 3},
+        "boards": {
+            "0123456789ab": {"role": "node", "id": 1, "incarnation": 1, "secret_number": 0}
+            | {"is_ready": True, "was_erased": False, "usb": "10c4:ea60 at 1-2"}
+        },
     },
 }
 PYTHON_ERROR = re.compile(
@@ -112,10 +115,11 @@ def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
         (("settings", "drift_percent"), 0, "'drift_percent' cannot be set"),
         (("settings", "election_min_ms"), 100, "'election_min_ms' cannot be set"),
         (("settings", "bytes_max"), 6000, "bytes_max cannot be changed, so leave it at 1000"),
-        (("secret",), "abc", "32 to 128 hexadecimal digits"),
-        (("next_secret",), "00", "next_secret"),
+        (("state", "secret"), "abc", "32 to 128 hexadecimal digits"),
+        (("state", "next_secret"), "00", "next_secret"),
         (("settings", "chanel"), 1, "did you mean 'channel'? Write it at the top"),
-        (("settings", "id"), 1, "write 'id' under [boards."),
+        (("settings", "id"), 1, "write 'id' under [state.boards."),
+        (("boards", "ab"), {}, "'ab' in [boards] has not been flashed"),
         (("settings", "faults"), True, "write 'faults' at the top"),
         (("led",), 2, "write 'led' under [settings]"),
         (("boards", "0123456789ab", "relay"), False, "write 'relay' under [settings]"),
@@ -157,7 +161,7 @@ def test_key_of_non_ascii_digits_is_a_string(load):
 
 
 def test_settings_are_checked_before_there_are_nodes(load):
-    assert "led" in load({("nodes",): [], ("boards",): {}, ("settings", "led"): 99})
+    assert "led" in load({("state", "nodes"): [], ("boards",): {}, ("settings", "led"): 99})
 
 
 names = st.text(st.characters(exclude_categories=["Cs"]), max_size=8)

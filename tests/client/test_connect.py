@@ -191,7 +191,7 @@ def test_connect_says_what_to_do_if_there_is_no_cluster(demo, tmp_path):
     with pytest.raises(raftnow.Unavailable, match="run 'raftnow demo' or 'raftnow flash'"):
         run(None, cluster_file=tmp_path / "cluster.toml")
     demo.kill(*demo.nodes)
-    with pytest.raises(raftnow.Unavailable, match="no node answers: do they have power"):
+    with pytest.raises(raftnow.Unavailable, match="no node answers: switch the nodes on"):
         run(None, timeout=3)
 
 

@@ -173,7 +173,9 @@ def test_key_that_names_a_node_belongs_to_its_device():
     ],
 )
 def test_mistake_is_reported_with_its_line(tmp_path, toml, advice):
-    head = 'name = "a"\nsecret = "%s"\nnodes = [\n1]\n[gateway.entities]\n' % ("5e" * 32)
+    head = 'name = "a"\nstate.secret = "%s"\nstate.nodes = [\n1]\n[gateway.entities]\n' % (
+        "5e" * 32
+    )
     (tmp_path / "a").write_text(head + 'lamp.component = "light"\n\n' + toml + "\n\n[settings]")
     with pytest.raises(ClusterError, match=", line 8: ") as error:
         ClusterConfig.load(tmp_path / "a")

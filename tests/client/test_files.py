@@ -1,39 +1,45 @@
 """Hand-edited cluster files: from any editor, in any folder, with the user's comments."""
 
+import re
+import tomllib
+
 import pytest
 
 from raftnow.firmware.config import Config
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 
-NOTED = """\
-# My garden. Do not lose the secret!
-name = "garden" # as the cat is called
+STATE = """\
+[state]
 secret = "%s"
 nodes = [1, 2]
-settings = {led = 2} # the blue one
+boards.aa = {role = "node", id = 1, is_ready = true}
+boards.bb = {role = "node", id = 2}
+boards.cc = {role = "collector", id = 0}
+boards.c3 = {role = "node", id = 2}
+boards.c6 = {role = "collector", id = 0}
+""" % ("00" * 32)
+NOTED = f"""\
+# My garden. Do not lose the secret!
+name = "garden" # as the cat is called
+settings = {{led = 2}} # the blue one
 
 [boards.aa] # under the roof
-role = "node"
-id = 1
-is_ready = true
-
 [boards.bb] # by the pond
-role = "node"
-id = 2
-
 [boards.cc] # indoors
-role = "collector"
-id = 0
-""" % ("00" * 32)
-TABLES = """\
+{STATE}"""
+TABLES = f"""\
 name = "garden"
-secret = "%s"
-nodes = [1]
 [boards]
-aa = {role = "node", id = 1} # under the roof
+aa = {{vote = true}} # under the roof
+{STATE}
+# Somebody has appended this section.
 [settings]
 led = 2 # the blue one
-""" % ("00" * 32)
+"""
+
+
+def comments_of(text):
+    return [line.partition("#")[2] for line in text.splitlines() if "#" in line]
 
 
 @pytest.fixture
@@ -58,13 +64,39 @@ def test_saving_preserves_comments(file, text):
     cluster.boards.append(BoardEntry("dd", "node", 7))
     cluster.settings["led"] = 8
     cluster.save(file)
-    saved = file.read_text()
-    assert [line.partition("#")[2] for line in saved.splitlines() if "#" in line] == [
-        line.partition("#")[2] for line in text.splitlines() if "#" in line
-    ]
+    own = comments_of(text)
+    assert [comment for comment in comments_of(file.read_text()) if comment in own] == own
     again = ClusterConfig.load(file)
     assert [vars(board) for board in again.boards] == [vars(board) for board in cluster.boards]
     assert again.settings == {"led": 8}
+
+
+def test_new_file_has_the_users_settings_first_and_the_state_last(tmp_path):
+    file = tmp_path / "new.toml"
+    boards = [BoardEntry("aa", "node", 1, name="shed", usb="10c4:ea60 at 1-2")]
+    ClusterConfig.create("garden", [1], boards=boards).save(file)
+    file.write_text(file.read_text() + '\n[gateway.entities.lamp]\ncomponent = "light"\n')
+    file.write_text(re.sub("# (wifi|broker)", r"\1", file.read_text()))
+    cluster = ClusterConfig.load(file)
+    cluster.boards.append(BoardEntry("bb", "collector", 0))
+
+    cluster.save(file)
+
+    first, last = file.read_text().split("raftnow maintains everything below this line.")
+    assert tomllib.loads("#" + last).keys() == {"state"}
+    assert tomllib.loads(first)["boards"]["aa"] == {"name": "shed", "vote": True}
+    assert "[boards.aa] # node 1" in first
+    assert cluster.secret.hex() not in first
+    assert ClusterConfig.load(file) == cluster
+
+
+def test_saving_again_changes_nothing(file):
+    ClusterConfig.load(file).save(file)
+    text = file.read_text()
+
+    ClusterConfig.load(file).save(file)
+
+    assert file.read_text() == text
 
 
 def test_the_comment_of_a_board_is_deleted_with_it(file):
@@ -97,8 +129,8 @@ def test_a_router_may_have_no_password(file):
 
 def test_settings_of_one_board_overrule_those_for_all(file):
     text = NOTED.replace("{led = 2}", "{led = 2, led_low = true, txpower = 19}")
-    own = '[boards.c3]\nrole = "node"\nid = 2\ntxpower = 8\nled = 8\nled_low = false\nbutton = -1\n'
-    file.write_text(text + own + '[boards.c6]\nrole = "collector"\nid = 0\ntxpower = 11\n')
+    own = "[boards.c3] # node 2\ntxpower = 8\nled = 8\nled_low = false\nbutton = -1\n"
+    file.write_text(text + own + "[boards.c6]\ntxpower = 11\n")
     ClusterConfig.load(file).save(file)
     assert own in file.read_text()
     cluster = ClusterConfig.load(file)
@@ -127,7 +159,7 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     [
         ("a." * 40_000 + "b = 1", "a line with too many dots"),
         (NOTED.replace("00" * 32, "00"), "secret must be 16 to 64 bytes"),
-        (TABLES.replace("nodes = [1]", "nodes = 'many'"), "'nodes' .* must be a list"),
+        (TABLES.replace("nodes = [1, 2]", "nodes = 'many'"), "'nodes' .* must be a list"),
     ],
 )
 def test_a_malicious_file_is_rejected_at_once(file, text, why):

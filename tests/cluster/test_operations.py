@@ -178,10 +178,10 @@ def test_an_error_of_an_app_is_reported_once_for_all_nodes():
         assert [problem["what"] for problem in problems] == what
 
 
-def test_frames_that_a_serial_collector_drops_are_shown_and_are_no_problem_of_a_node():
+def test_frames_that_the_usb_link_drops_are_shown_and_are_no_problem_of_a_node():
     found = status_of(counts=COUNTS | {"dropped_frames": 60}, node2={"missed": 60})
     assert found["state"] == status.HEALTHY
-    assert "the collector dropped 60 overheard frames" in "\n".join(status.lines(found))
+    assert "the USB link dropped 60 overheard frames" in "\n".join(status.lines(found))
 
 
 def test_node_that_restarts_often_is_named(demo):

@@ -31,10 +31,10 @@ def test_node_that_only_the_collector_cannot_receive_is_not_silent():
         demo.live.radio.unheard.add(3)
         found = status.collect(demo.cluster, 1)
         (advice,) = radio.listen(demo.cluster, 2)["advice"]
-    assert advice.startswith("node 3 works, but is out of the collector's range")
+    assert advice.startswith("node 3 works, but is out of this host's range")
     assert found["voters_reachable"] == 3 and found["may_fail"] == 1
     problems = [problem["what"] for problem in found["problems"]]
-    assert problems == ["node 3 works, but is out of the collector's range"]
+    assert problems == ["node 3 works, but is out of this host's range"]
 
 
 @pytest.mark.costly
@@ -51,7 +51,7 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
         nodes = shown(7)  # the first of three neighbour tables may predate the silence
-        assert nodes[3].style != GONE and nodes[3].word == "far from collector"
+        assert nodes[3].style != GONE and nodes[3].word == "far from host"
         assert nodes[4].style == GONE
         demo.world.restart(4)
         demo.world.nodes[3].kill()

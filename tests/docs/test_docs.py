@@ -179,5 +179,5 @@ def test_reference_says_what_happens_while_nodes_disagree_about_each_setting():
     page = (ROOT / "docs" / "reference" / "cluster-toml.md").read_text()
     section = page.partition("## While nodes disagree")[2]
     for table in cluster_schema.TOP, cluster_schema.SETTINGS, cluster_schema.BOARD:
-        for name, (kind, meaning) in table.settings.items():
-            assert "`%s`" % name in section or kind is dict or "Maintained by" in meaning, name
+        for name, (kind, _) in table.settings.items():
+            assert "`%s`" % name in section or kind is dict, name

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from raftnow.collector.finder import ChannelFinder
+from raftnow.collector.finder import ChannelAnnouncer, ChannelFinder
 from raftnow.firmware.auth import SecretRing, cluster_hash, network_name
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER, Codec
 from raftnow.firmware.node.neighbours import Neighbours
@@ -16,6 +16,8 @@ from tests.sim.test_apps import settled
 from tests.sim.test_sim import write
 
 SECRET = bytes.fromhex(SECRET_HEX)
+
+JOIN_US = 2_500_000  # The official image scans for up to 1.4 s, and then needs 1.1 s.
 
 
 class FakeCollector:
@@ -32,10 +34,12 @@ class FakeCollector:
         world.air.station(OUTSIDER, channel)
         discovery_key = SecretRing(secret).discovery_key(0)
         name = [cluster_hash(network_name(CLUSTER, generation)) for generation in (1, 2)]
-        goes = (self.move, self.move) if is_free else (None, None)
-        self.finder = ChannelFinder(
-            name, discovery_key, secret_number, self, os.urandom, self.now_ms(), *goes
-        )
+        arguments = name, discovery_key, secret_number, self, os.urandom, self.now_ms()
+        self.is_connected = True
+        if is_free:
+            self.finder = ChannelFinder(*arguments, self.move, self.move)
+        else:
+            self.finder = ChannelAnnouncer(*arguments, self)
         self.on = True
         self.tick(None)
 
@@ -46,6 +50,14 @@ class FakeCollector:
         """Change channel, because the router has moved or the finder requests it."""
         self.channel = channel
         self.world.air.station(OUTSIDER, channel)
+
+    def visit(self, channel):
+        self.is_connected = False
+        self.move(channel)
+
+    def settle(self, channel):
+        self.move(channel)
+        self.world.after(JOIN_US, lambda: setattr(self, "is_connected", True))
 
     def on_frame(self, frame):
         if self.on and self.world.nodes[frame[4]].radio.channel == self.channel:

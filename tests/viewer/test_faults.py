@@ -101,7 +101,7 @@ def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, 
 
     def texts():
         menu.aboutToShow.emit()
-        return [action.text().replace("&", "") for action in menu.actions()]
+        return [action.text().replace("&", "") for action in menu.actions() if action.isVisible()]
 
     assert texts()[:4] == ["Switch off", "Split off", "Pause for 2 s", "Step down"]
     assert texts()[4:] == ["Cut its link to", "Other faults…"]

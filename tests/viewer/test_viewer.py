@@ -218,7 +218,7 @@ def test_rejected_frames_are_reported_for_five_seconds():
     "counter, cause",
     [
         ("lost", "50 % of the nodes' frames are lost. This host is too busy"),
-        ("dropped", "The collector dropped 5 in 5 s, because its serial line"),
+        ("dropped", "The USB link dropped 5 in 5 s"),
     ],
 )
 def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
@@ -237,7 +237,7 @@ def test_collector_outage_and_recovery_are_reported(window, qtbot, cluster, monk
     qtbot.waitUntil(lambda: "No answer from the collector" in window.error_banner.label.text())
     cluster.network.is_down = False
     qtbot.waitUntil(window.error_banner.isHidden)
-    assert any(e.text == "the collector is online again" for e in window.model.events)
+    assert any(e.text == "the link works again" for e in window.model.events)
 
 
 def test_viewer_keeps_up_with_a_flood_of_frames(open_window, qtbot):

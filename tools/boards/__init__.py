@@ -4,10 +4,12 @@ Only this folder opens serial ports for that, with esptool and mpremote.
 
     flash.py            creates a cluster from new boards
     writer.py           writes MicroPython to them, and saves what they had
+    roles.py            chooses a board as the collector, and takes it out of the cluster
+    summary.py          reports what flashing has made
     update.py           performs a rolling firmware update
     secret_rotation.py  rotates the cluster secret
     recovery.py         recovers from a permanent loss of quorum
-    ports.py            finds the serial ports of boards
+    ports.py            chooses the serial ports on which a command works
     chip.py             reads and writes flash through the bootloader (esptool)
     serial.py           accesses files and runs code through the MicroPython REPL (mpremote)
     provision.py        installs one board's files and config

@@ -16,9 +16,9 @@ from esptool import loader
 from esptool.logger import log
 from esptool.util import flash_size_bytes
 
+from raftnow.host_ui.client.usb.ports import Port, open_error_text
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.ports import Port
-from raftnow.tools.boards.serial import NotRunning, gone, open_error_text
+from raftnow.tools.boards.serial import NotRunning, gone
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.partitions import TABLE_ADDRESS
 

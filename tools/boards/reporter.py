@@ -49,6 +49,22 @@ class ConsoleReporter:
                 self._tasks[port] = self._bars.add_task(port)
             self._bars.update(self._tasks[port], completed=done, total=of, visible=done < of)
 
+    def choose(self, question: str, ports: dict[str, str]) -> str:
+        """Ask `question`, and return one of `ports`, which is {port: what is there}.
+
+        Raises:
+            BoardError: There is no terminal to ask on.
+        """
+        options = [printable(f"{port} ({what})") for port, what in ports.items()]
+        if not sys.stdin.isatty():
+            raise BoardError(f"{question} Name one with --port: {', '.join(options)}")
+        for number, option in enumerate(options, 1):
+            self._bars.console.print(f"{number}  {option}", markup=False)
+        while True:
+            number = typer.prompt(f"{question} (1 to {len(ports)})", type=int, err=True)
+            if 1 <= number <= len(ports):
+                return list(ports)[number - 1]
+
     def confirm(self, question: str) -> None:
         """Ask `question`, and raise BoardError unless the user confirms."""
         if self._yes:

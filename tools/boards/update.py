@@ -10,9 +10,9 @@ from typing import Protocol
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.ports import Port
 
 LEADER_S = 20
 READ_S = 10

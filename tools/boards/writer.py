@@ -9,10 +9,10 @@ from functools import partial
 
 from raftnow.host_ui.client import files
 from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb.ports import Port, claimed
 from raftnow.tools import build
 from raftnow.tools.boards import BoardError, Reporter, provision
 from raftnow.tools.boards.chip import Chip
-from raftnow.tools.boards.ports import Port
 from raftnow.tools.boards.provision import BoardIdentity, Files
 from raftnow.tools.boards.serial import NotRunning, SerialBoard
 from raftnow.tools.image import images
@@ -142,7 +142,7 @@ class ImageWriter:
             self._reporter.info(port.name, "does not start: restoring the official MicroPython")
             output = error.output or _console(port)
             image = images.get(*self._written.pop(port))
-            with Chip(port) as chip:
+            with claimed(port.name), Chip(port) as chip:
                 chip.write(image, True, partial(self._reporter.progress, port.name))
             name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
             folder = self._archive("console", {name: output.encode()})

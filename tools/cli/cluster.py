@@ -6,10 +6,11 @@ from typing import Annotated
 
 import typer
 
+from raftnow.firmware.config.collector import ACCESS_POINT, ACCESS_POINT_CHANNELS
 from raftnow.firmware.node.admin import ADMIN_MOVE, ADMIN_REMOVE
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
-from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.cluster_config import COLLECTOR, ClusterConfig
 from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
@@ -129,6 +130,13 @@ def set_channel(
     cluster: ClusterFile = "",
 ) -> None:
     """Move all nodes and collectors to another radio channel."""
+    loaded = ClusterConfig.load(cluster)
+    has_collector = any(board.role == COLLECTOR for board in loaded.boards)
+    if has_collector and loaded.link == ACCESS_POINT and channel > ACCESS_POINT_CHANNELS:
+        fail(
+            f"the collector cannot open its network on channel {channel}, so you would lose the"
+            f" cluster: choose a channel from 1 to {ACCESS_POINT_CHANNELS}"
+        )
     with connect(cluster) as link:
         admin.request(link, ADMIN_MOVE, channel, ADMIN_TIMEOUT_S)
     echo("the leader begins to %s" % ADMIN_TEXTS[ADMIN_MOVE])
@@ -174,7 +182,7 @@ def rotate_secret(
     it again. Once all boards have the new secret, the old one stops working.
 
     With --lost, each board first loses its apps and other files, and the
-    cluster is unavailable until most voters and the collector are done.
+    cluster is unavailable until most voters are done.
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports

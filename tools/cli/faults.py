@@ -47,6 +47,7 @@ def fault(
             wanted = link.with_names(lambda names: parse(text, names))
             if wanted.kind not in POWER:
                 link.wait_node(WAIT_S)
+                link.call_nodes()  # A muted node shows itself only in a handshake.
                 link.run(lambda: False, 0.3)  # discover the other nodes too
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:

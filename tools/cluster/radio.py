@@ -113,7 +113,7 @@ def advice(
     label = _labeller(names)
     for node in silent:
         if node in distant:
-            text = "%s works, but is out of the collector's range: move the collector closer"
+            text = "%s works, but is out of this host's range: watch through a board nearer to it"
         else:
             text = "%s does not answer: switch it on, or move it closer"
         yield text % label(node)

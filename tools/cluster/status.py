@@ -87,6 +87,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
             hellos[received.message.src, received.message.chip] = received.message.state
 
     with Link.to(cluster, take) as link:
+        link.wait_connected()
         end_ms = link.now_ms() + 1000 * seconds
         link.run(link.leader, seconds)
         expected = link.known_members()
@@ -96,10 +97,8 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
             return all(node in known or role == REMOVED for node, role in expected.items())
 
         link.run(is_complete, (end_ms - link.now_ms()) / 1000)
-        if not link.client.nodes:
-            link.run(lambda: link.client.subscription.last_seen_ms is not None, COLLECTOR_S)
-            if link.connection_error():
-                raise LinkError(link.connection_error())
+        if not link.client.nodes and link.connection_error():
+            raise LinkError(link.connection_error())
         if model.copies:
             link.run(lambda: False, RELAYS_S)
         leader = _leader(link, model)
@@ -113,7 +112,10 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
             "is_rotating_secret": bool(cluster.next_secret) or cluster.is_compromised,
             "bytes_max": cluster.bytes_max,
             "may_sleep": cluster.sleepers,
+            "via": link.via(),
         }
+        if not members:
+            counts["advice"] = link.advice_without_nodes()
         state = link.client.subscription.state
         if state:  # simulated nodes
             counts["switched_off"] = [
@@ -205,7 +207,7 @@ def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int])
 
 
 def _dropped_frames(link: Link, model: Model) -> int:
-    """Return how many frames the collector has dropped. It reports that only once per second."""
+    """Return how many frames the USB link has dropped. It reports that only once per second."""
     subscription = link.client.subscription
     if not subscription.dropped and any(node.missed for node in model.nodes.values()):
         seen_ms = subscription.last_seen_ms
@@ -275,7 +277,9 @@ def build_summary(  # noqa: C901
     ]
     majority = len(voters) // 2 + 1
     problems = []
-    if leader is None:
+    if leader is None and not voters:
+        problems.append(("no node answers", counts.get("advice", "switch the nodes on")))
+    elif leader is None:
         problems.append(_no_leader(voters, reachable, majority))
     elif not voters:
         what = "%s is the leader, but did not report the membership" % _label(nodes, leader)
@@ -287,8 +291,8 @@ def build_summary(  # noqa: C901
         elif agreed and node in odd:
             problems.append(_other_settings(node, agreed))
         elif node["id"] in distant:
-            what = "%s works, but is out of the collector's range" % _label(nodes, node["id"])
-            problems.append((what, "move the collector closer to it, to see its details"))
+            what = f"{_label(nodes, node['id'])} works, but is out of this host's range"
+            problems.append((what, "to see its details, watch through a board nearer to it"))
         elif node["role"] != ASLEEP:
             problems += _node_problems(node, leader)
     for each in counts.get("waiting", ()):
@@ -430,8 +434,6 @@ def _diverged(nodes: list[dict], node_id: int) -> Problem:
 
 
 def _no_leader(voters: list[dict], reachable: list[dict], majority: int) -> Problem:
-    if not voters:
-        return "no node answers", "switch the nodes on, and move them closer to the collector"
     what = "no leader: %d of %d voters are reachable, %d are needed"
     what %= (len(reachable), len(voters), majority)
     if len(reachable) >= majority:
@@ -472,7 +474,7 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
         what = "%d of %d flash sectors of %s are bad" % (flash["bad"], flash["sectors"], name)
         yield what, "replace the board while it still works"
     if node["frames"] >= LOSS_FRAMES and (node["loss"] or 0) > LOSS_HIGH:
-        what = "%d %% of the frames of %s do not reach the collector"
+        what = "%d %% of the frames of %s do not reach this host"
         what %= (100 * node["loss"], name)
         yield what, "'raftnow radio' shows whether they reach the other nodes"
 
@@ -495,8 +497,10 @@ def lines(status: dict) -> Iterator[str]:
         yield gateway_status.line(gateway, _names(status["nodes"]).get(gateway["active"]))
     if status.get("time"):
         yield time_line(status["time"], _names(status["nodes"]))
+    if status.get("via"):
+        yield f"seen through {status['via']}"
     if status.get("dropped_frames"):
-        text = "the collector dropped %d overheard frames, for which its serial line is too slow"
+        text = "the USB link dropped %d overheard frames, for which it is too slow"
         yield text % status["dropped_frames"]
     if status["nodes"]:
         yield ""

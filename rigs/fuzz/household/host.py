@@ -58,6 +58,9 @@ class Usb:
         if self._is_stopped:
             self.restart()
 
+    def close(self) -> None:
+        """Do nothing: there is no port."""
+
     def identify(self) -> provision.BoardIdentity:
         return provision.BoardIdentity(self.port, "simulated", True, self._board.identity.joined)
 

@@ -16,11 +16,11 @@ from raftnow.firmware.node.metadata import APP, SETTINGS
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import REMOVED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.boards import provision, recovery
 from raftnow.tools.boards.flash import Flasher
-from raftnow.tools.boards.ports import Port
 from raftnow.tools.boards.secret_rotation import run_rotation
 from raftnow.tools.boards.update import UsbTarget
 from raftnow.tools.cli import apps as app_commands

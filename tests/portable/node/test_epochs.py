@@ -72,9 +72,7 @@ def test_after_a_power_cut_no_frame_number_is_used_again():
 def test_a_collector_begins_new_epochs_too():
     epochs = set()
     radio = FakeRadio(lambda view: epochs.add(view[8]))
-    for go in (None, lambda channel: None):
-        epochs.clear()
-        finder = ChannelFinder((1,), SECRET, 0, radio, bytes, 0, go, go)
-        for now_ms in range(0, 2 * END_MS, 2**19):  # an epoch ends 2**20 ms before END_MS
-            finder.tick(now_ms)
-        assert epochs == {0, 1, 2}
+    finder = ChannelFinder((1,), SECRET, 0, radio, bytes, 0, lambda _: None, lambda _: None)
+    for now_ms in range(0, 2 * END_MS, 2**18):  # an epoch ends 2**20 ms before END_MS
+        finder.tick(now_ms)
+    assert epochs == {0, 1, 2}

@@ -1,0 +1,124 @@
+"""The way from a client to its cluster: a collector board on the network, or the USB link.
+
+A collector board is preferred, because it sees every frame and costs no node any time. The USB link
+starts if the cluster has no collector, or if no node is heard through it. The link then stays in
+use for as long as a node is plugged in.
+"""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+
+if TYPE_CHECKING:
+    from raftnow.host_ui.client.usb.server import UsbReport, UsbServer
+
+Address = tuple[str, int]
+
+_FIND_EVERY_MS = 300
+_USB_AFTER_MS = 1000  # without a frame through the collector
+_USB_SEARCH_MS = 2500  # A node on USB answers within this time, even if others are silent.
+_USB_OUTAGE_MS = 15_000  # Commands outlast a restart of the link's node, or an app that hangs.
+
+
+class Route:
+    """The search for a collector, by one client.
+
+    Args:
+        hosts: The IPv4 addresses at which a collector board may be.
+        port: That collector's UDP port.
+        cluster: The cluster file, or None to leave USB alone.
+
+    Attributes:
+        address: The collector in use, or None.
+        is_usb: Whether that is the collector of the USB link.
+    """
+
+    def __init__(self, hosts: Sequence[str], port: int, cluster: ClusterConfig | None) -> None:
+        self.address: Address | None = None
+        self.is_usb = False
+        self._candidates = [(host, port) for host in hosts]
+        self._cluster = cluster if cluster and cluster.has_usb else None
+        self._server: UsbServer | None = None
+        self._usb_ms = 0  # when the USB link was started, or last had a node
+        self._find_at_ms = 0
+
+    def close(self) -> None:
+        """Stop the USB link, if it runs."""
+        if self._server is not None:
+            self._server.close()
+            self._server = None
+
+    @property
+    def usb(self) -> "UsbReport | None":
+        """The state of the USB link, or None if it does not run."""
+        return self._server.report if self._server else None
+
+    @property
+    def may_have_collector(self) -> bool:
+        """False if the cluster is known to have no collector board."""
+        cluster = self._server.cluster if self._server else self._cluster
+        return cluster is None or cluster.has_collector
+
+    @property
+    def is_searching(self) -> bool:
+        """True if a collector board that answered now would be taken."""
+        return self.address is None or self.is_usb and not (self.usb and self.usb.node)
+
+    def use_collector(self, address: Address | None) -> None:
+        """Use the collector board at `address`. With None, search for one again."""
+        self.address = address
+        self.is_usb = False
+
+    def tick(self, now_ms: int, heard_ms: int, listening_ms: int) -> list[Address]:
+        """Start, follow or stop the USB link.
+
+        Args:
+            now_ms: The current time.
+            heard_ms: When the client last received a node's frame, or 0.
+            listening_ms: Since when the client has been listening without a pause.
+
+        Returns:
+            The addresses to which a FIND is due.
+        """
+        if self.usb is None:
+            is_deaf = now_ms - max(heard_ms, listening_ms) >= _USB_AFTER_MS
+            if self._cluster and (is_deaf or not self.may_have_collector):
+                # A browser has neither threads nor serial ports, and cannot import this module.
+                from raftnow.host_ui.client.usb.server import UsbServer
+
+                self._server = UsbServer(self._cluster)
+                self._usb_ms = now_ms
+        elif self.usb.node:
+            self.address = self.usb.address
+            self.is_usb = True
+            self._usb_ms = now_ms
+        elif self.address and not self.is_usb and heard_ms > self._usb_ms:
+            self.close()
+        self._usb_ms = max(self._usb_ms, listening_ms)
+        if not (self.is_searching and self.may_have_collector) or now_ms < self._find_at_ms:
+            return []
+        self._find_at_ms = now_ms + _FIND_EVERY_MS
+        return self._candidates
+
+    def lacks_usb_node(self, now_ms: int) -> bool:
+        """Return True if the USB link has had the time to find a node, and has none."""
+        return self.usb is not None and now_ms - self._usb_ms >= _USB_SEARCH_MS
+
+    def has_lost_usb(self, now_ms: int) -> bool:
+        """Return True if the USB link was in use, and its node is not expected back."""
+        return self.is_usb and now_ms - self._usb_ms >= _USB_OUTAGE_MS
+
+    def problem(self) -> str:
+        """Return where the search has found nothing, and what to do."""
+        texts = []
+        if self.usb is not None:
+            texts.append(f"no node answers on USB: {self.usb.problem or 'wait a moment'}")
+        if self.may_have_collector:
+            _, port = self._candidates[0]
+            network = f"the network {self._cluster.ssid!r}" if self._cluster else "its network"
+            texts.append(
+                f"no collector of this cluster answers at port {port}:"
+                f" does it have power, and is this host in {network}?"
+            )
+        return ". And ".join(texts)

@@ -1,0 +1,11 @@
+"""The USB link, through which a host reaches its cluster by the cable of any node.
+
+The node's end is firmware/board/tap.py.
+
+    locks.py    lock files, with which the commands on one host share the link and the ports
+    ports.py    finds and opens the serial ports of boards, also for the flasher
+    line.py     the protocol on one cable; it does no I/O
+    cable.py    that protocol on an open port
+    radio.py    chooses among the cables, and presents the chosen one as a collector's radio
+    server.py   runs a collector with that radio, for all commands on this host
+"""

@@ -1,0 +1,110 @@
+"""A Line on an open serial port."""
+
+import contextlib
+import time
+
+from raftnow.firmware.board import tap
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb import ports
+from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
+
+STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Windows.
+_READ_BYTES = 4096
+_WRITE_S = 0.2
+_GOODBYE_MS = 300
+_IDENTIFY_MS = 2000
+
+
+def now_ms() -> int:
+    """Return the monotonic time of this package, in ms."""
+    return time.monotonic_ns() // 1_000_000
+
+
+class Cable:
+    """An open port, at which a node may answer. The caller holds the port's claim.
+
+    Attributes:
+        port: The port's name.
+        line: The protocol's state.
+        is_broken: True once the port has failed, as it does when its board is unplugged.
+
+    Raises:
+        PortError: The port cannot be opened.
+    """
+
+    def __init__(self, port: str) -> None:
+        self.port = port
+        self._transport = ports.open_port(port, 0, _WRITE_S)
+        self._serial = ports.serial_of(self._transport)
+        self.line = Line(now_ms())
+        self.is_broken = False
+
+    def exchange(self) -> None:
+        """Read what has arrived, and write what is due."""
+        try:
+            self._read()
+            if data := self.line.outgoing(now_ms()):
+                self._serial.write(data)
+        except OSError:
+            self.is_broken = True
+
+    def _read(self) -> None:
+        self.line.take(self._serial.read(_READ_BYTES) or b"", now_ms())
+
+    def node_of(self, cluster: ClusterConfig) -> NodeState | None:
+        """Return the state of the node that answers here, if it belongs to `cluster`."""
+        node = self.line.node
+        return node if node and node.cluster in cluster.hashes else None
+
+    def refusal(self, cluster: ClusterConfig) -> str:
+        """Return why waiting for a node of `cluster` is of no use here, or ""."""
+        if self.is_broken:
+            return f"the board at {self.port} is gone: plug it in again"
+        if self.line.notice == Notice.NO_MEMORY:
+            return (
+                f"the app leaves the node at {self.port} too little memory for the link:"
+                " plug in another node, or use a collector"
+            )
+        if self.line.notice == Notice.AT_REPL:
+            return (
+                f"the board at {self.port} is in safe mode, or was stopped: press its RESET button,"
+                f" or see 'raftnow logs --port {self.port}'"
+            )
+        if self.line.node and not self.node_of(cluster):
+            return f"the board at {self.port} belongs to another cluster"
+        return ""
+
+    def silence(self) -> str:
+        """Return what to check if the board has been silent for too long, or ""."""
+        if now_ms() - self.line.heard_ms < SILENT_MS:
+            return ""
+        return (
+            f"the board at {self.port} does not answer: it may be asleep or no node,"
+            " or its app hangs or reads the console"
+        )
+
+    def close(self) -> None:
+        """Close the tap, and then the port: native USB blocks a node that nobody reads."""
+        with contextlib.suppress(OSError):
+            self._serial.write(tap.GOODBYE)
+            end_ms = now_ms() + _GOODBYE_MS
+            while self.line.node and now_ms() < end_ms:
+                time.sleep(STEP_S)
+                self._read()
+        ports.close_port(self._transport)
+
+
+def identify(port: str, cluster: ClusterConfig) -> int:
+    """Return the id of the node at `port`, without stopping or restarting it.
+
+    Raises:
+        PortError: The port cannot be opened, or no node of `cluster` answers there.
+    """
+    with ports.claimed(port), contextlib.closing(Cable(port)) as cable:
+        end_ms = now_ms() + _IDENTIFY_MS
+        while now_ms() < end_ms and not cable.refusal(cluster):
+            cable.exchange()
+            if node := cable.node_of(cluster):
+                return node.id
+            time.sleep(STEP_S)
+        raise ports.PortError(cable.refusal(cluster) or cable.silence())

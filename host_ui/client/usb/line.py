@@ -1,0 +1,128 @@
+"""The host's end of the protocol on one cable. The node's end is firmware/board/tap.py."""
+
+import enum
+import struct
+from collections import deque
+from typing import NamedTuple
+
+from raftnow.firmware.board import tap
+
+SILENT_MS = 800  # A tap sends its state three times within this time.
+_KNOCK_MS = 100
+_UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
+_SEGMENT_BYTES = 62  # before each KNOCK
+_WINDOW = tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)  # KNOCKs in flight
+_UNSENT_MAX = 1024
+_TEXT_MAX = 4096
+# A REPL echoes this character and the backspace, and is then as it was. The firmware ignores both.
+_ECHO_PROBE = b"#\b"
+
+
+class NodeState(NamedTuple):
+    """What a tap reports about its node."""
+
+    cluster: int  # the hash of the network name
+    id: int
+    leader: int  # the id of the node's leader, or NOBODY
+    channel: int
+    dropped: int  # the frames for which the line had no room, modulo 2**16
+
+
+class Notice(enum.Enum):
+    """A board's reason for having no open tap."""
+
+    CLOSED = enum.auto()
+    NO_MEMORY = enum.auto()
+    AT_REPL = enum.auto()
+
+
+class Line:
+    """A sans-IO connection to a tap: write what `outgoing` returns, and pass input to `take`.
+
+    Attributes:
+        node: The node's latest state, or None while its tap does not answer.
+        notice: Why `node` is None, if the board has shown that.
+        heard_ms: When the tap last answered, or else when the line was created.
+        frames: (RSSI in dBm or tap.OWN_FRAME, frame) of the frames from the tap, oldest first.
+        dropped: The number of frames that the tap has dropped since it first answered.
+    """
+
+    def __init__(self, now_ms: int) -> None:
+        self.node: NodeState | None = None
+        self.notice: Notice | None = None
+        self.heard_ms = now_ms
+        self.frames: deque[tuple[int, bytes]] = deque()
+        self.dropped = 0
+        self._text = b""  # the incomplete last line
+        self._partial = b""  # the incomplete last record
+        self._unsent = b""
+        self._in_flight = 0  # KNOCKs that are not acknowledged yet
+        self._knocked_ms = now_ms - _KNOCK_MS
+        self._has_probed = False  # during the present silence
+
+    def send(self, frame: bytes) -> bool:
+        """Queue `frame` for the node and the air. Return False if too many are queued."""
+        if len(self._unsent) > _UNSENT_MAX:
+            return False
+        # The first END separates the frame from any noise before it.
+        self._unsent += tap.END + tap.encode(frame)
+        return True
+
+    def outgoing(self, now_ms: int) -> bytes:
+        """Return the bytes to write now, which are no more than the node's console can hold."""
+        data = b""
+        if now_ms - self.heard_ms >= SILENT_MS and not self._has_probed:
+            self.node = None
+            self._has_probed = True
+            data += _ECHO_PROBE
+        if self.node is None:
+            self._unsent = b""  # The board may be at the REPL, so it gets no frames.
+        if self.node is None or now_ms - self._knocked_ms >= _UNACKNOWLEDGED_MS:
+            self._in_flight = 0
+        while self._is_knock_due(now_ms):
+            data += self._unsent[:_SEGMENT_BYTES] + tap.KNOCK
+            self._unsent = self._unsent[_SEGMENT_BYTES:]
+            self._in_flight += 1
+            self._knocked_ms = now_ms
+        return data
+
+    def _is_knock_due(self, now_ms: int) -> bool:
+        if self._unsent:
+            return self._in_flight < _WINDOW
+        return not self._in_flight and now_ms - self._knocked_ms >= _KNOCK_MS
+
+    def take(self, data: bytes, now_ms: int) -> None:
+        """Handle the board's output, which also has what its app prints, and may be damaged."""
+        *lines, self._text = (self._text[-_TEXT_MAX:] + data).split(b"\n")
+        for line in lines:
+            _, _, content = line.removesuffix(b"\r").partition(tap.CHUNK)
+            if content == tap.CLOSED:
+                self._lose_node(Notice.CLOSED)
+            elif content == tap.NO_MEMORY:
+                self._lose_node(Notice.NO_MEMORY)
+            elif content[:1].isdigit():
+                self._in_flight = max(0, self._in_flight - int(content[:1]))
+                self._take_chunk(content[1:], now_ms)
+        if self._has_probed and _ECHO_PROBE in self._text:
+            self._lose_node(Notice.AT_REPL)
+
+    def _lose_node(self, notice: Notice) -> None:
+        self.node = None
+        self.notice = notice
+
+    def _take_chunk(self, chunk: bytes, now_ms: int) -> None:
+        *records, self._partial = (self._partial[: tap.RECORD_MAX] + chunk).split(tap.END)
+        for record in filter(None, map(tap.decode, records)):
+            self.heard_ms = now_ms
+            self._has_probed = False
+            (kind,) = struct.unpack_from("b", record)
+            if kind != tap.STATE:
+                self.frames.append((kind, record[1:]))
+            elif len(record) == struct.calcsize(tap.STATE_FORMAT):
+                self._take_state(NodeState(*struct.unpack(tap.STATE_FORMAT, record)[1:]))
+
+    def _take_state(self, node: NodeState) -> None:
+        if self.node is not None:
+            self.dropped += max(0, node.dropped - self.node.dropped)
+        self.node = node
+        self.notice = None

@@ -1,0 +1,199 @@
+"""The choice among the nodes on USB, whose radio then stands in for a collector's.
+
+Opening a serial port resets some devices, such as 3D printers. So only the ports in the cluster
+file are opened, one after the other, until a follower answers. The chosen node serves until a
+better one has answered, so clients see no gap.
+"""
+
+import contextlib
+import enum
+from typing import NamedTuple
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.usb import ports
+from raftnow.host_ui.client.usb.cable import Cable
+from raftnow.host_ui.client.usb.line import NodeState
+from raftnow.raft.message import NOBODY
+
+_CLAIMS_MS = 100  # between two checks whether another command wants a port
+_SEARCH_MS = 400  # A running node answers within this time, and then the next port is opened.
+_RETRY_MS = 2000  # after a board has refused
+# These apply while a node serves, and only a better one is sought.
+_BETTER_SEARCH_MS = 1000  # longer than an election takes
+_BETTER_SILENT_MS = 3000
+_BETTER_RETRY_MS = 60_000
+
+
+class Rank(enum.IntEnum):
+    """How well a board serves as the link. The lowest is best."""
+
+    FOLLOWER = enum.auto()  # It has time to spare, and shows what follows the leader's death.
+    LEADER = enum.auto()
+    SLEEPER = enum.auto()  # It has no vote, so it may go into deep sleep at any time.
+    LEADERLESS = enum.auto()  # It may be out of the others' range.
+    SILENT = enum.auto()
+
+
+class _Failure(NamedTuple):
+    """The reason why a port was closed or did not open."""
+
+    at_ms: int
+    text: str
+    was_open: bool  # Opening the port again costs its board some time.
+
+
+class UsbRadio:
+    """A collector.interfaces.CollectorRadio that consists of the nodes on USB.
+
+    Attributes:
+        cluster: The cluster file. The owner replaces it when the file changes.
+        cable: The cable in use, or None.
+    """
+
+    mac = bytes(6)  # The senders' addresses are not worth the line's time.
+
+    def __init__(self, cluster: ClusterConfig) -> None:
+        self.cluster = cluster
+        self.cable: Cable | None = None
+        self.frame = bytearray()
+        self.channel = cluster.channel
+        self.rssi = 0
+        self.ticks_ms = 0
+        self._open: dict[Cable, contextlib.ExitStack] = {}  # The stack closes it and its claim.
+        self._failures: dict[str, _Failure] = {}  # by port
+        self._rank = Rank.SILENT  # of `cable`
+        self._present: list[str] = []  # the cluster's ports at the last search
+        self._unrecorded: list[str] = []  # the other ports that look like boards
+        self._search_ms = 0
+        self._claims_ms = 0
+
+    @property
+    def node(self) -> NodeState | None:
+        """The state of the node in use."""
+        return self.cable.line.node if self.cable else None
+
+    def receive(self) -> int:
+        if self.cable is None or not self.cable.line.frames:
+            return 0
+        self.rssi, self.frame[:] = self.cable.line.frames.popleft()
+        return len(self.frame)
+
+    def send(self, frame: bytes | memoryview) -> bool:
+        """Queue `frame`. Without a node it is lost, as on the air, and its client retransmits."""
+        return self.cable is None or self.cable.line.send(bytes(frame))
+
+    def close(self) -> None:
+        """Close all ports."""
+        while self._open:
+            self._open.popitem()[1].close()
+        self.cable = None
+
+    def step(self, now_ms: int) -> None:
+        """Exchange data with the open ports, and choose among them. Call it every few ms."""
+        self.ticks_ms = now_ms & 0x3FFFFFFF
+        for cable in list(self._open):
+            cable.exchange()
+            if refusal := cable.refusal(self.cluster):
+                self._close(cable, _Failure(now_ms, refusal, not cable.is_broken))
+        if now_ms >= self._claims_ms:
+            self._claims_ms = now_ms + _CLAIMS_MS
+            for cable in [cable for cable in self._open if ports.is_wanted(cable.port)]:
+                self._close(cable, _Failure(now_ms, _in_use(cable.port), False))
+        self._choose(now_ms)
+        if self.node is not None:
+            self.channel = self.node.channel
+            self._close_the_others(now_ms)
+        if self._rank != Rank.FOLLOWER and now_ms >= self._search_ms:
+            self._search_ms = now_ms + (_BETTER_SEARCH_MS if self.cable else _SEARCH_MS)
+            self._open_next(now_ms)
+
+    def problem(self) -> str:
+        """Return what was found on USB and what to do, while no node is in use."""
+        texts = {port: failure.text for port, failure in self._failures.items()}
+        texts |= {cable.port: cable.silence() for cable in self._open if cable.silence()}
+        found = [texts[port] for port in self._present if texts.get(port)]
+        if not self._present:
+            found.append("plug a node into the socket at which it was flashed")
+        for port in self._unrecorded:
+            found.append(f"if {port} is a node, run 'raftnow use-port {port}' once")
+        return "; ".join(found)
+
+    def _rank_of(self, cable: Cable) -> Rank:
+        node = cable.node_of(self.cluster)
+        if node is None:
+            return Rank.SILENT
+        if node.leader == NOBODY:
+            return Rank.LEADERLESS
+        if node.id in self.cluster.sleepers:
+            return Rank.SLEEPER
+        return Rank.LEADER if node.leader == node.id else Rank.FOLLOWER
+
+    def _choose(self, now_ms: int) -> None:
+        """Use the best of the open cables. Among equals, keep the present one."""
+        best = min(
+            self._open,
+            key=lambda cable: (self._rank_of(cable), cable is not self.cable),
+            default=None,
+        )
+        rank = self._rank_of(best) if best else Rank.SILENT
+        if rank == Rank.SILENT:
+            best = None
+        elif best and self.cable and best is not self.cable:
+            best.line.frames.clear()  # The previous cable has delivered these.
+        if rank != self._rank:
+            self._search_ms = now_ms + (_BETTER_SEARCH_MS if best else 0)
+            # The nodes that were no better than the one in use may be so now.
+            self._failures = {port: why for port, why in self._failures.items() if why.text}
+        self.cable = best
+        self._rank = rank
+
+    def _close_the_others(self, now_ms: int) -> None:
+        """Close the cables at which no better node can be expected."""
+        for cable in [cable for cable in self._open if cable is not self.cable]:
+            if cable.line.node or self._rank == Rank.FOLLOWER:
+                self._close(cable, _Failure(now_ms, "", True))
+            elif now_ms - cable.line.heard_ms >= _BETTER_SILENT_MS:
+                self._close(cable, _Failure(now_ms, cable.silence(), True))
+
+    def _close(self, cable: Cable, why: _Failure) -> None:
+        self._open.pop(cable).close()
+        self._failures[cable.port] = why
+
+    def _open_next(self, now_ms: int) -> None:
+        """Open one more of the cluster's ports, if there is one to try."""
+        boards = [board for board in self.cluster.boards if board.usb]
+        present = ports.locate([board.usb for board in boards])
+        awake = {board.usb for board in boards if board.vote}
+        self._present = sorted(present, key=lambda port: present[port] not in awake)
+        if self.cable is None:
+            self._unrecorded = [port.name for port in ports.find() if port.name not in present]
+        for port in self._present:
+            is_needless = present[port] not in awake and self._rank <= Rank.SLEEPER
+            if is_needless or not self._may_open(port, now_ms):
+                continue
+            try:
+                self._open_port(port)
+                return
+            except ports.PortError as error:
+                self._failures[port] = _Failure(now_ms, str(error), False)
+
+    def _may_open(self, port: str, now_ms: int) -> bool:
+        if any(cable.port == port for cable in self._open):
+            return False
+        failure = self._failures.get(port)
+        if failure is None or not failure.was_open:
+            return True
+        return now_ms - failure.at_ms >= (_BETTER_RETRY_MS if self.cable else _RETRY_MS)
+
+    def _open_port(self, port: str) -> None:
+        claim = None if ports.is_wanted(port) else ports.try_claim(port)
+        if claim is None:
+            raise ports.PortError(_in_use(port))
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(claim)
+            cable = stack.enter_context(contextlib.closing(Cable(port)))
+            self._open[cable] = stack.pop_all()
+
+
+def _in_use(port: str) -> str:
+    return f"another raftnow command uses {port}: wait until it has finished"

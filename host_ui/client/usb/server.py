@@ -1,0 +1,128 @@
+"""A collector on this host, whose radio is that of a node on USB.
+
+A serial port can be open only once. So each command runs a UsbServer, but only the one that gets
+the cluster's lock file serves, at a UDP port of the loopback interface. It tells the others that
+port in a file. When its command ends, or is killed, another server gets the lock.
+"""
+
+import contextlib
+import json
+import os
+import socket
+import time
+from pathlib import Path
+from threading import Thread
+from typing import NamedTuple
+
+from raftnow.collector.bridge import Collector
+from raftnow.host_ui.client.cluster_config import ClusterConfig, ClusterError
+from raftnow.host_ui.client.usb.cable import STEP_S, now_ms
+from raftnow.host_ui.client.usb.locks import shared_file, try_lock
+from raftnow.host_ui.client.usb.radio import UsbRadio
+
+_LOOPBACK = "127.0.0.1"
+_STANDBY_S = 0.05
+_RELOAD_MS = 200
+
+
+class UsbReport(NamedTuple):
+    """The state of the USB link.
+
+    Attributes:
+        udp_port: Where its collector listens, or 0 if that is not known yet.
+        node: The id of the node that lends its radio, or 0 if none does.
+        serial_port: The port of that node.
+        problem: Without a node, what was found on USB and what to do.
+    """
+
+    udp_port: int = 0
+    node: int = 0
+    serial_port: str = ""
+    problem: str = ""
+
+    @property
+    def address(self) -> tuple[str, int]:
+        return _LOOPBACK, self.udp_port
+
+
+class UsbServer:
+    """A thread that keeps `cluster` reachable by USB, until `close`.
+
+    Attributes:
+        report: The state of the link, whichever command serves it.
+        cluster: The cluster file, which is reloaded because it may get new ports or a new secret.
+    """
+
+    def __init__(self, cluster: ClusterConfig) -> None:
+        self.report = UsbReport()
+        self.cluster = cluster
+        self._content = b""  # of the cluster file, when it was last loaded
+        self._reload_ms = 0
+        self._is_closed = False
+        self._thread = Thread(target=self._run, daemon=True, name="USB link")
+        self._thread.start()
+
+    def close(self) -> None:
+        """Close the ports, and leave the link to another command."""
+        self._is_closed = True
+        self._thread.join()
+
+    def _run(self) -> None:
+        try:
+            lock_file = shared_file(self.cluster.name, "server")
+            report_file = lock_file.with_suffix(".json")
+            while not self._is_closed:
+                if lock := try_lock(lock_file):
+                    with lock:
+                        self._serve(report_file)
+                else:
+                    self._stand_by(report_file)
+        except OSError as error:
+            self.report = UsbReport(problem=f"this host cannot run the link: {error}")
+
+    def _stand_by(self, report_file: Path) -> None:
+        # The file may be missing or incomplete while the serving command writes it.
+        with contextlib.suppress(FileNotFoundError, ValueError, TypeError):
+            self.report = UsbReport(*json.loads(report_file.read_bytes()))
+        self._reload()
+        time.sleep(_STANDBY_S)
+
+    def _serve(self, report_file: Path) -> None:
+        """Run the collector until `close`."""
+        with (
+            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp,
+            contextlib.closing(UsbRadio(self.cluster)) as radio,
+        ):
+            udp.bind((_LOOPBACK, 0))
+            udp.setblocking(False)
+            while not self._is_closed:
+                secret = self.cluster.secret
+                collector = Collector(radio, udp, self.cluster.discovery_key, (), os.urandom)
+                while not self._is_closed and self.cluster.secret == secret:
+                    radio.step(now_ms())
+                    collector.dropped = radio.cable.line.dropped if radio.cable else 0
+                    collector.step(now_ms())
+                    self._publish(report_file, radio, udp.getsockname()[1])
+                    self._reload()
+                    radio.cluster = self.cluster
+                    time.sleep(STEP_S)
+
+    def _publish(self, report_file: Path, radio: UsbRadio, udp_port: int) -> None:
+        if radio.cable and radio.node:
+            report = UsbReport(udp_port, radio.node.id, radio.cable.port)
+        else:
+            report = UsbReport(udp_port, problem=radio.problem())
+        if report != self.report:
+            self.report = report
+            report_file.write_text(json.dumps(report), "utf-8")
+
+    def _reload(self) -> None:
+        path = self.cluster.path
+        if path is None or now_ms() < self._reload_ms:
+            return
+        self._reload_ms = now_ms() + _RELOAD_MS
+        with contextlib.suppress(ClusterError, OSError):  # The user may be editing the file.
+            content = path.read_bytes()
+            if content != self._content:
+                self._content = content
+                self.cluster = ClusterConfig.load(path)

@@ -1,0 +1,33 @@
+"""The offer to fill an empty store, so that a new cluster has something to show."""
+
+from raftnow.firmware.store.kvstore import update_command
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import Command
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.viewer.banner import Banner
+
+ADD = "Add five integers"
+_KEYS = range(5)
+
+
+class EmptyStoreOffer(Banner):
+    """A button that sets the keys 0 to 4 to 0. It is visible while the store of `link` is empty."""
+
+    def __init__(self, link: Link) -> None:
+        super().__init__("offer", {ADD: self._add})
+        self._link = link
+        self._command: Command | None = None
+
+    def refresh(self, model: Model, is_live: bool) -> None:
+        """Show or hide the offer. The demo has examples instead."""
+        store = model.newest_store()
+        is_empty = store is not None and not store.values
+        is_offered = is_empty and is_live and not self._link.is_simulated
+        self.show_text("The store is empty." if is_offered else "")
+        self.buttons[ADD].setEnabled(self._command is None or self._command.finished)
+
+    def _add(self) -> None:
+        # The keys must still be missing, because an app may have written one just now.
+        command = update_command(dict.fromkeys(_KEYS, 0), expect=dict.fromkeys(_KEYS))
+        self._command = self._link.client.change(None, command, self._link.now_ms())
+        self._link.flush()

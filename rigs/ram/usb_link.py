@@ -1,0 +1,156 @@
+"""An emulated board that is a host's USB link: the real tap, line, collector and client."""
+
+from collections.abc import Callable
+from statistics import median_low
+
+from raftnow.firmware.board import tap
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.usb.line import Line
+from raftnow.raft.message import FIRST_CLIENT_ID
+from raftnow.raft.wire import SRC_AT
+from raftnow.tools.app import packing
+from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.world import World
+from rigs.bench.viewer import Viewer
+from rigs.chip.measured import Finished
+from rigs.chip.uart import Uart
+from rigs.costs.workload import CHIP, Script, Workload, peers
+from rigs.ram.board import EmulatedBoard
+from rigs.ram.life import IDLE_APP
+
+_SAMPLES = 7  # garbage collections
+_SETTLE_MS = 1000
+_WRITE_MS = 200
+_WRITES = 25
+
+
+class UsbViewer(Viewer):
+    """A viewer whose collector has no radio but the tap at `uart`.
+
+    Attributes:
+        line: The host's end of the link.
+        seen: The frames that have come through it.
+    """
+
+    def __init__(self, world: World, uart: Uart) -> None:
+        self.line = Line(int(world.now_ms))
+        self.seen: set[bytes] = set()
+        self._uart = uart
+        super().__init__(world)
+
+    def close(self) -> None:
+        super().close()
+        self._uart.exchange(tap.GOODBYE)
+        self._world.after(50_000, self._uart.exchange, b"")
+
+    def _overhear(self, frame: bytes) -> None:
+        """Do nothing: only the board hears the air."""
+
+    def _step_collector(self) -> None:
+        if not self._is_open:
+            return
+        self.line.take(self._uart.exchange(self.line.outgoing(self.ticks_ms)), self.ticks_ms)
+        while self.line.frames:
+            _, frame = self.line.frames.popleft()
+            self.seen.add(frame)
+            self._frames.append(frame)
+        super()._step_collector()
+        self.collector.dropped = self.line.dropped
+
+    def send(self, view) -> bool:
+        return self.line.send(bytes(view))
+
+
+class WatchedLife(Workload):
+    """The board follows a cluster of `nodes`, and has an idle app. Then `_play` follows.
+
+    Attributes:
+        uart: The board's console.
+        frames: The frames that it has received or sent, including those of the host.
+    """
+
+    chip: EmulatedBoard
+    nodes = 3
+
+    def __init__(self, on_progress: Callable[[str], object] = lambda text: None) -> None:
+        self.frames: list[bytes] = []
+        super().__init__(MHZ, on_progress)
+
+    def _new_world(self) -> World:
+        return peers(self.nodes)
+
+    def _new_chip(self, mhz: int) -> EmulatedBoard:
+        chip = EmulatedBoard(self._world.nodes[CHIP], False, {}, self._advance, self._from_chip)
+        self.uart = Uart(chip, lambda: self._world.now_us)
+        return chip
+
+    def _to_chip(self, frame: bytes) -> None:
+        self.frames.append(frame)
+        super()._to_chip(frame)
+
+    def _from_chip(self, frame: bytes) -> None:
+        self.frames.append(frame)
+        super()._from_chip(frame)
+
+    def _boot_and_play(self) -> Script:
+        yield self._world.leader
+        self._world.push(packing.load(IDLE_APP).bundle)
+        yield lambda: "waits" in self.chip.output()
+        yield from self._pause(_SETTLE_MS)
+        yield from self._play()
+        raise Finished
+
+    def _open(self) -> Script:
+        """Attach `viewer`, and wait until it knows all nodes."""
+        self.viewer = UsbViewer(self._world, self.uart)
+        yield lambda: len(self.viewer.client.nodes) == self.nodes
+
+
+class LinkCosts(WatchedLife):
+    """A host watches a follower and then the leader, at five writes a second, and leaves.
+
+    Attributes:
+        figures: What `make ram` reports.
+    """
+
+    def _play(self) -> Script:
+        self.figures = {}
+        yield from self._open()
+        yield from self._watch("follower")
+        yield from self._lead()
+        yield from self._watch("leader")
+        term = self._peer().raft.term
+        self.viewer.client.polls_in_background = False
+        yield from self._measure_heap()
+        open_bytes = self._free_bytes
+        self.viewer.close()
+        yield from self._measure_heap()
+        self.figures["open_bytes"] = self._free_bytes - open_bytes
+        yield from self._open()
+        chunks = [write for write in self.uart.writes if write[0].startswith(tap.CHUNK)]
+        self.figures["largest_write_bytes"] = max(len(data) for data, _ in chunks)
+        self.figures["lost_input_bytes"] = self.uart.overruns
+        self._count_elections(term)
+
+    def _watch(self, role: str) -> Script:
+        yield from self._pause(_SETTLE_MS)
+        term = self._peer().raft.term
+        self.frames.clear()
+        for value in range(_WRITES):
+            self._world.propose(self._peer().id, set_command(value % 5, value))
+            yield from self._pause(_WRITE_MS)
+        frames = [frame for frame in self.frames if frame[SRC_AT] < FIRST_CLIENT_ID]
+        yield from self._pause(_WRITE_MS)  # The last frames are still on the line.
+        missed = [frame for frame in frames if frame not in self.viewer.seen]
+        self.figures[f"{role}_missed_percent"] = round(100 * len(missed) / len(frames), 1)
+        self._count_elections(term)
+
+    def _count_elections(self, since_term: int) -> None:
+        elections = self._peer().raft.term - since_term
+        self.figures["elections"] = self.figures.get("elections", 0) + elections
+
+    def _measure_heap(self) -> Script:
+        yield from self._pause(_SETTLE_MS)
+        self.chip.collections.clear()
+        yield lambda: len(self.chip.collections) >= _SAMPLES
+        self._free_bytes = median_low(free for free, _ in self.chip.collections)

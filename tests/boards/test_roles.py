@@ -1,0 +1,152 @@
+"""How `raftnow flash` ends, and how a board becomes the collector and a node again."""
+
+import time
+
+import pytest
+
+from raftnow.raft.message import VOTER
+from raftnow.tools.boards.reporter import ConsoleReporter
+from tests.harness.waiting import WAIT_S
+from tests.support.desk import desk_with, idle, linked_node, timed_write
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+ROUTER = {"ssid": "home", "key": "eight letters"}
+
+
+@pytest.fixture
+def desk(tmp_path):
+    with desk_with(3, tmp_path) as desk:
+        desk.run("flash", "--all")
+        yield desk
+
+
+def make_collector(desk, *options, code=0):
+    desk.edit(host="127.0.0.1")  # A virtual collector must be reachable from this host only.
+    return desk.run("flash", "--role", "collector", *options, code=code)
+
+
+def members(desk):
+    with desk.link() as link:
+        return link.present()
+
+
+@pytest.mark.parametrize(
+    "count, nodes, tolerance",
+    [
+        (1, "1 node: node 1.", "No voter may fail"),
+        (2, "2 nodes: node 1, node 2.", "No voter may fail"),
+        (3, "3 nodes: node 1, node 2, node 3.", "1 of the 3 voters may fail"),
+    ],
+)
+def test_flash_ends_with_what_it_made(tmp_path, count, nodes, tolerance):
+    with desk_with(count, tmp_path) as desk:
+        output = desk.run("flash", "--all")
+        with desk.link() as link:
+            leader = link.wait_leader(WAIT_S)
+
+    assert nodes in output
+    assert f"The leader is node {leader}, as seen through node" in output
+    assert tolerance in output
+    assert "raftnow viewer" in output
+    assert "\n! " not in output
+
+
+def test_flash_reports_a_cluster_that_does_not_form(tmp_path):
+    with desk_with(3, tmp_path) as desk:
+        desk.boards.air.partition([["1"], ["2"], ["3"]])
+
+        output = desk.run("flash", "--all", code=1)
+
+    assert "There is no leader" in output
+    assert "use a powered hub" in output
+
+
+def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
+    with desk_with(0, tmp_path) as desk:
+        for _ in range(3):
+            board = desk.add()
+            desk.sockets[board] = "1-1"
+            output = desk.run("flash", "--all")
+            desk.unplug(board)
+        desk.plug(1)
+
+        error = make_collector(desk, "--yes", code=1)
+
+    assert "Switch on node 1, node 2." in output
+    assert "warning" not in output
+    assert "the cluster's only voter" in error
+
+
+def test_board_that_is_no_node_becomes_the_collector_and_is_preferred(desk):
+    boots = desk.boots()
+    collector = desk.add()
+
+    output = make_collector(desk)
+
+    assert "Join its Wi-Fi network 'raftnow desk'" in output
+    assert desk.boots()[:3] == boots
+    with desk.link() as link:
+        idle(link, 3)
+        assert link.via() == "the collector at 127.0.0.1"
+        desk.unplug(collector)
+        assert timed_write(link, 1) < 3
+        assert linked_node(link)
+        desk.plug(collector)
+        desk.unplug(1, 2, 3, keeps_power=True)
+        timed_write(link, 2)
+        assert link.via() == "the collector at 127.0.0.1"
+
+
+def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, monkeypatch):
+    assert "Which board should become the collector?" in make_collector(desk, "--yes", code=1)
+    monkeypatch.setattr(ConsoleReporter, "choose", lambda _, question, ports: [*ports][2])
+    assert "the cluster survives no failure" in make_collector(desk, code=1)
+
+    assert "node 3 has left the cluster" in make_collector(desk, "--yes")
+    assert members(desk) == {1: VOTER, 2: VOTER}
+    assert "raftnow: collector" in desk.run("flash", "--all")
+
+    assert "raftnow: node 4, up" in desk.run("flash", "--port", desk.port(3), "--role", "node")
+    assert members(desk).keys() == {1, 2, 4}
+
+
+@pytest.mark.parametrize("board", [1, 2])
+def test_one_of_two_voters_leaves_a_working_cluster(tmp_path, board):
+    with desk_with(2, tmp_path) as desk:
+        desk.run("flash", "--all")
+
+        make_collector(desk, "--port", desk.port(board), "--yes")
+
+        assert members(desk) == {3 - board: VOTER}
+
+
+def test_channel_without_an_access_point_is_refused_or_reported(desk):
+    desk.run("cluster", "set-channel", 12)  # as if the cluster had followed a router
+    desk.add()
+    make_collector(desk)
+    desk.unplug(1, 2, 3, keeps_power=True)
+    time.sleep(5)
+
+    assert "choose a channel from 1 to 11" in desk.run("cluster", "set-channel", 13, code=1)
+    assert "the cluster is on channel 12" in desk.run("status", code=1)
+
+
+@pytest.mark.parametrize("channel", [6, 11])
+def test_station_fetches_the_cluster_and_does_not_move_it_by_restarting(desk, channel):
+    collector = desk.add(wifi=ROUTER | {"channel": channel})
+    desk.edit(link="station", ssid=ROUTER["ssid"], password=ROUTER["key"])
+    desk.unplug(1, 2, 3, keeps_power=True)
+
+    make_collector(desk)
+
+    with desk.link() as link:
+        assert link.wait_leader(15)
+        idle(link, 11)  # The cluster moves at most every 10 s.
+        index = link.read(link.leader(), WAIT_S).applied_index
+        desk.boards.restart(str(collector))
+        idle(link, 8)
+        assert link.read(link.wait_leader(1), WAIT_S).applied_index == index
+    for node in "123":
+        desk.boards.kill(node)
+    assert f"on its router's channel {channel}, and calls the nodes" in desk.run("status", code=1)

@@ -1,0 +1,54 @@
+"""The USB link on the official image, with a chip's timing and a line of 115200 baud."""
+
+import pytest
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.model.model import SILENT_MS
+from rigs.ram.usb_link import WatchedLife
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
+
+KEYS = 200
+WRITE_MS = 65  # The peers take no time, so they are held to the pace of a cluster of chips.
+
+
+class Overloaded(WatchedLife):
+    """A client reads a large store as `raftnow backup` does, while the air outruns the line."""
+
+    nodes = 7
+
+    def __init__(self, leads):
+        self._leads = leads
+        super().__init__()
+
+    def _play(self):
+        world = self._world
+        yield from self._write(KEYS // 20, batch=20, keys=KEYS)
+        yield from self._pause(1000)
+        if self._leads:
+            yield from self._lead()
+        yield from self._open()
+        client = self.viewer.client
+        client.polls_in_background = False
+        self.terms = set()
+        self.silences_ms = []
+        for value in range(85):
+            if value == 8:
+                self.reading = client.read(self._peer().raft.leader, int(world.now_ms))
+            world.propose(self._peer().id, set_command("sensor 000", value))
+            yield from self._pause(WRITE_MS)
+            self.terms.add(self._peer().raft.term)
+            self.silences_ms += [world.now_ms - seen.last_seen_ms for seen in client.nodes.values()]
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_overloaded_link_drops_overheard_frames_but_serves_its_client_and_shows_every_node(leads):
+    life = Overloaded(leads)
+
+    assert life.viewer.client.subscription.dropped > 0
+    assert life.reading.state == DONE
+    assert len(life.reading.values) == KEYS
+    assert max(life.silences_ms) < SILENT_MS
+    assert len(life.terms) == 1
+    assert life.uart.overruns == 0

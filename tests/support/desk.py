@@ -1,0 +1,124 @@
+"""A user's desk: virtual boards on USB, and the real commands, in simulated time."""
+
+import contextlib
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from serial.tools.list_ports_common import ListPortInfo
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import DONE
+from raftnow.tools.build import modules
+from rigs.virtual.boards import VirtualBoards
+from rigs.virtual.cluster import free_port
+from tests.boards.flash_bench import parallel_map
+from tests.harness.waiting import WAIT_S
+from tests.support.cli import output_of
+
+
+class Desk:
+    """Boards with the firmware but no config. Board n is called str(n), and becomes node n.
+
+    Attributes:
+        sockets: {board: the USB socket of its cable}, for those that are plugged in.
+    """
+
+    def __init__(self, boards: VirtualBoards, file: Path) -> None:
+        self.boards = boards
+        self.file = file
+        self.sockets: dict[int, str] = {}
+
+    def add(self, **options) -> int:
+        """Plug in a new board with the `options` of VirtualBoards.add, and return its number."""
+        board = len(self.boards.names) + 1
+        self.boards.add(str(board), modules=modules(), **options)
+        self.plug(board)
+        return board
+
+    def port(self, board: int) -> str:
+        return str(self.boards.directory / str(board) / "port")
+
+    def comports(self) -> list[ListPortInfo]:
+        """Stand in for pyserial's function. Like every CP2102, all have the same serial number."""
+        found = []
+        for board, socket in self.sockets.items():
+            port = ListPortInfo(self.port(board))
+            port.vid = 0x10C4
+            port.pid = 0xEA60
+            port.serial_number = "0001"
+            port.location = socket
+            found.append(port)
+        return found
+
+    def plug(self, board: int, socket: str = "") -> None:
+        self.sockets[board] = socket or f"1-{board}"
+        self.boards.start(str(board))
+
+    def unplug(self, *boards: int, keeps_power: bool = False) -> None:
+        for board in boards:
+            del self.sockets[board]
+            self.boards.unplug(str(board))
+            if not keeps_power:
+                self.boards.kill(str(board))
+
+    def run(self, *words: object, code: int = 0) -> str:
+        """Run `raftnow WORDS`, which must exit with `code`, and return its output."""
+        return output_of(*words, "--cluster", self.file, code=code)
+
+    @property
+    def cluster(self) -> ClusterConfig:
+        return ClusterConfig.load(self.file)
+
+    def edit(self, **settings: object) -> None:
+        cluster = self.cluster
+        vars(cluster).update(settings)
+        cluster.save(self.file)
+
+    def link(self) -> Link:
+        return Link.to(self.cluster)
+
+    def boots(self) -> list[int]:
+        return [self.boards.boots(name) for name in self.boards.names]
+
+    def console(self, board: int) -> str:
+        return self.boards.log(str(board)).read_text(errors="replace")
+
+
+@contextlib.contextmanager
+def desk_with(count: int, folder: Path, **settings: object) -> Iterator[Desk]:
+    """Provide a Desk with `count` boards, and a cluster file without boards but with `settings`."""
+    with VirtualBoards(folder / "boards") as boards, pytest.MonkeyPatch.context() as patch:
+        desk = Desk(boards, folder / "cluster.toml")
+        ClusterConfig.create("desk", [], host="", port=free_port(), **settings).save(desk.file)
+        patch.setattr("serial.tools.list_ports.comports", desk.comports)
+        patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
+        patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
+        patch.delenv("MAKELEVEL", raising=False)
+        for _ in range(count):
+            desk.add()
+        yield desk
+
+
+def timed_write(link: Link, value: int) -> float:
+    """Commit a write, and return how many seconds that took."""
+    began_s = time.monotonic()
+    command = link.set(None, "key", value, WAIT_S)
+    assert command.state == DONE, command.text
+    return time.monotonic() - began_s
+
+
+def linked_node(link: Link) -> int:
+    """Return the id of the node on USB through which `link` goes, or 0."""
+    via = link.via()
+    return int(via.split()[1]) if "on USB" in via else 0
+
+
+def idle(link: Link, seconds: float) -> None:
+    """Poll `link` as a viewer does, which no silence ends."""
+    end_s = time.monotonic() + seconds
+    while time.monotonic() < end_s:
+        link.poll()
+        time.sleep(0.025)

@@ -1,0 +1,81 @@
+"""`raftnow flash`, and then the viewer: on virtual boards, by USB and through a collector."""
+
+import pytest
+from PyQt6.QtCore import Qt
+from PyQt6.QtWidgets import QMessageBox
+
+from raftnow.host_ui.viewer.empty_store import ADD
+from raftnow.host_ui.viewer.faults import FaultDialog
+from raftnow.host_ui.viewer.keys import NODE
+from tests.support.desk import desk_with
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+
+@pytest.fixture
+def desk(tmp_path, qtbot):
+    with desk_with(3, tmp_path) as desk:
+        desk.run("flash", "--all")
+        yield desk
+
+
+def row_of(window, key):
+    cells = [window.store.item(key, column) for column in range(3)]
+    return [cell and cell.text() for cell in cells]
+
+
+@pytest.mark.parametrize("via", ["on USB", "the collector at 127.0.0.1"])
+def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, qtbot, via):
+    if "collector" in via:
+        desk.add()
+        desk.edit(host="127.0.0.1")
+        desk.run("flash", "--role", "collector")
+        desk.unplug(1, 2, 3, 4, keeps_power=True)
+    window = open_window(desk)
+    qtbot.waitUntil(lambda: window.offer.isVisible())
+
+    window.offer.buttons[ADD].click()
+    qtbot.waitUntil(lambda: row_of(window, 4) == ["0"] * 3)
+    window.store.chosen.emit(1, 1)  # the cell of key 1 at node 2
+    window.form.value.setText("34")
+    qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
+    qtbot.waitUntil(lambda: row_of(window, 1) == ["34"] * 3)
+    leader = window.model.leader()
+    desk.boards.kill(str(leader))
+    qtbot.waitUntil(lambda: window.model.leader() not in (None, leader))
+    qtbot.wait(3000)
+
+    assert via in window.header.via.text()
+    assert not window.offer.isVisible()
+    assert not window.error_banner.isVisible()
+    assert not window.model.alarms
+
+
+def test_viewer_without_a_link_says_what_to_do_and_recovers(desk, open_window, qtbot):
+    desk.unplug(1, 2, 3, keeps_power=True)
+    window = open_window(desk)
+
+    qtbot.waitUntil(lambda: "plug a node into the socket" in window.error_banner.label.text())
+    desk.plug(2)
+    qtbot.waitUntil(lambda: "node 2 on USB" in window.header.via.text())
+
+    assert not window.error_banner.isVisible()
+
+
+def test_faults_are_greyed_out_but_restart_works(desk, open_window, qtbot, monkeypatch):
+    monkeypatch.setattr(QMessageBox, "question", lambda *_: QMessageBox.StandardButton.Yes)
+    window = open_window(desk)
+    qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
+    follower = window.model.leader() % 3 + 1
+    window.select(follower)
+    boots = desk.boards.boots(str(follower))
+
+    window.menus[NODE].aboutToShow.emit()
+    window.actions_by_name["power"].trigger()
+    window.faults.ask()
+
+    enabled = [action.text() for action in window.menus[NODE].actions() if action.isEnabled()]
+    assert enabled == ["Restart", "Make it leader", "Other faults…"]
+    assert window.faults.hint.isVisible()
+    assert window.findChild(FaultDialog).list.topLevelItem(0).isDisabled()
+    qtbot.waitUntil(lambda: desk.boards.boots(str(follower)) == boots + 1)

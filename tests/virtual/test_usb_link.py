@@ -1,0 +1,307 @@
+"""Virtual boards and no collector: every command works through a node's USB cable."""
+
+import contextlib
+import os
+import time
+from random import Random
+
+import pytest
+import serial
+
+from raftnow.firmware.store.kvstore import add_command
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.usb import cable, ports
+from tests.harness.waiting import WAIT_S
+from tests.support.desk import desk_with, idle, linked_node, timed_write
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
+
+FAILOVER_S = 3
+CHATTY = """\
+import asyncio
+async def main(cluster):
+    while True:
+        print("chat", end="}~ ")
+        await asyncio.sleep(0.02)
+"""
+READER = """\
+import asyncio, select, sys
+async def main(cluster):
+    poll = select.poll()
+    poll.register(sys.stdin, select.POLLIN)
+    while True:
+        while poll.poll(0):
+            print(sys.stdin.buffer.read(1).hex(), end="")
+        await asyncio.sleep(0.05)
+"""
+# On request, it takes a little more memory than is free beside the open tap.
+HOARDER = """\
+import asyncio, gc, sys
+async def main(cluster):
+    while not await cluster.get("grow", 0, stale=True):
+        await asyncio.sleep(0.1)
+    held = None
+    while True:
+        gc.collect()
+        free_bytes = sys.modules["raftnow.firmware.board.loop"].free_for_app()
+        if free_bytes < 1000:
+            break
+        held = held, bytes(%d)
+        await asyncio.sleep(0.02)
+    held = held, [bytes(200) for _ in range((free_bytes + 700) // 150)]
+    await asyncio.Event().wait()
+"""
+# The tap calls os.dupterm for each read and write.
+SABOTEUR = """\
+import asyncio, os, random
+def dupterm(stream, real=os.dupterm):
+    if stream is None and not random.getrandbits(6):
+        print("sabotage")
+        raise random.choice([MemoryError, OSError, ValueError])
+    return real(stream)
+os.dupterm = dupterm
+async def main(cluster):
+    await asyncio.Event().wait()
+"""
+
+
+@pytest.fixture
+def desk(tmp_path):
+    with desk_with(3, tmp_path, faults=True) as desk:
+        desk.run("flash", "--all")
+        yield desk
+
+
+@pytest.fixture
+def random():
+    return Random(os.urandom(8))
+
+
+def start_app(desk, board, source):
+    """Give one board an app, without the checks of the host's tools."""
+    desk.boards.kill(str(board))
+    desk.boards.write_files(str(board), {"/app.py": source})
+    desk.boards.start(str(board))
+    time.sleep(2)
+
+
+def test_commands_work_through_one_cable_beside_an_app_that_prints(desk, app_file):
+    desk.unplug(2, 3, keeps_power=True)
+
+    desk.run("app", "push", app_file(CHATTY))
+    desk.run("set", "lamp", "7")
+    desk.run("restart", "1")
+    desk.run("cluster", "set-channel", "13")
+    time.sleep(2)
+
+    assert "7" in desk.run("get", "lamp")
+    assert "chat" in desk.run("logs", "3")
+    assert "seen through node 1 on USB" in desk.run("status")
+    with desk.link() as link:
+        timed_write(link, 1)
+        assert link.client.subscription.channel == 13
+
+
+def test_watching_restarts_no_board_and_causes_no_election(desk, random):
+    boots = desk.boots()
+    leaders = set()
+    links = []
+
+    for value in range(20):
+        desk.sockets = {board: f"1-{board}" for board in random.sample([1, 2, 3], 1 + value % 2)}
+        links.append(desk.link())
+        idle(links[-1], random.uniform(0, 0.4))  # Some leave in the middle of the handshake.
+        if random.random() < 0.6:
+            timed_write(links[-1], value)
+            leaders.add(links[-1].client.leader)
+        while len(links) > random.randrange(3):
+            links.pop(random.randrange(len(links))).close()
+    for link in links:
+        link.close()
+
+    assert desk.boots() == boots
+    assert len(leaders - {None}) == 1
+
+
+def test_link_leaves_a_node_that_becomes_the_leader(desk):
+    with desk.link() as link:
+        idle(link, 3)
+        for _ in range(3):
+            leader = linked_node(link)
+            desk.run("transfer", leader)
+            idle(link, 3)
+            assert linked_node(link) not in (0, leader)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_write_commits_soon_after_the_serving_command_has_ended(desk, monkeypatch, is_killed):
+    first = desk.link()
+    timed_write(first, 1)
+    with desk.link() as second:
+        timed_write(second, 2)
+        if is_killed:  # The operating system closes its port, and the node gets no goodbye.
+            monkeypatch.setattr(cable.Cable, "close", lambda self: self._serial.close())
+
+        first.close()
+
+        assert timed_write(second, 3) < FAILOVER_S
+
+
+def test_write_commits_soon_after_the_links_board_is_lost(desk, random):
+    with desk.link() as link:
+        for value in range(6):
+            idle(link, random.uniform(2, 3))
+            lost = linked_node(link)
+            if value % 3 == 0:
+                desk.run("transfer", lost)
+            if value % 2:
+                desk.unplug(lost)
+            else:
+                desk.boards.kill(str(lost))  # Its adapter stays, so the host notices only silence.
+            assert timed_write(link, value) < FAILOVER_S
+            desk.plug(lost)
+
+
+def test_garbage_on_the_line_loses_no_data(desk, monkeypatch, random):
+    def damaged(data):
+        if not data or random.random() > 0.05:
+            return data
+        at = random.randrange(len(data) + 1)
+        garbage = random.randbytes(random.choice([0, 1, 5, 600])).replace(b"\x03", b"")
+        return data[:at] + garbage + data[at + random.randrange(3) :]
+
+    read = serial.Serial.read
+    write = serial.Serial.write
+    monkeypatch.setattr(serial.Serial, "read", lambda port, size: damaged(read(port, size)))
+    monkeypatch.setattr(serial.Serial, "write", lambda port, data: write(port, damaged(data)))
+    boots = desk.boots()
+
+    with desk.link() as link:
+        states = {link.change(None, add_command("count", 1), WAIT_S).state for _ in range(100)}
+        reading = link.read(link.wait_leader(WAIT_S), WAIT_S)
+
+    assert states == {DONE}
+    assert reading.values == {"count": 100}
+    assert link.client.wrong_secret_frames == 0
+    assert desk.boots() == boots
+    assert not any("Traceback" in desk.console(board) for board in desk.sockets)
+
+
+def test_error_in_the_tap_does_not_crash_its_node(desk):
+    start_app(desk, 1, SABOTEUR)
+    desk.unplug(2, 3, keeps_power=True)
+    boots = desk.boots()
+
+    with desk.link() as link:
+        while desk.console(1).count("sabotage") < 12:
+            timed_write(link, 1)
+
+    assert desk.boots() == boots
+    assert "Traceback" not in desk.console(1)
+
+
+def test_link_yields_its_memory_to_the_app_and_moves_to_another_node(desk, random):
+    start_app(desk, 1, HOARDER % random.randrange(200, 600))
+    desk.unplug(2, 3, keeps_power=True)
+
+    with desk.link() as link:
+        link.set(None, "grow", 1, WAIT_S)
+        assert link.run(lambda: "too little memory for the link" in link.diagnosis(), 2 * WAIT_S)
+        assert "ran out of memory" not in desk.console(1)
+        desk.plug(2)
+        timed_write(link, 1)
+        assert linked_node(link) == 2
+
+
+def test_faults_on_the_links_node_do_not_cut_the_host_off(desk):
+    desk.unplug(2, 3, keeps_power=True)
+    with desk.link() as link:
+        for fault in "mute 1", "deafen 1", "partition 1 / 2 3", "pause 1 for 3 s", "reboot 1":
+            timed_write(link, 1)
+            desk.run("fault", *fault.split())
+            timed_write(link, 2)
+            idle(link, 2)
+            desk.run("fault", "heal")
+
+
+@pytest.mark.parametrize(
+    "command", ["flash --all", "update --all", "logs --all", "cluster rotate-secret"]
+)
+def test_command_takes_the_ports_from_a_viewer(desk, command):
+    with desk.link() as viewer:
+        timed_write(viewer, 1)
+
+        desk.run(*command.split())
+
+        idle(viewer, 3)
+        assert timed_write(viewer, 2) < FAILOVER_S
+
+
+def test_last_board_is_recovered_through_its_own_cable(desk):
+    desk.run("set", "lamp", "7")
+    desk.unplug(2, 3)
+    time.sleep(2)
+
+    desk.run("cluster", "recover", "--yes")
+
+    assert "7" in desk.run("get", "lamp")
+
+
+def test_app_that_reads_the_console_keeps_its_input(desk):
+    start_app(desk, 1, READER)
+    typed = b"a person types this" * 2
+
+    with serial.Serial(desk.port(1)) as port:
+        for byte in typed:
+            port.write(bytes([byte]))
+            time.sleep(0.097)
+
+    assert typed.hex() in desk.console(1)
+    assert "seen through node 1" not in desk.run("status")
+
+
+def test_port_is_opened_only_after_it_was_named(desk, monkeypatch):
+    desk.unplug(1, 2, 3, keeps_power=True)
+    desk.plug(2, socket="3-7")
+    boots = desk.boots()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ports, "open_port", lambda name, *_: pytest.fail(f"{name} was opened"))
+        error = desk.run("status", code=1)
+    desk.run("use-port", desk.port(2))
+
+    assert f"run 'raftnow use-port {desk.port(2)}' once" in error
+    assert "seen through node 2 on USB" in desk.run("status")
+    assert desk.boots() == boots
+
+
+def test_error_has_the_reason_for_each_port(desk):
+    desk.boards.type("1", "\x03")
+    desk.boards.kill("2")
+
+    with contextlib.closing(serial.Serial(desk.port(3), exclusive=True)):
+        error = desk.run("get", code=1)
+
+    assert f"{desk.port(1)} is in safe mode, or was stopped" in error
+    assert f"{desk.port(2)} does not answer" in error
+    assert f"another program uses {desk.port(3)}" in error
+
+
+def test_board_of_another_cluster_is_not_used(desk):
+    desk.edit(name="another")
+
+    assert "belongs to another cluster" in desk.run("get", code=1)
+
+
+def test_node_that_may_sleep_is_the_last_choice(desk):
+    sleeper = desk.add()
+    desk.run("flash", "--port", desk.port(sleeper), "--no-vote")
+    desk.run("transfer", 1)
+    desk.unplug(2, 3, keeps_power=True)
+
+    with desk.link() as link:
+        idle(link, 3)
+        assert linked_node(link) == 1
+        desk.unplug(1, keeps_power=True)
+        timed_write(link, 1)
+        assert linked_node(link) == sleeper

@@ -1,0 +1,102 @@
+"""Finding a board for the collector, and taking it out of the cluster if it is a node."""
+
+import contextlib
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from raftnow.firmware.node.admin import ADMIN_REMOVE
+from raftnow.host_ui.client import admin
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.printing import node_label
+from raftnow.host_ui.client.usb import cable
+from raftnow.host_ui.client.usb.ports import Port, PortError
+from raftnow.raft.message import VOTER
+from raftnow.tools.boards import BoardError, Reporter
+
+_LEADER_S = 5
+_REMOVE_S = 10
+_VOTERS_MIN = 3  # to survive a failure
+
+
+def port_for_collector(
+    ports: Sequence[Port], path: Path, choose: Callable[[str, dict[str, str]], str]
+) -> Port:
+    """Return the one of `ports` whose board is no node yet, or else the user's choice.
+
+    Args:
+        ports: The boards on USB. None of them is stopped or restarted.
+        path: The cluster file, which need not exist.
+        choose: ConsoleReporter.choose.
+    """
+    if len(ports) == 1:
+        return ports[0]
+    nodes = {}
+    if path.exists():
+        cluster = ClusterConfig.load(path)
+        for port in ports:
+            with contextlib.suppress(PortError):
+                node = cable.identify(port.name, cluster)
+                nodes[port] = node_label(node, cluster.names.get(node))
+    spare = [port for port in ports if port not in nodes]
+    if len(spare) == 1:
+        return spare[0]
+    options = {port.name: nodes.get(port, "no running node") for port in ports}
+    chosen = choose("Which board should become the collector?", options)
+    return next(port for port in ports if port.name == chosen)
+
+
+def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
+    """Make sure that the cluster can go on without `node`, and that the user wants that.
+
+    Raises:
+        BoardError: The cluster needs the node, or the user has declined.
+    """
+    label = node_label(node, cluster.names.get(node))
+    voters = _voters(cluster)
+    if voters == {node}:
+        raise BoardError(
+            f"this is {label}, the cluster's only voter: use another board as the collector"
+        )
+    question = f"This is {label} of the cluster. Should it leave, and become the collector?"
+    others = cluster.node_ids - {node, *cluster.sleepers}
+    if node in voters and len(others) < _VOTERS_MIN:
+        question = (
+            "Warning: without this board, the cluster survives no failure. You need no collector"
+            f" while a node is on USB. {question}"
+        )
+    reporter.confirm(question)
+    if node in voters and len(voters) == 2:
+        # The other voter alone is no majority, so it could not commit the removal afterwards.
+        try:
+            _remove(cluster, node)
+        except LinkError as error:
+            text = f"{label} can leave only while the other voter is on: {error}"
+            raise BoardError(text) from None
+
+
+def remove(cluster: ClusterConfig, node: int) -> str:
+    """Remove `node`, whose board has become the collector. Return the result for the user."""
+    try:
+        _remove(cluster, node)
+    except LinkError:
+        return f"once you reach the cluster, run 'raftnow cluster remove {node}'"
+    return f"node {node} has left the cluster"
+
+
+def _voters(cluster: ClusterConfig) -> set[int]:
+    """Return the voters according to the nodes or, if none answers, those that formed them."""
+    with contextlib.suppress(LinkError), Link.to(cluster) as link:
+        link.run(link.leader, _LEADER_S)
+        if members := link.known_members():
+            return {member for member, role in members.items() if role == VOTER}
+    return set(cluster.first_voters) & cluster.node_ids
+
+
+def _remove(cluster: ClusterConfig, node: int) -> None:
+    """Remove `node` from the configuration, and wait until it no longer votes."""
+    with Link.to(cluster) as link:
+        if node in link.present():
+            admin.request(link, ADMIN_REMOVE, node, _REMOVE_S)
+        if not link.run(lambda: link.members().get(node) != VOTER, _REMOVE_S):
+            raise LinkError(f"node {node} is still a voter")

@@ -1,0 +1,114 @@
+"""The last lines of `raftnow flash`: what it has made, and what to do next."""
+
+import os
+import shlex
+from collections.abc import Callable, Collection
+
+from raftnow.firmware.config.collector import ACCESS_POINT
+from raftnow.host_ui.client.cluster_config import NODE, PATH, ClusterConfig
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.printing import node_label
+from raftnow.tools.cluster import status
+
+_FORM_S = 15  # A node that has to search all channels finds its cluster within this time.
+
+
+def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], object]) -> bool:
+    """Look at the cluster after the boards with the MAC addresses `chips` were flashed.
+
+    Returns:
+        False if there is no leader, although all nodes were flashed and so have power.
+    """
+    flashed = [board for board in cluster.boards if board.chip in chips]
+    nodes = {board.id for board in flashed if board.role == NODE}
+    say("")
+    if not nodes:
+        say(_how_to_join(cluster))
+        say(_next_command(cluster))
+        return True
+    count = len(cluster.node_ids)
+    say(
+        f"The cluster {cluster.name} has {count} {'node' if count == 1 else 'nodes'}:"
+        f" {_labels(cluster, cluster.node_ids)}."
+    )
+    if not cluster.nodes:
+        say("None of them may vote, so there is no leader yet: flash a board without --no-vote.")
+        return True
+    try:
+        found = _status(cluster, nodes - set(cluster.sleepers))
+    except LinkError as error:
+        say(f"The boards have started, but this host cannot watch them: {error}")
+        return True
+    if found["leader"] is None:
+        say(f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, found, nodes)}")
+        say("'raftnow status' looks again.")
+        return nodes != cluster.node_ids
+    say(f"The leader is {_labels(cluster, [found['leader']])}, as seen through {found['via']}.")
+    say(_tolerance(cluster, found))
+    for problem in found["problems"]:
+        say(f"! {problem['what']}: {problem['do']}")
+    say(_next_command(cluster))
+    if not cluster.has_collector:
+        make_collector = _command(cluster, "collector", "flash --role collector")
+        say(f"To watch without a cable, plug in one more board, and run: {make_collector}")
+    return True
+
+
+def _status(cluster: ClusterConfig, nodes: set[int]) -> dict:
+    """Return the result of status.collect, once `nodes` have had the time to join."""
+    with Link.to(cluster) as link:
+
+        def has_formed() -> bool:
+            joined = {node for node, seen in link.client.nodes.items() if seen.reported}
+            return link.leader() is not None and nodes <= joined
+
+        link.run(has_formed, _FORM_S)
+        return status.collect(cluster)
+
+
+def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
+    return ", ".join(node_label(node, cluster.names.get(node)) for node in sorted(nodes))
+
+
+def _tolerance(cluster: ClusterConfig, found: dict) -> str:
+    if found["may_fail"]:
+        return f"{found['may_fail']} of the {found['voters']} voters may fail."
+    if len(cluster.node_ids) - len(cluster.sleepers) < 3:
+        return "No voter may fail: surviving a failure takes three boards."
+    return "No voter may fail at present."
+
+
+def _likely_reason(cluster: ClusterConfig, found: dict, flashed: set[int]) -> str:
+    """Return why the cluster has no leader. `flashed` are the nodes that certainly have power."""
+    heard = {node["id"] for node in found["nodes"] if not node["silent"]}
+    silent = cluster.node_ids - heard - set(cluster.sleepers)
+    if silent - flashed:
+        return f"Switch on {_labels(cluster, silent - flashed)}."
+    if silent:
+        return (
+            f"No frames of {_labels(cluster, silent)} arrive by radio. A board that transmits draws"
+            " more than some USB hubs supply: use a powered hub, or set txpower = 8 under"
+            f" [settings] in {cluster.path} and flash again. Keep the antennas clear of metal."
+        )
+    return " ".join(f"{problem['what']}: {problem['do']}." for problem in found["problems"])
+
+
+def _how_to_join(cluster: ClusterConfig) -> str:
+    if cluster.link == ACCESS_POINT:
+        return (
+            f"The collector is ready. Join its Wi-Fi network {cluster.ssid!r} with this computer:"
+            f" the password is in {cluster.path}."
+        )
+    return f"The collector is ready. It joins the network {cluster.ssid!r}: join that too."
+
+
+def _next_command(cluster: ClusterConfig) -> str:
+    return f"Next, watch the cluster: {_command(cluster, 'viewer', 'viewer')}"
+
+
+def _command(cluster: ClusterConfig, target: str, words: str) -> str:
+    """Return `make target` for a user of make, who may lack `raftnow` on the path."""
+    option = "" if cluster.path == PATH else f"--cluster {shlex.quote(str(cluster.path))}"
+    if "MAKELEVEL" not in os.environ:
+        return f"raftnow {words} {option}".rstrip()
+    return f'make {target} ARGS="{option}"' if option else f"make {target}"
