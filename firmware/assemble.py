@@ -116,36 +116,34 @@ def assemble(
     replica.add(TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc))
     replica.on_demand += add_leases, add_expiry
     if config.app_wifi or config.gateway or config.gateway_nodes:
-        apps.station = _add_wifi(config, hardware, replica, channels, neighbours)
+        apps.station = _add_wifi(config, hardware, replica, channels)
     return Driver(replica, raft, transport, persistence, joining, corruption)
 
 
 def _add_wifi(
-    config: "Config",
-    hardware: "Hardware",
-    replica: Replica,
-    channels: Channels,
-    neighbours: Neighbours,
+    config: "Config", hardware: "Hardware", replica: Replica, channels: Channels
 ) -> "Station | None":
     """Add Wi-Fi and the gateway: only the leader's side of what this node may not use itself."""
-    station, nodes = None, config.gateway_nodes
+    from raftnow.firmware.services.wifi_reports import WifiReports
+
+    reports = WifiReports(replica)
+    nodes = config.gateway_nodes
+    station = None
     if config.app_wifi or config.gateway:
         from raftnow.firmware.services.station import Station
 
-        station = Station(replica, channels, neighbours, hardware.new_router())
+        station = Station(replica, channels, reports, hardware.new_router())
         replica.add(station)
-    else:
-        from raftnow.firmware.services.wifi_turns import Turns
-
-        replica.add(Turns(replica))
     if station and config.gateway:
         from raftnow.firmware.services.gateway.gateway import Gateway
 
-        replica.add(Gateway(replica, station, config.gateway, hardware.random_bytes, nodes))
+        replica.add(
+            Gateway(replica, station, reports, config.gateway, hardware.random_bytes, nodes)
+        )
     elif nodes:
         from raftnow.firmware.services.gateway.appointer import Appointer
 
-        replica.add(Appointer(replica, channels, nodes))
+        replica.add(Appointer(replica, channels, reports, nodes))
     return station
 
 

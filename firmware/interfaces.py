@@ -373,22 +373,37 @@ class Stream(Protocol):
 class Router(Protocol):
     """The Wi-Fi network of an app or the MQTT gateway, such as firmware.board.wifi.Router."""
 
-    def join(self, ssid: str, password: str, /) -> None:
-        """Start to join the network, without blocking."""
+    def probe(self, network: Network, channel: int, /) -> None:
+        """Begin to join `network` on `channel`, without blocking.
+
+        Unless the router answers, call `leave` within 120 ms, or the radio tries other channels.
+
+        Raises:
+            OSError, RuntimeError: The Wi-Fi driver refuses.
+        """
         ...
 
-    def is_connected(self) -> bool: ...
+    def answering_channel(self) -> int:
+        """Return the router's channel from its answer until the connection ends, otherwise 0.
+
+        The first answer of a network blocks this call for about 235 ms.
+        """
+        ...
+
+    def has_address(self) -> bool:
+        """Return True if the node has joined, and has an IP address."""
+        ...
 
     def failure_reason(self) -> int:
-        """Return MicroPython's WLAN status."""
+        """Return the WLAN status that says why the router no longer answers."""
         ...
 
-    def settle(self) -> int:
-        """Resume the reception of frames after joining, and return the router's channel."""
+    def stay_awake(self) -> None:
+        """Switch power saving off after joining, because it would lose frames."""
         ...
 
-    def leave(self, channel: int, /) -> None:
-        """Leave the network, and return to the cluster's `channel`."""
+    def leave(self, channel: int, /) -> bool:
+        """End the probe or connection, and tune to `channel`. Return True if that is a change."""
         ...
 
     def make_room(self) -> None:

@@ -86,7 +86,7 @@ def start(collect: "Callable[[Config], object]") -> "Started":
     if config.gateway is not None:
         unload("config.gateway")
     if node.apps.station is not None:
-        for name in "board.wifi", "services.station", "services.wifi_turns":
+        for name in "board.wifi", "services.station", "services.wifi_reports":
             unload(name)
     for name in _BOOT_MODULES + _ASSEMBLED_MODULES:
         unload(name)

@@ -3,7 +3,7 @@
     open       client name: src u8, incarnation u16, epoch u32, nonce u32
     commands   session u32, sequence u32, waiting u8, [fence], then per command: length u8, bytes
     fence      field u8, value u32; present if bit 0x80 of `waiting` is set
-    metadata   eight fields of u32 below 2**30, initially 0
+    metadata   seven fields of u32 below 2**30, initially 0
     snapshot   metadata, then per session, oldest first: count u8, session
     session    client name, id u32, oldest u32, used u32, then `count` results from number
                `oldest` on
@@ -58,7 +58,7 @@ _HAS_FENCE = const(0x80)
 _FENCE_SIZE = const(5)
 _RESULT = const(9)
 _NOT_APPLIED = bytes(_RESULT)
-_METADATA_SIZE = const(32)
+_METADATA_SIZE = const(28)
 # Offsets in a session.
 _ID_AT = const(11)
 _OLDEST_AT = const(15)  # results of lower sequence numbers have been discarded
@@ -77,13 +77,13 @@ def client_name(src: int, incarnation: int, epoch: int, nonce: int = 0) -> bytes
 
 
 def metadata_entry(metadata: tuple[int, ...]) -> bytes:
-    """Encode the data of a METADATA entry, which replaces all eight fields."""
-    return pack("<8I", *metadata)
+    """Encode the data of a METADATA entry, which replaces all seven fields."""
+    return pack("<7I", *metadata)
 
 
 def _is_metadata(data: "Buffer") -> bool:
-    """Return True if `data` begins with eight fields that are small enough for a frame."""
-    return len(data) >= _METADATA_SIZE and max(unpack_from("<8I", data)) < COUNTER_LIMIT
+    """Return True if `data` begins with seven fields that are small enough for a frame."""
+    return len(data) >= _METADATA_SIZE and max(unpack_from("<7I", data)) < COUNTER_LIMIT
 
 
 def metadata_fence(field: int, value: int) -> bytes:
@@ -162,13 +162,13 @@ class Sessions:
 
     Attributes:
         state_machine: The state machine that commands are applied to.
-        metadata: The eight fields of the cluster metadata, as of the last applied entry.
+        metadata: The seven fields of the cluster metadata, as of the last applied entry.
     """
 
     def __init__(self, state_machine: "StateMachine") -> None:
         self.state_machine = state_machine
         self._open: dict[int, bytearray] = {}  # {id: session}; at most SESSIONS_MAX
-        self.metadata: tuple[int, ...] = (0,) * 8
+        self.metadata: tuple[int, ...] = (0,) * 7
 
     def apply(self, index: int, kind: int, data: bytes) -> int | None:
         """Apply the committed entry at `index`.
@@ -183,7 +183,7 @@ class Sessions:
         if kind == OPEN_SESSION:
             return self._begin(index, data)
         if kind == METADATA and len(data) == _METADATA_SIZE and _is_metadata(data):
-            self.metadata = unpack("<8I", data)
+            self.metadata = unpack("<7I", data)
         if kind != SESSION_COMMAND:
             return None
         size = len(data)
@@ -287,7 +287,7 @@ class Sessions:
             raise ValueError("invalid session table: too short, or invalid cluster metadata")
         places = _find_sessions(table)
         self.state_machine.restore(state)
-        self.metadata = unpack("<8I", metadata)
+        self.metadata = unpack("<7I", metadata)
         for number in self.ids():
             if number not in places:
                 del self._open[number]

@@ -35,9 +35,10 @@ class Wifi(Observer[SimulatedNode]):
         """Return True if a node is connected to the broker."""
         return self.broker.connection is not None
 
-    def scans(self) -> int:
-        """Return how often the nodes have scanned for the router since their last boots."""
-        return sum(node.radio.router.tries for node in self._nodes.values() if node.radio.router)
+    def probes(self) -> int:
+        """Return how often the nodes have probed for the router since their last boots."""
+        routers = [node.radio.router for node in self._nodes.values()]
+        return sum(router.wlan.scans for router in routers if router)
 
 
 class _OwnLock(Keeper):

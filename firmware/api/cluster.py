@@ -149,9 +149,9 @@ class Cluster(StoreApi):
         """True while this node is in contact with a majority, and its copy of the store keeps up.
 
         It becomes False within 2 s of losing the leader or the majority, and within 4 s if the
-        others no longer hear this node, the leader cannot commit a write, or a gateway scans for
-        its router just then. While it is True, stale reads and watches lack no write that was
-        committed over 4 s ago. If `rate` is `farthest`, multiply by four.
+        others no longer hear this node, or the leader cannot commit a write. While it is True,
+        stale reads and watches lack no write that was committed over 4 s ago. If `rate` is
+        `farthest`, multiply by four.
         """
         return self._replica.is_current()
 

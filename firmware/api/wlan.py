@@ -1,9 +1,10 @@
 """`network.WLAN` as an app and its libraries see it. Only an app that uses it loads this module.
 
 ESP-NOW shares the radio with Wi-Fi. So the app only says which network it wants, and the node
-joins that when the cluster can spare it (firmware.services.station).
+joins that without leaving its cluster (firmware.services.station).
 """
 
+from raftnow.firmware.services.wifi_reports import JOINED
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -25,6 +26,7 @@ _STAT_CONNECTING = const(1001)
 _STAT_GOT_IP = const(1010)
 
 _SET_BY_THE_NODE = ("pm", "reconnects", "txpower")
+_ATTEMPT_MS = const(2400)  # as on the chip, no `connect` fails sooner
 _BUSY_LOOP_MS = const(20)  # the shortest sleep during which the node runs throughout
 
 
@@ -50,6 +52,7 @@ class GuardedWlan:
         self._ap = self if is_ap else GuardedWlan(new_wlan, station, sleep_ms, True)
         self._is_active = False  # as on a board that has just started: some apps connect only then
         self._network: Network | None = None  # the arguments of the last `connect`
+        self._attempt_ms = 0  # when that was called
         self._polled_ms = -_BUSY_LOOP_MS
 
     def __call__(self, interface: int = _STA_IF) -> "GuardedWlan":
@@ -89,6 +92,7 @@ class GuardedWlan:
             raise OSError("an ESP32 remembers no network: pass its name and password")
         if self is not self._ap:
             self._is_active = True
+        self._attempt_ms = station.replica.now_ms()
         station.want(self._network)
 
     def disconnect(self) -> None:
@@ -111,7 +115,11 @@ class GuardedWlan:
         self._sleep_ms(ms)
         if station is None or not station.wanted:
             return _STAT_IDLE
-        return _STAT_GOT_IP if station.is_connected() else station.failure or _STAT_CONNECTING
+        if station.is_connected():
+            return _STAT_GOT_IP
+        if station.failure and station.replica.now_ms() - self._attempt_ms >= _ATTEMPT_MS:
+            return station.failure
+        return _STAT_CONNECTING
 
     def config(self, *names: str, **values: "Any") -> "Any":
         """Get a parameter, or set those that do not concern the cluster."""
@@ -127,6 +135,8 @@ class GuardedWlan:
             values.pop(name, None)
         if values and self is self._ap:
             values["channel"] = channel  # the driver would return to the one that it has saved
+        if values and station and station.state != JOINED:
+            station.leave()  # the driver refuses any setting while it connects
         return self._wlan.config(**values) if values else None
 
     def scan(self) -> None:

@@ -6,6 +6,7 @@ import os
 import time
 
 import esp32
+import network
 from machine import Pin, freq
 
 from raftnow.firmware.board import supervisor
@@ -63,7 +64,7 @@ class Board:
     def new_router(self) -> "Router":
         from raftnow.firmware.board.wifi import Router
 
-        return Router(self.radio)
+        return Router(network.WLAN(network.STA_IF))
 
 
 def grow_heap(uses_router: bool) -> bytes:

@@ -1,62 +1,74 @@
-"""A node's connection to the Wi-Fi router.
+"""The Wi-Fi driver, made to look for the router on one channel at a time.
 
-ESP-NOW shares the radio, so the cluster must be on the router's channel. While a node scans for the
-router, it receives no frames from other nodes for up to 2.4 s.
+ESP-NOW shares the radio. A plain `connect(name, password)` scans all channels, so the node would
+receive no frames for 2.3 s. But `connect()` begins on the configured channel, and stays for 120 ms.
 """
 
 import gc
 
-import network
+from raftnow.firmware.services.wifi_reports import LOST
+from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from raftnow.firmware.board.espnow import EspNowRadio
-    from raftnow.firmware.board.stream import Stream
+    from raftnow.firmware.interfaces import Network, Stream
+
+_STAT_IDLE = const(1000)  # the statuses from this one on are not failures
 
 
 class Router:
-    """The Wi-Fi network, reached through `radio` (firmware.board.espnow.EspNowRadio)."""
+    """The firmware.interfaces.Router on `wlan`, the chip's station interface."""
 
-    def __init__(self, radio: "EspNowRadio") -> None:
-        self._radio = radio
-        self._wlan = network.WLAN(network.STA_IF)
+    def __init__(self, wlan: "Any") -> None:
+        self.wlan = wlan
+        self._network: Network | None = None  # the one that the driver knows
 
-    def join(self, ssid: str, password: str) -> None:
-        """Start to join the network, without blocking."""
-        self._wlan.config(reconnects=0)  # or the Wi-Fi driver would scan for a lost router forever
-        self._wlan.connect(ssid, password)
+    def probe(self, network: "Network", channel: int) -> None:
+        wlan = self.wlan
+        if network != self._network:
+            wlan.config(reconnects=0)  # or the driver would scan for a lost router for ever
+            wlan.connect(*network)  # this is the only way to set the name and the password
+            wlan.disconnect()
+            self._network = network
+        wlan.config(channel=channel)
+        wlan.connect()  # with arguments, it would forget the channel
 
-    def is_connected(self) -> bool:
-        """Return True while this node is connected to the network."""
-        return self._wlan.isconnected()
+    def answering_channel(self) -> int:
+        try:
+            self.wlan.status("rssi")
+        except OSError:
+            return 0
+        return self.wlan.config("channel")
 
-    def failure_reason(self) -> "Any":
-        """Return the WLAN status, which gives the reason a few seconds after a failure."""
-        return self._wlan.status()
+    def has_address(self) -> bool:
+        return self.wlan.isconnected()
 
-    def settle(self) -> int:
-        """Resume ESP-NOW reception after joining, and return the router's channel."""
-        self._wlan.config(pm=network.WLAN.PM_NONE)
-        self._radio.follow()
-        return self._radio.channel
+    def failure_reason(self) -> int:
+        status = self.wlan.status()
+        return status if status < _STAT_IDLE else LOST
 
-    def leave(self, channel: int) -> None:
-        """Leave the network, and return to the cluster's `channel`."""
-        self._wlan.disconnect()
-        self._radio.return_to(channel)
+    def stay_awake(self) -> None:
+        self.wlan.config(pm=self.wlan.PM_NONE)
+
+    def leave(self, channel: int) -> bool:
+        try:
+            was_away = self.wlan.config("channel") != channel
+            self.wlan.disconnect()
+            self.wlan.config(channel=channel)
+        except (OSError, RuntimeError):
+            return False  # firmware.services.channels tunes again when it has lost the leader
+        return was_away
 
     def make_room(self) -> None:
         """Collect the garbage, or what is allocated next would split the free heap for good."""
         gc.collect()
 
     def dns_server(self) -> str:
-        """Return the IP address of the network's DNS server."""
-        return self._wlan.ifconfig()[3]
+        return self.wlan.ifconfig()[3]
 
     def connect(self, host: str, port: int, is_udp: bool = False) -> "Stream":
-        """Open a Stream to a server."""
         from raftnow.firmware.board.stream import Stream  # only the active gateway loads it
 
         return Stream(host, port, is_udp)

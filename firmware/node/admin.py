@@ -40,6 +40,7 @@ ADMIN_REPAIR = const(15)
 ADMIN_PACE = const(16)
 ADMIN_RELIEVE = const(17)
 ADMIN_SET_TIME = const(18)
+ADMIN_WIFI_FOUND = const(19)
 
 # Reasons for rejecting an ADMIN_REQUEST or a FAULT. They share one number space with the result
 # codes in raft.message and firmware.store.results.

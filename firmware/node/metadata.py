@@ -10,10 +10,9 @@ CHANNEL = const(0)  # the radio channel (firmware.services.channels)
 APP = const(1)  # number of the app that all nodes run (firmware.services.apps)
 PREVIOUS_APP = const(2)  # number of the app before that one | ON_TRIAL
 GATEWAY = const(3)  # the active MQTT gateway: node id | appointment number << 8
-EXTENSION = const(4)  # odd while TTLs are extended for a scan (firmware.services.wifi_turns)
-SETTINGS = const(5)  # number of the pushed settings of all nodes (firmware.services.settings)
-PREVIOUS_SETTINGS = const(6)  # number of the settings before those | ON_TRIAL
-TURN = const(7)  # the node that may restart to change its settings: node id | serial number << 8
+SETTINGS = const(4)  # number of the pushed settings of all nodes (firmware.services.settings)
+PREVIOUS_SETTINGS = const(5)  # number of the settings before those | ON_TRIAL
+TURN = const(6)  # the node that may restart to change its settings: node id | serial number << 8
 
 # Set until the push has proven itself. Only while it is set can nodes cause a rollback.
 ON_TRIAL = const(1 << 29)

@@ -27,10 +27,6 @@ class Neighbours:
         self._senders = {}  # id: [epoch, count, RSSI * _SMOOTH, received, missed]
         self.is_listening = False  # while False, the transport skips frames addressed to others
 
-    def listen(self) -> None:
-        """Make the transport call `note` for every frame from now on."""
-        self.is_listening = True
-
     def note(self, message: "Message", rssi: int, is_copy: bool = False) -> None:
         """Record an authentic frame that was received at `rssi` dBm, or as a relay node's copy."""
         if message.type == DISCOVER or message.type == ANNOUNCE:
@@ -53,14 +49,9 @@ class Neighbours:
             stats[3] >>= 1
             stats[4] >>= 1
 
-    def count(self, src: int) -> int:
-        """Return a counter that changes with each frame received from node `src`."""
-        stats = self._senders.get(src)
-        return 0 if stats is None else stats[3] + stats[4]
-
     def encode(self) -> bytes:
         """Return the answer to a POLL for NEIGHBOURS, and count from now on."""
-        self.listen()
+        self.is_listening = True
         data = bytearray(_SIZE * len(self._senders))
         for at, src in enumerate(sorted(self._senders)):
             stats = self._senders[src]

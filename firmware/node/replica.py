@@ -372,10 +372,6 @@ class Replica:
         if self.raft.role == codes.FOLLOWER:
             self._for_update().postpone_election(until_ms)
 
-    def postpone_step_down(self, until_ms: int) -> None:
-        """As leader, stay in that role until `until_ms` even without acks from a majority."""
-        self._for_update().postpone_step_down(until_ms)
-
     def wake(self) -> None:
         """Make the next step run the core's timers, after firmware.node has changed the core."""
         self.is_dirty = True

@@ -274,7 +274,7 @@ class AppManager:
 
     def _on_relieve(self, sender: int, argument: int) -> None:
         replica, raft = self._replica, self._replica.raft
-        is_gateway = replica.metadata()[GATEWAY] & 0xFF == raft.id  # it blocks when it scans
+        is_gateway = replica.metadata()[GATEWAY] & 0xFF == raft.id  # it lacks the heap to lead
         if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
             replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
 

@@ -13,8 +13,7 @@ A collector whose router has changed channel cannot follow the cluster, so it se
 router's channel. Followers visit other channels periodically, more often if a collector is missing,
 and report the collector's channel to the leader.
 
-While a node is in a router's network (firmware.services.station), the router determines its
-channel, so it does not scan.
+A node does not scan while it has lent its radio to Wi-Fi (firmware.services.station).
 
 DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (firmware.auth). So they
 must not verify a peer for other frames, and have a separate `Peers`.
@@ -55,6 +54,7 @@ _PAUSE_MS = const(10_000)
 _ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
 _ANSWER_GAP_MS = const(40)  # between two replies, to limit the airtime cost of a replayed DISCOVER
 _LATE_MS = const(300)
+_LENT_MS = const(250)  # a visit is put off by this long while the radio is lent
 
 
 class Channels:
@@ -83,7 +83,7 @@ class Channels:
         self._radio = radio
         self._keep = keep
         self._peers = Peers(codec, _LATE_MS, raft.random_below)
-        self.is_held = False  # a router holds this node off the cluster's channel
+        self.recall_radio: Callable[[], object] | None = None  # see `lend_radio`
         self.home = radio.channel  # the cluster's channel, as far as this node knows
         self._index = 0  # commit index at which `home` was current
         self._next = 0  # the channel to switch to at `_move_ms`, or 0
@@ -158,18 +158,37 @@ class Channels:
         self._next = self._requested_channel = self._visits = 0
         self._moved_ms = self._leader_seen_ms = now_ms
         self._visit_ms = now_ms + _LOST_MS
+        if self.recall_radio is not None:
+            self.recall_radio()
         self._radio.tune(channel)
         self._keep(channel)
+
+    def lend_radio(self, recall: "Callable[[], object]") -> bool:
+        """Leave the radio to the caller, until that sets `recall_radio` to None.
+
+        If the cluster moves meanwhile, `recall()` must give the radio back at once.
+
+        Returns:
+            False if the radio is needed for a visit or a move.
+        """
+        if self._visits or self._next:
+            return False
+        self.recall_radio = recall
+        return True
 
     # Scanning.
 
     def _next_visit(self, raft: "RaftView", now_ms: int) -> None:
         """Visit the next channel, return to the home channel, or schedule the next scan."""
         settings = raft.settings
+        if self.recall_radio is not None:
+            self._visit_ms = now_ms + _LENT_MS
+            return
         if self._visits:
             self._visits -= 1
             if not self._visits:
-                self._go_home(raft.leader)
+                self._radio.tune(self.home)
+                self._replica.reads.resend()  # a lock's renewal cannot wait for its timeout
                 wait_ms = 2 * settings.election_max_ms + raft.random_below(settings.election_max_ms)
                 if raft.leader != codes.NOBODY:
                     wait_ms = self._pause(now_ms)
@@ -197,16 +216,6 @@ class Channels:
         else:
             self._visits = 1
             self._visit_ms = now_ms
-
-    def _go_home(self, leader: int) -> None:
-        is_held = not self._radio.tune(self.home) and leader == codes.NOBODY
-        if is_held and not self.is_held:
-            channel = self._radio.channel
-            why = "is scanning" if channel == self.home else "is on channel %d" % channel
-            text = "raftnow: this node's Wi-Fi %s: it cannot reach the cluster on channel %d"
-            print(text % (why, self.home))
-        self.is_held = is_held
-        self._replica.reads.resend()  # a lock's renewal cannot wait for its timeout
 
     def _can_leave(self, raft: "RaftView", now_ms: int) -> bool:
         """Return True if this node can miss one heartbeat, and no ack or result is pending.
@@ -289,7 +298,9 @@ class Channels:
                 if not self._visits:
                     self._visit_ms = min(self._visit_ms, now_ms + _MISSED_MS)
             else:
-                self.request_move(channel, now_ms)
+                self._requested_channel = channel
+                self._report_until_ms = now_ms + _REPORT_MS
+                self._report_ms = now_ms
                 if self._visits:
                     self._visits = 1
                     self._visit_ms = now_ms
@@ -298,13 +309,6 @@ class Channels:
             self._index = message.index
             if channel != self.home:
                 self._change_home(channel, now_ms)
-
-    def request_move(self, channel: int, now_ms: int) -> None:
-        """Ask the leader to move the cluster to `channel`, that of a collector or a router."""
-        self._requested_channel = channel
-        self._report_until_ms = now_ms + _REPORT_MS
-        self._report_ms = now_ms
-        self._replica.schedule(self)
 
     def _report(self, raft: "RaftView", now_ms: int) -> None:
         """Repeat the request to the leader until the cluster moves or the request expires."""

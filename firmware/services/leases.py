@@ -7,19 +7,15 @@ Invariant: if a read that began at time t finds a lease, the lease stays until t
 owner releases it (docs/design/protocol.md, "Key leases"; spec/Leases.tla).
 A renewal writes nothing.
 
-A node that scans for a router can neither renew its leases nor serve in the quorum. So the leader
-first extends all TTLs: a read that finds the metadata's EXTENSION odd counts for EXTENDED_MS.
-
 A lease is the owner's identity as u24, its epoch as u24, a serial number as u32, and the TTL in
 tenths of a second as u16. It is big-endian, so a newer lease of a node compares as greater.
 """
 
 from struct import pack
 
-from raftnow.firmware.node.metadata import EXTENSION
 from raftnow.firmware.node.replica import APPLIED, IDLE_MS, LEADER_CHANGE
 from raftnow.firmware.store import kvstore
-from raftnow.firmware.store.encoding import LOCK, OWNER_OF
+from raftnow.firmware.store.encoding import OWNER_OF
 from raftnow.firmware.store.results import FULL
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
@@ -33,12 +29,9 @@ if TYPE_CHECKING:
 
 MARGIN_MS = const(500)  # the longest pause of a holder that cannot cause an overlap
 CHECK_MS = const(60)  # a holder that is not paused calls `is_valid` at least this often
-EXTENDED_MS = const(10_000)  # a scan of 5 s, catching up under load, and the margin
-_EXTENSION_MS = const(6500)  # how long TTLs stay extended: until the scan has ended
 _RENEWALS = const(8)  # per TTL
 _TTL_UNIT_MS = const(100)
 _SPREAD_MS = const(50)  # waiters try at random times, so that the fastest does not always win
-_SLOT_MS = const(10)  # what a renewal takes the leader, rounded up
 _EXPIRIES_MAX = const(4)  # in flight at once: all renewals wait until they are applied
 _RETRY_MS = const(20)  # while something is overdue
 
@@ -67,7 +60,6 @@ class LockClaim:
     is_full = False
     index = 0  # the applied index of the last read that found `lease`; 0 if none has
     renewed_ms = 0  # when that read began
-    extended_ms = -EXTENDED_MS  # when the last such read began that found the TTLs extended
     try_ms: int | None = None  # when to try to acquire the lock; None while it is not free
 
     def __init__(self, key: bytes, ttl_ms: int, wake: "Callable[[], object]") -> None:
@@ -98,8 +90,6 @@ class Leases:
         self._revision = 0
         self._records = b""  # the store's encoding of `held`
         self._next_ms = 0  # the deadline of the leases and claims, unless the store changes
-        self._extension = 0  # the metadata's EXTENSION at the last tick
-        self._extension_ms = -EXTENDED_MS  # when it last changed, or may have before this boot
         # As an owner.
         self.claims: list[LockClaim] = []
         self._app_lease = b""  # the one lease of all the app's ephemeral keys
@@ -127,13 +117,10 @@ class Leases:
             self._contact_ms.clear()
         if self._store.revision != self._revision:
             self._follow_store()
-        if self.replica.metadata()[EXTENSION] != self._extension:
-            self._extension, self._extension_ms = self.replica.metadata()[EXTENSION], now_ms
-            self._next_ms = 0
         if now_ms >= self._next_ms:
             if self._read_code:
                 self._count_renewal()
-            due_ms = self._end_extension(now_ms)
+            due_ms = now_ms + IDLE_MS
             # Until an expiry is applied, its lease is still in `held`.
             self._expiries_left = _EXPIRIES_MAX if raft.applied_index >= self._expiry_index else 0
             for key in sorted(self.held):  # locks first
@@ -163,9 +150,6 @@ class Leases:
                 if claim.lease == lease:
                     if not claim.index:
                         due_ms = now_ms
-                    elif self._extension % 2 and claim.extended_ms < self._extension_ms:
-                        # Renew before the scan, but not together with all other holders.
-                        due_ms = min(due_ms, self._extension_ms + self._raft.id % 20 * _SLOT_MS)
                     break
             else:
                 self._propose(kvstore.swap_command(key, lease, None))
@@ -218,14 +202,11 @@ class Leases:
             return 0
         until_ms = claim.renewed_ms
         if claim.index:
-            until_ms += self._lasts_ms(ttl_ms_of(claim.lease))
-            until_ms = max(until_ms, claim.extended_ms + self._lasts_ms(EXTENDED_MS))
+            # This is the least time on this node's clock that the TTL takes on the leader's. Both
+            # have a resolution of 1 ms, so subtract 1 ms for rounding.
+            drift_percent = self._raft.settings.drift_percent
+            until_ms += (ttl_ms_of(claim.lease) - 1) * (100 - drift_percent) // 100
         return until_ms - MARGIN_MS - CHECK_MS
-
-    def _lasts_ms(self, ttl_ms: int) -> int:
-        """Return the least time on this node's clock that `ttl_ms` takes on the leader's."""
-        # Both clocks have a resolution of 1 ms, so subtract 1 ms for rounding.
-        return (ttl_ms - 1) * (100 - self._raft.settings.drift_percent) // 100
 
     def release(self, claim: LockClaim) -> None:
         """Give up `claim`, whether or not its lock was acquired."""
@@ -278,7 +259,6 @@ class Leases:
             claim.try_ms = now_ms + self._raft.random_below(_SPREAD_MS)
         if now_ms >= claim.try_ms and not self._is_proposing:
             claim.lease, claim.index = self._new_lease(claim.ttl_ms), 0
-            claim.extended_ms = -EXTENDED_MS
             self._propose(kvstore.swap_command(claim.key, None, claim.lease), claim)
         return claim.try_ms
 
@@ -315,8 +295,6 @@ class Leases:
             for claim in self.claims:
                 if self.held.get(claim.key) == claim.lease:
                     claim.renewed_ms, claim.index = self._read_ms, raft.applied_index
-                    if self.replica.metadata()[EXTENSION] % 2:
-                        claim.extended_ms = self._read_ms
                     if not claim.token:
                         claim.wake()
 
@@ -340,39 +318,11 @@ class Leases:
 
     def _expire(self, key: bytes, lease: bytes, now_ms: int) -> int:
         """Append the expiry of another node's `lease` if that is due, and return when it is."""
-        raft = self._raft
-        contact_ms = self._contact_ms.setdefault(lease, now_ms)
-        # No read that found the TTLs extended began after this time.
-        extended_ms = contact_ms if self._extension % 2 else min(contact_ms, self._extension_ms)
-        due_ms = max(contact_ms + ttl_ms_of(lease), extended_ms + EXTENDED_MS) + 1
-        # The owner may have found an extension that this leader has not applied yet.
-        if now_ms >= due_ms and self._expiries_left and raft.is_current():
+        due_ms = self._contact_ms.setdefault(lease, now_ms) + ttl_ms_of(lease) + 1
+        if now_ms >= due_ms and self._expiries_left:
             self._expiries_left -= 1
             try:
                 self._expiry_index = self.replica.append(kvstore.swap_command(key, lease, None))
-            except Busy:
-                pass
-        return due_ms
-
-    def is_failover_due(self) -> bool:
-        """As leader, return True if the holder of a lock has gone silent, and its TTL is short.
-
-        An extension would then keep the next holder waiting.
-        """
-        for key, lease in self.held.items():
-            silent_ms = self._raft.now_ms - self._contact_ms.get(lease, self._raft.now_ms)
-            if key.startswith(LOCK) and ttl_ms_of(lease) < min(4 * silent_ms, EXTENDED_MS):
-                return True
-        return False
-
-    def _end_extension(self, now_ms: int) -> int:
-        """As leader, end the extension of the TTLs if that is due, and return when it is."""
-        if not self._term or not self._extension % 2:
-            return now_ms + IDLE_MS
-        due_ms = self._extension_ms + _EXTENSION_MS
-        if now_ms >= due_ms:
-            try:
-                self.replica.set_metadata({EXTENSION: self._extension + 1})
             except Busy:
                 pass
         return due_ms

@@ -1,289 +1,309 @@
 """A node's connection to the Wi-Fi router, which its app and the MQTT gateway share.
 
-While a node joins a network, it receives no frames for a few seconds. So it waits for its turn
-(firmware.services.wifi_turns), and a voter that is needed for the quorum aborts its scan before the
-other nodes give up on their quorum. If the router is on another channel, the cluster moves there.
+           wanted               a slot begins            an answer            an address
+    IDLE ---------> SEARCHING ---------------> PROBING -----------> JOINING ------------> JOINED
+                        ^                         |                    |                     |
+                        +-------------------------+--------------------+---------------------+
+                          no answer, or one on        rejected, or       the router is lost,
+                          another channel             no address         or the cluster moves
+
+Each state leads to IDLE once the router is no longer wanted.
+
+A probe asks for the router on one channel. On the cluster's channel, a node misses no frame, so any
+node may probe and join there. Every other slot, followers probe one of the other channels, and tell
+the leader if the router answers (firmware.services.wifi_reports). The slots follow the cluster
+time. So all nodes are away together, and the gaps of a far node and its relay node do not add up.
 """
 
+from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.node import admin
-from raftnow.firmware.node.metadata import EXTENSION
-from raftnow.firmware.node.replica import IDLE_MS
-from raftnow.firmware.services.gateway.appointer import (
-    CONNECTING,
-    FAR_CHANNEL,
-    NO_ROUTER,
-    SCAN_ABORTED,
-)
-from raftnow.firmware.services.wifi_turns import (
+from raftnow.firmware.node.replica import IDLE_MS, LEADER_CHANGE
+from raftnow.firmware.services.wifi_reports import (
+    ELSEWHERE,
+    FRESH_MS,
     IDLE,
     JOINED,
-    MAY_MOVE,
-    REPORT_MS,
-    SERIAL,
+    JOINING,
+    LOST,
+    NO_ADDRESS,
+    NOT_FOUND,
+    PROBING,
+    SEARCH_FACTOR,
+    SEARCHING,
     STATES,
-    TURN_MS,
-    URGENT,
-    WAITING,
-    Turns,
+    WRONG_PASSWORD,
 )
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator
-
     from raftnow.firmware.interfaces import Network, Router
-    from raftnow.firmware.node.neighbours import Neighbours
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.channels import Channels
+    from raftnow.firmware.services.wifi_reports import WifiReports
 
+_SLOT_MS = const(400)
+_PROBE_MS = const(80)  # after 120 ms, the Wi-Fi driver would move on to the next channel
+_FIRST_PASSIVE = const(12)  # from this channel on, the driver sends nothing, and awaits a beacon
+_BEACON_MS = const(105)  # a router sends one every 102.4 ms
+_PROBE_POLL_MS = const(20)
 _POLL_MS = const(100)
-_SCAN_POLL_MS = const(10)
-_URGENT_MS = const(200)  # between two reports of that state
-_ROUTER_MS = const(5000)  # firmware.services.leases extends the TTLs for longer than this
-_MOVE_MS = const(10_000)
-# A node stays in the network for this long after its app has disconnected, because many apps do
-# that before each retry. Without a leader, it then leaves too, to look for its cluster.
-_STAY_MS = const(60_000)
-_ALONE_MS = const(10_000)  # without a leader, it scans after one to two times this long
+_REPORT_MS = const(1000)  # a report is repeated after one to two times this long
+_HOME_PROBES = const(4)  # a search begins with these, because a router may miss a probe
+_SEARCH_PROBES = const(28)  # after these, a follower has tried every channel
+_PAUSE_MAX_MS = const(5000)  # between two probes
+_ADDRESS_MS = const(30_000)
+_TRANSFER_MS = const(15_000)
+_STAY_MS = const(60_000)  # an app's wish outlasts `disconnect`, which many apps call to retry
+# A node without a leader alternates between looking for its cluster and using the router.
+_ALONE_MS = const(10_000)
+_ALONE_JOINED_MS = const(30_000)
 
 
-class JoinError(Exception):
-    """The node is not in the network. The arguments are a kind of gateway report and its number."""
-
-
-class Station(Turns):
-    """One node's Wi-Fi. Its generators yield while they wait.
+class Station:
+    """One node's Wi-Fi.
 
     Args:
         replica: The node's replica.
-        channels: The service that moves the cluster to another channel.
-        neighbours: The counts of frames received from each peer.
-        router: The network.
+        channels: The service that knows the cluster's channel.
+        reports: What this node knows about the others while it leads.
+        router: The Wi-Fi driver.
 
     Attributes:
+        state: One of the states in the diagram above.
         wanted: The network that the app wants to be in, or None. Set it with `want`.
-        failure: The WLAN status of the last scan for that network, if it has failed; otherwise 0.
+        gateway_network: If this node may be the gateway, the only network that it joins.
+        serves_gateway: True while the gateway wants that network.
+        failure: Why the node is not in the network (firmware.services.wifi_reports), or 0.
     """
 
+    due_ms = 0
+    wakes_on = LEADER_CHANGE
+    gateway_network: "Network | None" = None
+    serves_gateway = False
+
     def __init__(
-        self, replica: "Replica", channels: "Channels", neighbours: "Neighbours", router: "Router"
+        self, replica: "Replica", channels: "Channels", reports: "WifiReports", router: "Router"
     ) -> None:
-        super().__init__(replica)
-        self.channels, self.router = channels, router
-        self._neighbours = neighbours
+        self.replica = replica
+        self.channels = channels
+        self.router = router
+        self._reports = reports
+        self.state = IDLE
         self.wanted: Network | None = None
         self.failure = 0
-        self._is_gateways = False  # the gateway decides about the connection, not the app
-        self._task = None  # the generator that joins for the app
-        self._joined: tuple[Network, int] | None = None  # with its channel
-        self._state = IDLE
-        self._finished = 0  # the serial number of the latest turn that this node has no use for
-        self._wanted_ms = self._leader_ms = -_STAY_MS  # when it last had a wish, and a leader
-        self._reported = IDLE, codes.NOBODY  # its last report, and to which leader
+        self._network: Network = ("", "")  # the last one that the app has wanted
+        self._wanted_ms = -_STAY_MS  # when the app last wanted it
+        self._until_ms = 0  # when the present state ends
+        self._channel = 0  # of the last probe
+        self._other_channel = 5 * replica.raft.id % CHANNELS + 1  # each node begins elsewhere
+        self._misses = 0  # probes in a row without an answer
+        self._found_ms = -FRESH_MS  # when the leader last said that another node has the router
+        self._pause_ms = 0  # between two probes: it grows while the leader says so
+        self._alone_ms = replica.now_ms()  # since when it has looked for its cluster
+        self._transfer_ms = 0  # when a leader that searches alone transfers its leadership
+        self._transfers = 0  # since this node was last joined
+        self._reported = IDLE  # its last report
+        self._leader = codes.NOBODY  # as of the last tick outside a probe
         self._report_ms = 0
+        replica.on_admin(admin.ADMIN_WIFI_FOUND, self._on_found)
 
     def want(self, network: "Network | None") -> None:
         """Keep trying to be in `network` for the app from now on, or stop that."""
-        self.wanted, self.failure = network, 0
+        self.wanted = network
+        if network and network != self._network and not self.gateway_network:
+            self._network = network
+            self.leave()
+            self.state = IDLE
+            self.failure = 0
         self.replica.schedule(self)
 
     def is_connected(self) -> bool:
-        """Return True if the app has the network that it wants, or that of the gateway."""
-        if not (self.wanted and self._joined):
-            return False
-        return (self._is_gateways or self._joined[0] == self.wanted) and self.router.is_connected()
+        """Return True if the app wants a network, and has it."""
+        return self.wanted is not None and self.state == JOINED
 
-    def lend(self, is_gateways: bool) -> None:
-        """Let the gateway call `join`, or take the connection back from it."""
-        self._is_gateways = is_gateways
-        if self._task is not None:
-            self._task.close()
-            self._task = None
-        self.replica.schedule(self)
+    def leave(self) -> None:
+        """End any probe or connection, and give the radio back until the next slot."""
+        if self.state < PROBING:
+            return
+        replica = self.replica
+        if self.state != PROBING:
+            self._alone_ms = replica.now_ms()
+        self.state = SEARCHING
+        self.channels.recall_radio = None
+        if self.router.leave(self.channels.home):
+            replica.postpone_election(replica.now_ms())
+            replica.reads.resend()  # a lock's renewal cannot wait for its timeout
+        self._await_slot(0)
 
     def tick(self, now_ms: int) -> int:
-        """Serve the app, and report to the leader. Return when to do that again (ms)."""
-        if self.replica.raft.leader != codes.NOBODY:
-            self._leader_ms = now_ms
+        """Advance the state, and report it to the leader. Return when to do that again (ms)."""
+        if self.replica.raft.leader != codes.NOBODY or self._leader != codes.NOBODY:
+            self._alone_ms = now_ms
         if self.wanted:
             self._wanted_ms = now_ms
-        if not self._is_gateways:
-            self._serve_app(now_ms)
-        self._report(now_ms)
-        pause_ms = IDLE_MS if self._state == IDLE and not self.wanted else _POLL_MS
-        if self._task is not None and self._has_turn():
-            pause_ms = _SCAN_POLL_MS
-        return min(super().tick(now_ms), now_ms + pause_ms)
-
-    def _serve_app(self, now_ms: int) -> None:
-        wanted = self.wanted
-        if self._joined:
-            network, channel = self._joined
-            is_needed = now_ms - min(self._wanted_ms, self._leader_ms) < _STAY_MS
-            is_usable = channel == self.channels.home and self.router.is_connected()
-            if is_needed and is_usable and wanted in (None, network):
-                return
-            self._leave()
-        if self._task is None and wanted:
-            self._task = self.join(wanted, WAITING, lambda: self.wanted == wanted)
-        if self._task is None:
-            return
         try:
-            next(self._task)
-            return
-        except StopIteration:
-            self.failure = 0
-        except JoinError as error:
-            if error.args[0] == NO_ROUTER:
-                self.failure = error.args[1]
-            elif error.args[0] == FAR_CHANNEL:
-                print("raftnow: the cluster cannot move to the router's channel", error.args[1])
-        except Exception as error:  # the Wi-Fi driver may reject the app's arguments
+            self._advance(now_ms)
+        except (OSError, RuntimeError) as error:  # the driver may reject the app's arguments
             print("raftnow: Wi-Fi:", repr(error))
-        self._task = None
+            self.leave()
+            self._await_slot(_PAUSE_MAX_MS)
+        if self.state == PROBING:
+            return min(self._until_ms, now_ms + _PROBE_POLL_MS)
+        self._report(now_ms)
+        if self.state == IDLE:
+            return now_ms + IDLE_MS
+        return min(self._until_ms, now_ms + _POLL_MS)
 
-    def _own_turn(self) -> int:
-        """Return the latest turn if it is this node's and has not expired, otherwise 0."""
-        turn = self.replica.metadata()[EXTENSION]
-        return turn if turn % MAY_MOVE == 1 + 2 * self.replica.raft.id else 0
+    def _advance(self, now_ms: int) -> None:
+        if not self.serves_gateway and now_ms - self._wanted_ms >= _STAY_MS:
+            self.leave()
+            self.state = IDLE
+            self.failure = 0
+        elif self.state == IDLE:
+            self.state = SEARCHING
+            self._misses = 0
+            self._await_slot(0)
+        elif self.state == PROBING:
+            self._check_probe(now_ms)
+        elif self.state != SEARCHING:
+            self._check_connection(now_ms)
+        elif now_ms >= self._until_ms:
+            self._await_slot(0)
+            self._begin_probe(now_ms)
 
-    def _has_turn(self) -> bool:
-        return self._own_turn() // SERIAL not in (0, self._finished)
+    def _await_slot(self, pause_ms: int) -> None:
+        """Let the next probe begin with the first slot after `pause_ms`."""
+        from_ms = self.replica.now_ms() + pause_ms
+        self._until_ms = from_ms + _SLOT_MS - self.replica.cluster_clock.at(from_ms) % _SLOT_MS
+
+    def _begin_probe(self, now_ms: int) -> None:
+        replica = self.replica
+        if replica.raft.leader == codes.NOBODY and now_ms - self._alone_ms < _ALONE_MS:
+            return
+        if not self.channels.lend_radio(self.leave):
+            return
+        channel = self.channels.home
+        slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
+        if self._may_go_away(now_ms) and slot % 2:
+            if self._other_channel == channel:
+                self._other_channel = channel % CHANNELS + 1
+            channel = self._other_channel
+            self._other_channel = channel % CHANNELS + 1
+            replica.postpone_election(now_ms + _BEACON_MS)
+        self.state = PROBING
+        self._channel = channel
+        self.router.probe(self.gateway_network or self._network, channel)
+        self._until_ms = replica.now_ms() + (_PROBE_MS if channel < _FIRST_PASSIVE else _BEACON_MS)
+
+    def _may_go_away(self, now_ms: int) -> bool:
+        """Return True if this node may probe another channel than the cluster's.
+
+        A leader may not. So if no other node searches, it transfers its leadership after a while.
+        """
+        raft = self.replica.raft
+        leads_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
+        if not leads_alone or not self._misses:
+            self._transfer_ms = now_ms + (_TRANSFER_MS << self._transfers)
+        elif now_ms >= self._transfer_ms:
+            # The wait doubles, because a transfer can fail, or the leadership can come back.
+            self._transfers += 1
+            self._transfer_ms = now_ms + (_TRANSFER_MS << self._transfers)
+            self.replica.transfer_leadership()
+        if self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS:
+            return False
+        if raft.role == codes.LEADER:
+            return leads_alone and raft.configuration.majority == 1
+        silence_ms = now_ms - raft.leader_contact_ms
+        return raft.leader == codes.NOBODY or silence_ms < 2 * raft.settings.heartbeat_ms
+
+    def _check_probe(self, now_ms: int) -> None:
+        replica = self.replica
+        home = self.channels.home
+        channel = self.router.answering_channel()
+        if channel or self._channel != home:
+            # The node is away, or the driver may have blocked it to derive the network's key.
+            replica.postpone_election(replica.now_ms())
+        if channel and self.failure in (LOST, NOT_FOUND):
+            self.failure = 0
+        if channel == home or channel and now_ms - self._alone_ms >= _ALONE_MS:
+            self.state = JOINING
+            self._channel = channel
+            self._misses = 0
+            self._pause_ms = 0
+            self._until_ms = now_ms + _ADDRESS_MS
+        elif channel:
+            self.leave()
+            self._other_channel = channel  # so the report is repeated until the cluster moves
+            self._misses = _HOME_PROBES
+            report = ELSEWHERE + STATES * channel
+            replica.send_admin(replica.raft.leader, admin.ADMIN_WIFI_REPORT, report)
+        elif now_ms >= self._until_ms:
+            self.leave()
+            self._misses += 1
+            if now_ms - self._found_ms < FRESH_MS:
+                self._await_slot(self._pause_ms)
+                self._pause_ms = min(self._pause_ms + _SLOT_MS // 2, _PAUSE_MAX_MS)
+            else:
+                self._pause_ms = 0
+            if self._misses == _SEARCH_PROBES:
+                self._fail(NOT_FOUND)
+
+    def _check_connection(self, now_ms: int) -> None:
+        router = self.router
+        raft = self.replica.raft
+        has_leader = raft.leader != codes.NOBODY
+        if router.answering_channel() != self._channel:
+            self._fail(router.failure_reason() if self.state == JOINING else LOST)
+        elif has_leader and self._channel != self.channels.home:
+            self.leave()
+        elif self.state == JOINING:
+            if router.has_address():
+                router.stay_awake()
+                self.state = JOINED
+                self.failure = 0
+                self._transfers = 0
+                # Without chance, two lone nodes might never look for each other at the same time.
+                self._until_ms = now_ms + _ALONE_JOINED_MS - raft.random_below(_ALONE_MS)
+            elif now_ms >= self._until_ms:
+                self._fail(NO_ADDRESS)
+        elif has_leader:
+            self._until_ms = now_ms + _ALONE_JOINED_MS
+        elif now_ms >= self._until_ms:
+            self.leave()
+
+    def _fail(self, failure: int) -> None:
+        """Search again, and say why on the console unless that is known."""
+        self.leave()
+        if failure == self.failure:
+            return
+        self.failure = failure
+        if failure == LOST:
+            text = "is lost"
+        elif failure == NOT_FOUND:
+            text = "is not found: is the router on, and in range?"
+        elif failure == NO_ADDRESS:
+            text = "gives this node no address: check the router's DHCP server"
+        elif failure in WRONG_PASSWORD:
+            text = "rejects the password"
+        else:
+            text = "rejects this node, with status %d" % failure
+        print("raftnow: the Wi-Fi", (self.gateway_network or self._network)[0], text)
 
     def _report(self, now_ms: int) -> None:
-        replica, state, serial = self.replica, self._state, self._own_turn() // SERIAL
-        if state in (IDLE, JOINED):
-            self._finished = serial
-        report = state + STATES * serial * (serial == self._finished), replica.raft.leader
-        # A new leader must also learn of an app that only pauses between two attempts.
-        matters = report[0] or self._reported[0] or now_ms - self._wanted_ms < _STAY_MS
-        if matters and report != self._reported or state != IDLE and now_ms >= self._report_ms:
-            self._reported = report
-            self._report_ms = now_ms + (_URGENT_MS if state == URGENT else REPORT_MS)
-            replica.send_admin(report[1], admin.ADMIN_WIFI_REPORT, report[0])
-
-    def _leave(self) -> None:
-        self._joined, self._state = None, IDLE
-        self.router.leave(self.channels.home)
-
-    def join(
-        self, network: "Network", state: int, is_wanted: "Callable[[], bool]"
-    ) -> "Generator[None, None, None]":
-        """Join `network`, and move the cluster to its channel if necessary.
-
-        Args:
-            network: Its name and password.
-            state: WAITING or URGENT.
-            is_wanted: If this returns False before a scan has begun, the node gives up.
-
-        Raises:
-            JoinError: The node has not joined.
-        """
-        router, channels = self.router, self.channels
-        if self._joined == (network, channels.home) and router.is_connected():
-            return
-        if self._joined:
-            self._leave()
-        try:
-            for _ in range(2):
-                turn, is_needed = yield from self._await_turn(state, is_wanted)
-                try:
-                    yield from self._scan(network, is_needed)
-                    channel = router.settle()
-                    if channel == channels.home:
-                        self._joined = network, channel
-                        return
-                finally:
-                    if not self._joined:
-                        router.leave(channels.home)
-                if not turn & MAY_MOVE:
-                    break
-                channels.request_move(channel, self.replica.now_ms())
-                yield from self.wait(lambda: channels.home == channel, _MOVE_MS)  # noqa: B023
-                state = URGENT
-            raise JoinError(FAR_CHANNEL, channel)
-        finally:
-            self._state = JOINED if self._joined else IDLE
-
-    def _await_turn(
-        self, state: int, is_wanted: "Callable[[], bool]"
-    ) -> "Generator[None, None, tuple[int, bool]]":
-        """Wait until this node may scan. Return its turn, and whether the quorum needs it.
-
-        The turn is 0 if there has long been no leader: an app may have to raise an alarm then.
-        """
-        replica, raft = self.replica, self.replica.raft
-        self._state, self._finished = state, self._own_turn() // SERIAL
-        self._leader_ms, alone_ms = replica.now_ms(), _ALONE_MS + raft.random_below(_ALONE_MS)
-        replica.schedule(self)
-        while not self._has_turn():
-            if not is_wanted():
-                raise JoinError(CONNECTING)
-            if replica.now_ms() - self._leader_ms >= alone_ms:
-                return 0, False
-            yield
-        turn = self._own_turn()
-        late_ms = replica.now_ms() + max(TURN_MS - _ROUTER_MS, 3 * raft.settings.election_max_ms)
-
-        def may_scan() -> bool:
-            return replica.now_ms() <= late_ms and self._own_turn() == turn and is_wanted()
-
-        if replica.state_machine.has_leases():  # their holders need time to renew
-            yield from self.wait(lambda: False, raft.settings.election_max_ms)
-        is_needed = yield from self._majority_needs_us()
-        # If the quorum needs us, this read needs our ack, which resets the leader's quorum timer.
-        yield from self.catch_up(may_scan)
-        if not may_scan() or raft.role == codes.LEADER and raft.configuration.majority > 1:
-            raise JoinError(CONNECTING)
-        return turn, is_needed
-
-    def _scan(self, network: "Network", is_needed: bool) -> "Iterator[None]":
-        """Scan for the router and join its network. No frames are received during the scan."""
-        replica, router = self.replica, self.router
-        raft, began_ms = replica.raft, replica.now_ms()
-        # Leave time for one heartbeat to reach us, and for our ack to reach the leader.
-        deaf_max_ms = raft.settings.quorum_ms - 2 * raft.settings.heartbeat_ms
-        router.join(*network)
-        while not router.is_connected():
-            now_ms = replica.now_ms()
-            if is_needed and now_ms - max(began_ms, raft.leader_contact_ms) >= deaf_max_ms:
-                raise JoinError(SCAN_ABORTED)
-            if now_ms - began_ms >= _ROUTER_MS:
-                raise JoinError(NO_ROUTER, router.failure_reason())
-            yield
-
-    def _majority_needs_us(self) -> "Generator[None, None, bool]":
-        """Return True unless we overhear a quorum of other voters within an election timeout."""
         raft = self.replica.raft
-        configuration = raft.configuration
-        if raft.identity not in configuration.voters or configuration.majority == 1:
-            return False
-        self._neighbours.listen()
-        count = self._neighbours.count
-        before = {codes.id_of(peer): count(codes.id_of(peer)) for peer in configuration.voters}
+        report = self.state + STATES * self.failure
+        is_due = raft.leader != self._leader or now_ms >= self._report_ms
+        if report != self._reported or is_due and self.state != IDLE:
+            pause_ms = _REPORT_MS + raft.random_below(_REPORT_MS)
+            if self.state == SEARCHING and now_ms - self._found_ms >= FRESH_MS:
+                pause_ms *= SEARCH_FACTOR
+            self._report_ms = now_ms + pause_ms
+            self._reported = report
+            self.replica.send_admin(raft.leader, admin.ADMIN_WIFI_REPORT, report)
+        self._leader = raft.leader
 
-        def others_suffice() -> bool:
-            return sum([count(node) != before[node] for node in before]) >= configuration.majority
-
-        return not (yield from self.wait(others_suffice, raft.settings.election_max_ms))
-
-    def catch_up(self, is_wanted: "Callable[[], bool]") -> "Iterator[None]":
-        """Wait until all that was committed before this call is applied, or not `is_wanted()`."""
-        answers = []
-        while answers != [codes.COMMITTED] and is_wanted():
-            answers.clear()
-            self.replica.read(answers.append)
-            yield  # yield even if the answer came at once, as it may be BUSY
-            while not answers:
-                yield
-
-    def wait(self, is_done: "Callable[[], object]", ms: int) -> "Generator[None, None, bool]":
-        """Wait up to `ms` for `is_done()`. Return False on timeout."""
-        end_ms = self.replica.now_ms() + ms
-        while not is_done():
-            if self.replica.now_ms() >= end_ms:
-                return False
-            yield
-        return True
+    def _on_found(self, sender: int, argument: int) -> None:
+        self._found_ms = self.replica.now_ms()
+        self._report_ms = min(self._report_ms, self._found_ms + 2 * _REPORT_MS)

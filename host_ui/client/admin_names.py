@@ -11,10 +11,10 @@ ADMIN_TEXTS = {
     admin.ADMIN_MOVE: "move the cluster to that channel",
     admin.ADMIN_RUN: "run that app on all nodes",
     admin.ADMIN_FAILS: "report that the app or the settings on trial fail on the sender",
-    admin.ADMIN_GATEWAY_REPORT: "report that the sender can be the MQTT gateway",
+    admin.ADMIN_GATEWAY_REPORT: "report the state of the appointed MQTT gateway",
     admin.ADMIN_CONFIGURE: "change all nodes to those settings",
     admin.ADMIN_TURN: "pass on the turn to restart with new settings",
-    admin.ADMIN_WIFI_REPORT: "ask for a turn to scan for the router, or report its end",
+    admin.ADMIN_WIFI_REPORT: "report the state of the sender's Wi-Fi",
     admin.ADMIN_RESTART_APP: "restart its app",
     admin.ADMIN_RESTART: "restart the node",
     admin.ADMIN_DIVERGED: "tell a node that its store has diverged",
@@ -22,6 +22,7 @@ ADMIN_TEXTS = {
     admin.ADMIN_PACE: "tell all followers to send fewer requests",
     admin.ADMIN_RELIEVE: "ask a voter to take over from a leader whose app keeps blocking",
     admin.ADMIN_SET_TIME: "set the time of day",
+    admin.ADMIN_WIFI_FOUND: "tell a node that another has the router on the cluster's channel",
 }
 
 # The meaning of the `argument` field for each operation.
@@ -36,7 +37,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_GATEWAY_REPORT: "the sender's gateway state",
     admin.ADMIN_CONFIGURE: "number of the settings",
     admin.ADMIN_TURN: "node id or 0, plus 256 times the next serial number of the turn",
-    admin.ADMIN_WIFI_REPORT: "the sender's Wi-Fi state, plus 4 times its finished turn's number",
+    admin.ADMIN_WIFI_REPORT: "that state, plus 8 times the WLAN status or the router's channel",
     admin.ADMIN_RESTART_APP: "0",
     admin.ADMIN_RESTART: "the epoch of the node: in another one, it ignores the request",
     admin.ADMIN_DIVERGED: "applied index of the checkpoint",
@@ -44,6 +45,7 @@ ADMIN_ARGUMENTS = {
     admin.ADMIN_PACE: "mean gap between two requests of a node, ms",
     admin.ADMIN_RELIEVE: "0",
     admin.ADMIN_SET_TIME: "seconds since 2025-01-01 00:00 UTC, when this frame is sent",
+    admin.ADMIN_WIFI_FOUND: "0",
 }
 
 PART_TEXTS = {

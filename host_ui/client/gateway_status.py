@@ -6,19 +6,16 @@ from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
     CONNECTING,
     FAILED,
-    FAR_CHANNEL,
     NO_BROKER,
     NO_MQTT_5,
     NO_NODE,
     NO_ROUTER,
     REJECTED,
-    SCAN_ABORTED,
 )
+from raftnow.firmware.services.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRONG_PASSWORD
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import node_label
 
-_PASSWORD = (15, 202, 204)  # MicroPython's status codes for a wrong Wi-Fi password
-_AWAY = (0, 200, 201)  # MicroPython's status codes for an absent router
 _USER = (0x86, 0x87)  # MQTT reason codes for a wrong user name or password
 _TAKEN = 0x8E  # MQTT reason code "session taken over": another client has the same id
 
@@ -46,16 +43,8 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
         ACTIVE: (None, None),
         NO_ROUTER: (
             "no node finds the Wi-Fi %(wifi)s" % details,
-            "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?",
-        ),
-        SCAN_ABORTED: (
-            "%s did not find the Wi-Fi %s at once, and the majority cannot spare it for longer"
-            % (label, details["wifi"]),
-            "switch on the missing nodes, and check that the router is on, on channel %d" % channel,
-        ),
-        FAR_CHANNEL: (
-            "the router is on channel %d, and the cluster on another one" % number,
-            "'raftnow cluster set-channel %d' moves the cluster" % number,
+            "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?"
+            " If only the leader is near it, run 'raftnow cluster set-channel' with its channel",
         ),
         NO_BROKER: (
             "the broker at %(broker)s does not answer" % details,
@@ -73,9 +62,11 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
         CONNECTING: ("there is no active gateway yet", "wait a moment"),
     }
     what = known.get(kind, known[FAILED])
-    if kind == NO_ROUTER and number in _PASSWORD:
+    if kind == NO_ROUTER and number in WRONG_PASSWORD:
         what = "the router rejects the password of the Wi-Fi %(wifi)s" % details, _AGAIN
-    elif kind == NO_ROUTER and number not in _AWAY:
+    elif kind == NO_ROUTER and number == NO_ADDRESS:
+        what = "the router gives the nodes no address", "is its DHCP server on, or is it full?"
+    elif kind == NO_ROUTER and number not in (0, LOST, NOT_FOUND):
         what = "the router rejects the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
     if kind == REJECTED and number in _USER:
         what = "the broker rejects the user '%(user)s' or the password" % details, _AGAIN

@@ -128,7 +128,7 @@ def router_off(minutes=10.0, nodes=3):
     row = {
         "minutes": minutes,
         "nodes": nodes,
-        "scans": wifi.scans(),
+        "probes": wifi.probes(),
         "reads": reads[0],
         "locks_lost": world.checks.counts["locks lost"],
         "elections": len(world.checks.leaders) - terms,

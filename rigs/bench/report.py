@@ -8,7 +8,17 @@ from rich.console import Console
 from rich.table import Table
 
 from raftnow.host_ui.client.errors import UserError
-from rigs.bench import benchmarks, catching_up, chip, housekeeping, locks, plots, relay, sleeping
+from rigs.bench import (
+    benchmarks,
+    catching_up,
+    chip,
+    housekeeping,
+    locks,
+    plots,
+    relay,
+    router,
+    sleeping,
+)
 from rigs.docs import markup, tables
 
 # To add a benchmark, list its function here. It may take the options of `bench`.
@@ -29,6 +39,8 @@ BENCHMARKS = {
         relay.relaying,
         locks.lock_failover,
         locks.lock_retention,
+        router.router_outage,
+        router.router_lock_failover,
         housekeeping.router_off,
         housekeeping.file_writes,
         housekeeping.wake_up,
@@ -37,7 +49,15 @@ BENCHMARKS = {
 }
 FOLDER = pathlib.Path("build/bench")
 # The docs say that none of what these columns count ever happens in the benchmarks.
-_MUST_BE_ZERO = "elections", "failed", "lost", "locks_lost", "lost_idle", "lost_in_deaths"
+_MUST_BE_ZERO = (
+    "elections",
+    "failed",
+    "lost",
+    "locks_lost",
+    "lost_idle",
+    "lost_in_deaths",
+    "no_quorum",
+)
 
 
 def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.README):

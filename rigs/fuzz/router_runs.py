@@ -5,6 +5,7 @@ firmware's own housekeeping is all that can keep the cluster from serving:
 
     lock retention   See tools.sim.holders.require_lock_retention.
     housekeeping     While no node has a fault, the leader stays, and so does each ephemeral key.
+                     Only the router's first answer to a leader may cost an election.
     liveness         In the end, the router is found, even if every node holds a lock.
 """
 
@@ -15,6 +16,7 @@ from random import Random
 
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import NOBODY
 from raftnow.tools.sim.histories import recorded
 from raftnow.tools.sim.holders import TTLS_MS, Holder
 from raftnow.tools.sim.liveness import demand, settle
@@ -35,7 +37,10 @@ _CRYSTAL_PPM = 100
 # The shortest TTLs that docs/reference/locks.md advises.
 _TTL_PER_MEMBER_MS = 80  # a leader of 20 nodes can take 250 ms to answer
 _TTL_PER_HOLDER_MS = 300  # and it cannot serve 50 renewals per second
-_SEARCH_MS = 100_000  # a gateway pauses for 60 s after a failure, and the leader for 31 s
+_LARGE = 12  # the leader of more nodes needs time to spare when they all search or join
+_TTL_PER_HOLDER_LARGE_MS = 600
+_ELECTION_MS = 1000
+_SEARCH_MS = 30_000  # as docs/how-to/use-wifi.md promises
 
 
 class RouterFaults(HealthyRun, Observer):
@@ -51,6 +56,7 @@ class RouterFaults(HealthyRun, Observer):
         random = Random("%d/router" % world.seed)
         super().__init__(world, seconds, random)
         self._writes = 0
+        self._leader = NOBODY  # the one that must stay
         self._sensors: set[str] = set()  # the ephemeral keys that have been seen
         self.kinds = [kind for kind in _KINDS[:2] if random.random() < 0.5]
         self.kinds += random.choice(([], [], ["crashes"], ["crashes", "isolation"]))
@@ -61,7 +67,7 @@ class RouterFaults(HealthyRun, Observer):
 
     def _begin(self) -> None:
         world, random = self._world, self._random
-        per_node_ms = _TTL_PER_HOLDER_MS if "own_locks" in self.kinds else _TTL_PER_MEMBER_MS
+        per_node_ms = self._per_holder_ms() if "own_locks" in self.kinds else _TTL_PER_MEMBER_MS
         for node in random.sample(world.alive(), _CONTENDERS):
             world.holders.append(Holder(world, node, self._ttls_ms(per_node_ms)))
             command = set_command("sensor %d" % node.id, 1)
@@ -73,14 +79,18 @@ class RouterFaults(HealthyRun, Observer):
         if self._node_faults:
             self._later(1000 * random.uniform(*_FAULT_S), self._begin_node_fault)
         else:
+            self._leader = world.leader() or NOBODY
             self._check_housekeeping()
         self._later(1000, self._change_router)
+
+    def _per_holder_ms(self) -> int:
+        return _TTL_PER_HOLDER_LARGE_MS if len(self._world.nodes) > _LARGE else _TTL_PER_HOLDER_MS
 
     def _ttls_ms(self, per_node_ms: int) -> tuple[int, ...]:
         return tuple(max(ttl_ms, per_node_ms * len(self._world.nodes)) for ttl_ms in TTLS_MS)
 
     def _lock_all(self) -> list[Holder]:
-        world, ttls_ms = self._world, self._ttls_ms(_TTL_PER_HOLDER_MS)
+        world, ttls_ms = self._world, self._ttls_ms(self._per_holder_ms())
         return [keep_own_lock(world, each, self._random.choice(ttls_ms)) for each in world.nodes]
 
     def _change_router(self) -> None:
@@ -112,13 +122,24 @@ class RouterFaults(HealthyRun, Observer):
 
     def _check_housekeeping(self) -> None:
         checks = self._world.checks
-        if max(checks.leaders) != self._term:
+        if self._may_lose_leader():
+            self._term = max(checks.leaders)
+        elif max(checks.leaders) != self._term:
             checks.broken(HOUSEKEEPING, "the leader of term %d is replaced", self._term)
+        else:
+            self._leader = self._world.leader() or self._leader
         sensors = {key for key, _ in checks.store.items() if key.startswith("sensor")}
         if self._sensors - sensors:
             checks.broken(HOUSEKEEPING, "%s has expired", min(self._sensors - sensors))
         self._sensors = sensors
         self._later(100, self._check_housekeeping)
+
+    def _may_lose_leader(self) -> bool:
+        """Return True if the router's first answer has just blocked the leader."""
+        router = self._world.nodes[self._leader].radio.router
+        assert router is not None
+        derived_ms = router.wlan.derived_ms
+        return derived_ms is not None and self._world.now_ms - derived_ms < _ELECTION_MS
 
     def play(self) -> None:
         """Move the router while every node holds a lock, and require a gateway."""

@@ -19,11 +19,14 @@ class ESPNow(on_chip.ESPNow):
 
 
 class WLAN:
-    """A station that finds its router at once, on channel 1."""
+    """A station that finds its router at once, on channel 1.
+
+    It is not tools.sim.wifi_driver, because that would take some of the heap that is measured.
+    """
 
     PM_NONE = 0
     is_connected = False
-    active = nothing
+    active = status = nothing
 
     def __init__(self, interface):
         pass
@@ -31,7 +34,7 @@ class WLAN:
     def config(self, name=None, **values):
         return 1 if name == "channel" else on_chip.mac
 
-    def connect(self, ssid, password):
+    def connect(self, ssid=None, password=None):
         WLAN.is_connected = True
 
     def disconnect(self):

@@ -102,14 +102,12 @@ class LockBounds:
 
     contenders: int = 2
     ttl: int = 3
-    extra: int = 0  # of an extension; 0: there is none
     drift: int = 1
     margin: int = 1
     terms: int = 1
 
     def __str__(self) -> str:
         text = "%(contenders)d contenders, TTL %(ttl)d, drift %(drift)d, margin %(margin)d"
-        text += ", extended by %(extra)d" * (self.extra > 0)
         return (text + ", term ≤ %(terms)d") % vars(self)
 
     def run(self, disabled: set[str], seed: int) -> str:
@@ -117,7 +115,6 @@ class LockBounds:
         contenders = [tlc.Raw("c%d" % n) for n in range(1, self.contenders + 1)]
         constants = {
             "TTL": self.ttl,
-            "Extra": self.extra,
             "Drift": self.drift,
             "Margin": self.margin,
         }
@@ -203,7 +200,6 @@ QUICK = {
     "lock": Search(LockBounds(terms=3), "no leader lease beside a later leader"),
 }
 THOROUGH = {
-    "an extended lock": Search(LockBounds(extra=1, terms=2), "an extension outlasts its end"),
     "Figure 8": Search(
         RaftBounds(terms=4, omitted=_RARE, opening=_FIGURE_8, only="Campaign 3"),
         "overheard commit of the current term",
@@ -329,8 +325,6 @@ NECESSARY = {
     "a renewal finds its own lease": LockBounds(),
     "a lease starts when the read begins": LockBounds(),
     "a read confirms the lock": LockBounds(),
-    "a renewal sees each end of an extension": LockBounds(extra=1),
-    "an extension outlasts its end": LockBounds(extra=1),
 }
 
 # No violation is known without one of these guards. That is no reason to remove it from the code.
@@ -341,8 +335,6 @@ NOT_SHOWN = {
     "CatchUp of the current term": RaftBounds(terms=3, omitted=_RARE, opening=_DIVERGED),
     "overheard commit within the match": RaftBounds(terms=3, omitted="StepDown", opening=_FIGURE_8),
     "overheard configuration within the match": replace(_CHANGING, only="Campaign 2"),
-    # It needs overheard commit, which Leases.tla leaves out.
-    "no expiry before the counter is applied": LockBounds(extra=1),
 }
 
 

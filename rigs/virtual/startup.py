@@ -73,6 +73,7 @@ def soft_reboot():
 def install(settings):
     """Initialize _chip and load the fakes. Return the fake `esp32` module."""
     sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/sim/board/fakes"]
+    sys.path.append(_HERE + "/../../tools/sim")  # for wifi_driver
     import _chip
     import nor
 
@@ -105,7 +106,7 @@ def install(settings):
         network.restore(*wlan)
     sys.modules["micropython"] = Interruptible(_chip)
     sys.modules["gc"] = ScaledGc(_chip)
-    for name in ("startup", "_chip", "nor", "airlink"):
+    for name in ("startup", "_chip", "nor", "airlink", "wifi_driver"):
         del sys.modules[name]
     sys.atexit(soft_reboot)  # as Ctrl-D and sys.exit() do at a chip's prompt
     reserve_names()

@@ -45,7 +45,7 @@ def test_app_push_and_crash_log_do_not_silence_a_busy_leader():
 @pytest.mark.slow
 def test_no_lock_is_lost_to_readers_a_push_and_a_missing_router():
     (row,) = housekeeping.router_off(0.25)
-    assert row["scans"] > 2 and row["reads"] > 500, row
+    assert row["probes"] > 2 and row["reads"] > 500, row
     assert (row["locks_lost"], row["elections"]) == (0, 0)
 
 

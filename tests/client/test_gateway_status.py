@@ -6,12 +6,10 @@ from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
     CONNECTING,
     FAILED,
-    FAR_CHANNEL,
     NO_BROKER,
     NO_NODE,
     NO_ROUTER,
     REJECTED,
-    SCAN_ABORTED,
 )
 from raftnow.host_ui.client import gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -35,8 +33,7 @@ def test_status_names_the_active_gateway_and_its_uptime():
         (NO_ROUTER, 201, "finds the Wi-Fi Home"),
         (NO_ROUTER, 202, "rejects the password of the Wi-Fi Home"),
         (NO_ROUTER, 5, "rejects the nodes: Wi-Fi's reason 5"),
-        (SCAN_ABORTED, 0, "the majority cannot spare it"),
-        (FAR_CHANNEL, 11, "on channel 11"),
+        (NO_ROUTER, 1001, "gives the nodes no address"),
         (NO_BROKER, 0, "10.0.0.5 does not answer"),
         (REJECTED, 0x87, "rejects the user 'me'"),
         (REJECTED, 0x8E, "another cluster with the same name"),

@@ -192,16 +192,6 @@ def test_node_that_restarts_often_is_named(demo):
     assert "cable or supply, or a lower txpower" in problem["do"]
 
 
-@pytest.mark.parametrize(
-    "channel, fourth, is_told", [(11, REMOVED, False), (12, REMOVED, True), (12, LEARNER, False)]
-)
-def test_three_nodes_are_told_that_their_gateway_cannot_fail_over(channel, fourth, is_told):
-    counts = COUNTS | {"gateway": {"what": None, "channel": channel}}
-    found = status_of(1, ROLES | {4: fourth}, counts, node4={"silent": fourth == REMOVED})
-    advice = [problem["do"] for problem in found["problems"]]
-    assert advice == ["set the router to a channel from 1 to 11"] * is_told
-
-
 def test_a_flash_that_wears_out_is_reported():
     good = {"years": 0, "bad": 0, "sectors": 64}
     wear = {"node2": {"wear": good | {"years": 1}}, "node3": {"wear": good | {"bad": 2}}}

@@ -203,7 +203,7 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     output = garden.push(code=3)
     assert 'gateway.entities.t.unit_of_measurement: (not set) -> "°C"' in output
     assert "the router rejects the password" in output
-    assert "cannot join the Wi-Fi (status 202)" in output  # on the console
+    assert "the Wi-Fi home rejects the password" in output  # on the console
     assert [each.wifi_password for each in garden.each("gateway")] == ["at the door"] * 3
 
     def write(_):  # a node's settings take several frames, between which the store changes

@@ -33,7 +33,8 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
 
 def test_stream_from_before_a_power_cut_is_closed_at_the_next_connection():
     with DemoCluster(1) as demo, socket.create_server(("127.0.0.1", 0)) as server:
-        earlier = demo.nodes[1].new_router().connect(*server.getsockname())
+        router = demo.nodes[1].new_router()
+        earlier = router.network.connect(router, *server.getsockname(), False)
         demo.world.reset(1)
         demo.nodes[1].new_router().connect(*server.getsockname())
         with pytest.raises(OSError, match="Bad file descriptor"):

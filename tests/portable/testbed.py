@@ -56,10 +56,14 @@ class FakeRadio:
 
     @property
     def channel(self):
-        return 1 if self.router is None else self.router.channel
+        return 1 if self.router is None else self.router.wlan.channel
 
     def tune(self, channel):
-        return self.router is None or self.router.tune(channel)
+        if self.router is None:
+            return True
+        if self.router.wlan.is_idle():
+            self.router.wlan.tune(channel)
+        return self.channel == channel
 
     def sleep_us(self, us):
         pass

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftnow.firmware.services.gateway import gateway
+from raftnow.firmware.services import station
 from raftnow.tools.boards import BoardError, flash, provision
 from raftnow.tools.cli import store
 from raftnow.tools.sim.liveness import settle
@@ -42,8 +42,8 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
 
 
 @pytest.mark.slow
-def test_gateway_that_never_retries_is_detected(monkeypatch):
-    monkeypatch.setitem(run.SHORT_TIMERS, gateway, {"_RETRY_MS": 1 << 29})
+def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
+    monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
     results = (played("gateway,router", seed) for seed in range(1, 20))
     violation = next(result["violation"] for result in results if not result["ok"])
     assert "a change from the broker" in violation["facts"]

@@ -1,4 +1,6 @@
-"""Scanning for the router costs no node its lock, its ephemeral keys or its leadership."""
+"""Searching for the router costs no node its lock, its ephemeral keys or its leadership."""
+
+import random
 
 import pytest
 
@@ -12,7 +14,9 @@ from raftnow.tools.sim.histories import check_linearizability
 from raftnow.tools.sim.holders import Keeper, require_lock_retention
 from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.wifi_driver import LOSS_MS, AccessPoint
 from raftnow.tools.sim.world import CLUSTER, World
+from rigs.bench.router import LAYOUTS, Home, router_lock_failover, router_outage
 from rigs.fuzz import campaign
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
@@ -36,95 +40,118 @@ def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_l
     wifi.set_router(0)
     world.run(15_000)
     wifi.set_router(13)
-    assert world.run_until_true(wifi.has_gateway, 30_000) and wifi.scans() > 3
+    assert world.run_until_true(wifi.has_gateway, 30_000)
     assert all(tokens) and [holder.token for holder in holders] == tokens
     assert len(world.stores()[leader]) == 3 and len(world.checks.leaders) == 1
 
 
+def gateway_id(world: World) -> int:
+    return world.checks.metadata[GATEWAY] & 0xFF
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
+    (row,) = router_outage(1.5, [layout], random.randrange(1000))
+    assert row["locks_lost"] == 0
+    assert row["no_quorum"] == 0
+    assert row["elections"] == 0
+    assert row["log_entries"] == 1
+    assert row["same_channel_s"] < 10
+    assert row["other_channel_s"] < 30
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
+    (row,) = router_lock_failover(3, [layout], random.randrange(1000))
+    assert row["router_off_max"] < row["no_wifi_max"] + 500
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
+    home = Home(layout, seed=random.randrange(1000), **GATEWAY_SETTINGS)
+    home.wifi.set_router(random.randint(2, 13))
+    writers = [node.id for node in home.world.alive()]
+    assert all(home.keep_writing(writers, 1, 30, until=home.wifi.has_gateway))
+    assert home.wifi.has_gateway()
+
+
 @pytest.mark.costly
-def test_scan_of_a_voter_that_the_quorum_needs_does_not_cost_the_leader_its_lock():
-    world, wifi = with_a_gateway(2)
-    holder = keep_own_lock(world, world.leader(), 1000)
+def test_slow_router_gets_a_gateway():
+    wifi = Wifi()
+    world = World(1, 3, observers=[wifi], settings=GATEWAY_SETTINGS)
+    wifi.set_router(11)
+    wifi.broker.address_ms = 25_000
+    assert world.run_until_true(wifi.has_gateway, 40_000)
+
+
+def test_only_member_finds_the_router_by_itself():
+    world, wifi = with_a_gateway(1)
+    wifi.set_router(random.randint(2, 13))
+    assert world.run_until_true(wifi.has_gateway, 30_000)
+
+
+def test_gateway_follows_its_cluster_to_another_channel_at_once():
+    world, wifi = with_a_gateway()
+    wifi.broker.repeaters.append(AccessPoint(6))
+    holder = keep_own_lock(world, gateway_id(world), 1000)
     world.run(1000)
     token = holder.token
-    wifi.set_router(0)
-    assert world.run_until_true(lambda: wifi.scans() > 1, 70_000)
+    world.nodes[world.leader()].call(lambda driver: driver.replica.find(Channels).propose_move(6))
     world.run(5000)
-    assert holder.token == token > 0 and len(world.checks.leaders) == 1
+    assert wifi.has_gateway()
+    assert world.nodes[gateway_id(world)].radio.channel == 6
+    assert holder.token == token > 0
 
 
-def test_leader_stays_if_a_voter_dies_while_another_scans():
-    world, wifi = with_a_gateway()
-    wifi.set_router(0)
-    assert world.run_until_true(lambda: wifi.scans() > 1, 15_000)
-    (scanner,) = [node.id for node in world.alive() if node.radio.is_away()]
-    (third,) = set(world.nodes) - {scanner, world.leader()}
-    world.crash(third)
-    world.run(8000)
-    assert world.leader() and len(world.checks.leaders) == 1
-
-
-def test_node_whose_cluster_moves_during_its_scan_ends_on_the_new_channel():
-    world, wifi = with_a_gateway(1)
-    wifi.set_router(6)
-    assert world.run_until_true(world.nodes[1].radio.is_away, 70_000)
-    world.nodes[1].running.replica.find(Channels).propose_move(6)
-    world.run(10_000)
-    assert wifi.has_gateway() and not world.nodes[1].radio.is_away()
-
-
-def test_leader_without_a_majority_steps_down_once_a_scan_must_have_ended():
+def test_lock_fails_over_in_time_if_the_gateway_dies_with_it():
     world, _ = with_a_gateway()
-    for node_id in sorted(set(world.nodes) - {world.leader()}):
-        world.crash(node_id)
-    assert world.run_until_true(lambda: not world.leader(), 7000)
-
-
-def test_follower_of_a_leader_that_is_cut_off_during_a_scan_notices_it_within_4_s():
-    world, wifi = with_a_gateway(5)
-    wifi.set_router(0)
-    assert world.run_until_true(lambda: any(node.radio.is_away() for node in world.alive()), 15_000)
-    leader = world.leader()
-    follower = next(
-        node for node in world.alive() if node.id != leader and not node.radio.is_away()
-    )
-    world.partition([[leader, follower.id], sorted(set(world.nodes) - {leader, follower.id})])
-    assert world.run_until_true(lambda: not follower.running.replica.is_current(), 4000)
-
-
-def test_lock_fails_over_before_the_gateway_that_has_died_with_it():
-    world, wifi = with_a_gateway()
-    gateway = world.nodes[1].running.replica.metadata()[GATEWAY] & 0xFF
+    gateway = gateway_id(world)
     world.holders.append(Keeper(world, world.nodes[gateway], (2000,)))
-    world.run(15_000)  # until the TTLs are normal again
+    world.run(1000)
     world.holders.append(Keeper(world, world.nodes[world.leader()], (2000,)))
     world.crash(gateway)
-    wifi.set_router(1)
     assert world.run_until_true(lambda: world.holders[1].token, 2200)
-    assert world.run_until_true(wifi.has_gateway, 2000)
 
 
-def test_gateway_leaves_a_lost_router_even_while_it_waits_for_a_read():
-    """Otherwise Wi-Fi would search for the router on its own, while no TTL is extended."""
+def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_gone():
     world, wifi = with_a_gateway()
-    gateway = world.nodes[world.nodes[1].running.replica.metadata()[GATEWAY] & 0xFF]
-    holder = keep_own_lock(world, gateway.id, 1000)
-    world.run(15_000)  # until the TTLs are normal again
-    token = holder.token
-    wifi.broker.disconnect(0x8B)
-    assert world.run_until_true(gateway.running.replica.reads._count_local, 2000)
     wifi.set_router(0)
-    world.run(2000)
-    assert holder.token == token > 0
+    world.run(LOSS_MS + 3000)
+    node = next(node for node in world.alive() if node.id != world.leader())
+    assert world.run_until_true(lambda: not node.radio.router.wlan.is_idle(), 1000)
+    world.stall(node.id, 500)
+    world.run(490)
+    node.radio.router.wlan.advance()
+    assert node.radio.channel != 1
+    assert not world.run_until_true(lambda: node.raft.leader != world.leader(), 200)
+    assert node.radio.channel == 1
+
+
+@pytest.mark.parametrize(
+    "fault, value, text",
+    [
+        ("has_router", False, "is not found: is the router on, and in range?"),
+        ("key", "another", "rejects the password"),
+        ("rejection", 5, "rejects this node, with status 5"),
+        ("address_ms", 10**9, "gives this node no address: check the router's DHCP server"),
+    ],
+)
+def test_console_says_once_why_there_is_no_wifi(capsys, fault, value, text):
+    wifi = Wifi()
+    world = World(1, 1, observers=[wifi], settings=GATEWAY_SETTINGS)
+    setattr(wifi.broker, fault, value)
+    world.run(70_000)
+    assert capsys.readouterr().out == f"raftnow: the Wi-Fi home {text}\n"
 
 
 def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once():
     world, wifi = with_a_gateway()
-    node = world.nodes[
-        min(set(world.nodes) - {world.leader()}, key=lambda i: world.nodes[i].radio.router.tries)
-    ]
+    (node,) = [n for n in world.alive() if n.id not in (world.leader(), gateway_id(world))]
     holder = keep_own_lock(world, node.id, 1000)
-    world.run(8000)  # until the TTLs are normal again
+    world.run(1000)
     token = holder.token
     node.running.replica.reads.renewing_nodes = 20  # so that a retry waits for 500 ms
     node.running.replica.find(Channels).collector_ms = node.raft.now_ms  # visits are now frequent

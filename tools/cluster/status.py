@@ -51,7 +51,6 @@ WEAK_DBM = -85  # slightly below this RSSI, most of the leader's frames are lost
 LOSS_HIGH = 0.2  # above this loss rate, a node starts spurious elections
 LOSS_FRAMES = 40  # with fewer frames, the loss rate is not assessed
 BEHIND = 16  # entries; in a busy cluster, a healthy node may lag by up to this many
-SCANNED_CHANNELS = 11  # a node that the quorum depends on aborts its scan after these
 CLOSE_S = 3  # a smaller difference from this host's clock is not worth mentioning
 
 HEALTHY = "healthy"
@@ -336,11 +335,6 @@ def build_summary(  # noqa: C901
     gateway = counts.get("gateway")
     if gateway and gateway["what"]:
         problems.append((gateway["what"], gateway["do"]))
-    elif gateway and gateway["channel"] > SCANNED_CHANNELS and len(led) == majority + 1:
-        if not any(node["member"] == "learner" and not node["silent"] for node in nodes):
-            what = "the router is on channel %d, so no other node could take over as the gateway"
-            advice = "set the router to a channel from 1 to %d" % SCANNED_CHANNELS
-            problems.append((what % gateway["channel"], advice))
     if counts["is_rotating_secret"]:
         what = "the old secret still works: not all nodes have the new one"
         problems.append((what, "'raftnow cluster rotate-secret' lists them"))

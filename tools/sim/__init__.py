@@ -6,6 +6,7 @@ A World is composed of a kind of node, and of observers. From the bottom up:
 
     links, air                     the radio medium
     memory_flash, memory_storage   in-memory flash chip, journal storage and files
+    wifi_driver, memory_router     the chip's Wi-Fi driver, and a router
     observer                       the events that can be observed
     environment                    virtual time, and the frames in flight
     clock, radio, journal          the parts of a node

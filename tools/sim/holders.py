@@ -37,6 +37,7 @@ def require_lock_retention(world: World) -> None:
     There is no cause if the holder and a majority of the voters have had power and lossless links
     among each other since shortly before its last renewal. Each leader of that time must be one of
     them, unless it has lost power and the TTL is at least the default, which outlasts an election.
+    Nor does a shorter TTL outlast a router's first answer, which blocks a node for 235 ms.
     Stalls, delays, jamming and clock jumps are not recognised as causes: do not inject them.
     """
     world.observers.append(_Retention(world))
@@ -63,6 +64,15 @@ class _Retention(Observer[SimulatedNode]):
             elif node.raft.role == LEADER:
                 self._led_us[node.id] = self._world.now_us
 
+    def _blocked_by_wifi(self, since_us: int) -> set[int]:
+        """Return the ids of the nodes that have derived a Wi-Fi key since then."""
+        blocked = set()
+        for node in self._world.nodes.values():
+            derived_ms = node.radio.router.wlan.derived_ms if node.radio.router else None
+            if derived_ms is not None and 1000 * derived_ms >= since_us:
+                blocked.add(node.id)
+        return blocked
+
     def lock_lost(self, node: SimulatedNode, claim: LockClaim) -> None:
         """Raise a Violation unless a fault explains that `node` has just lost the lock."""
         self._look()
@@ -72,6 +82,8 @@ class _Retention(Observer[SimulatedNode]):
         leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
         if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
             leaders -= off
+        else:
+            off |= self._blocked_by_wifi(since_us)
         for majority in combinations(map(id_of, configuration.voters), configuration.majority):
             group = sorted({node.id, *majority, *leaders})
             links = permutations([world.nodes[node_id].mac for node_id in group], 2)

@@ -435,9 +435,7 @@ class SimulatedNode:
         return RingStorage(self._partition)
 
     def new_router(self) -> MemoryRouter:
-        self.radio.router = MemoryRouter(self.world.network, self.radio.channel)
-        self.radio.router.follow = self.radio.tune
-        return self.radio.router
+        return self.radio.add_wifi(self.id)
 
     def random_below(self, n: int) -> int:
         return self.random.randrange(n)

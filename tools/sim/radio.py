@@ -10,6 +10,7 @@ from raftnow.tools.rates import MBITS
 from raftnow.tools.sim.clock import NodeClock
 from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.memory_router import MemoryRouter
+from raftnow.tools.sim.wifi_driver import WifiDriver
 
 RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
 RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
@@ -59,7 +60,7 @@ class SimulatedRadio:
 
     def enqueue_frame(self, frame: bytes, rssi: int) -> None:
         """Add a frame to the receive buffer, or drop it if the buffer is full."""
-        if self.misses(frame) or self.is_away():
+        if self.misses(frame) or self._has_moved_on():
             return
         size = len(frame) + RXBUF_OVERHEAD
         if self._rxbuf_bytes + size > self.rxbuf_limit:
@@ -68,9 +69,38 @@ class SimulatedRadio:
         self._rxbuf_bytes += size
         self._rxbuf.append((frame, rssi))
 
-    def is_away(self) -> bool:
-        """Return True while Wi-Fi scans, or holds the radio on another channel."""
-        return self.router is not None and self.router.listens() != self.channel
+    def add_wifi(self, node_id: int) -> MemoryRouter:
+        """Share this radio with a Wi-Fi driver until the next boot, and return its router."""
+        network = self._world.network
+        wlan = WifiDriver(
+            clock=lambda: self._time_us() / 1000,
+            block=lambda ms: self.sleep_us(1000 * ms),
+            in_range=lambda: network.in_range_of(node_id),
+            on_tune=self._follow_wifi,
+        )
+        wlan.channel = self.channel
+        self.router = MemoryRouter(network, wlan)
+        return self.router
+
+    def _time_us(self) -> int:
+        return max(self._world.now_us, self._clock.time_us)
+
+    def _follow_wifi(self, channel: int) -> None:
+        """Change the channel once the work so far is done, which may have blocked for long."""
+        self.channel = channel
+        self._world.at(self._time_us(), self._arrive, self._power_cuts, channel)
+
+    def _arrive(self, power_cuts: int, channel: int) -> None:
+        if power_cuts == self._power_cuts:
+            self._world.air.station(self._mac, channel)
+
+    def _has_moved_on(self) -> bool:
+        """Return True if the Wi-Fi driver has changed the channel by itself since the last look."""
+        if self.router is None:
+            return False
+        before = self.channel
+        self.router.wlan.advance()
+        return self.channel != before
 
     def has_frames(self) -> bool:
         return bool(self._rxbuf)
@@ -92,7 +122,7 @@ class SimulatedRadio:
 
     def send(self, view: Buffer) -> bool:
         """Transmit a frame once the work so far is done, unless the power is cut first."""
-        if not (self.is_mute() or self.is_away()):
+        if not (self.is_mute() or self._has_moved_on()):
             frame = bytes(view)
             self._on_send(frame)
             if self._clock.elapsed_us:
@@ -109,11 +139,12 @@ class SimulatedRadio:
         self._clock.elapsed_us += us
 
     def tune(self, channel: int) -> bool:
-        if self.router and not self.router.tune(channel):
-            return False
-        self.channel = channel
-        self.switch_on()
-        return True
+        if self.router is None:
+            self.channel = channel
+            self.switch_on()
+        elif self.router.wlan.is_idle():
+            self.router.wlan.tune(channel)
+        return self.channel == channel
 
     def restart_espnow(self) -> None:
         """Drop the frames in the receive buffer."""

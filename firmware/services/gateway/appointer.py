@@ -1,15 +1,17 @@
 """The MQTT gateway: one node at a time connects to the broker, so Home Assistant needs no host.
 
-The leader appoints the active gateway in the cluster metadata (raft.sessions). It appoints another
-node if that one is silent or reports a failure:
+The leader appoints the active gateway in the cluster metadata (raft.sessions). While nobody is
+appointed, all nodes that may be the gateway look for the router, which needs no log entry:
 
     leader                                 node 3
-    log entry: "3 is the gateway"      --> joins the router's network, connects to the broker
+    log entry: "there is no gateway"   --> joins the router's network (firmware.services.station)
+                                       <-- ADMIN_WIFI_REPORT: JOINED
+    log entry: "3 is the gateway"      --> connects to the broker
                                        <-- ADMIN_GATEWAY_REPORT with its state, every second
 
-While a node joins a Wi-Fi network, it receives no frames for a few seconds. So the leader appoints
-itself only if it is alone. If no other node may be the gateway, it transfers its leadership.
-A gateway that wins an election tries once to transfer the leadership.
+The leader dismisses a gateway that is silent or reports a failure. An ESP32's heap is too small for
+both jobs, so the leader prefers others to itself, and as the gateway tries once to transfer its
+leadership.
 
 Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
 effect only while that appointment is the latest one in the log.
@@ -19,7 +21,7 @@ from struct import pack, unpack
 
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.metadata import GATEWAY
-from raftnow.firmware.services.wifi_turns import backoff_ms
+from raftnow.firmware.services.wifi_reports import ELSEWHERE, JOINED, LOST, NOT_FOUND, STATES
 from raftnow.raft import message as codes
 from raftnow.raft.core import Busy
 from raftnow.raft.message import const
@@ -31,20 +33,19 @@ if TYPE_CHECKING:
     from raftnow.firmware.interfaces import RaftView
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.channels import Channels
+    from raftnow.firmware.services.wifi_reports import WifiReports
 
 # The reason codes with which an MQTT 3 broker and a later one reject the protocol version.
 NO_MQTT_5 = (0x01, 0x84)
 
 # The kinds of report. Each carries one number, as described here.
 ACTIVE = const(0)  # seconds since it became active, capped at 48 days
-NO_ROUTER = const(1)  # MicroPython's WLAN status
-FAR_CHANNEL = const(2)  # the router's channel
-NO_BROKER = const(3)
-REJECTED = const(4)  # rejected by the broker: the MQTT reason code
-FAILED = const(5)  # an unexpected error
-CONNECTING = const(6)  # no gateway is active yet
-SCAN_ABORTED = const(7)  # the scan for the router was aborted, because the quorum needs this node
-NO_NODE = const(8)  # no node that may be the gateway is reachable
+NO_ROUTER = const(1)  # the failure of a station (firmware.services.wifi_reports)
+NO_BROKER = const(2)
+REJECTED = const(3)  # rejected by the broker: the MQTT reason code
+FAILED = const(4)  # an unexpected error
+CONNECTING = const(5)  # no gateway is active yet
+NO_NODE = const(6)  # no node that may be the gateway is reachable
 
 _STATUS = "<BBI"
 # A report is its kind + number * NUMBER, and an appointment is a node id + number * NUMBER.
@@ -54,7 +55,9 @@ _APPOINTMENTS = const(1 << 22)
 _REVIEW_MS = const(100)
 SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
 _MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
-_JOIN_MS = const(10_000)  # time allowed for a new gateway's first report
+_FAILED_MS = const(10_000)  # an unexpected error ends no appointment that is younger
+_OTHERS_FIRST_MS = const(15_000)  # a gateway that has failed waits this long for others to join
+_FOLLOWERS_FIRST_MS = const(2500)  # a leader that has joined does so for this long
 _BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
 
 
@@ -63,23 +66,33 @@ class Appointer:
 
     Args:
         replica: The node's replica.
-        channels: The service that moves the cluster to another channel.
+        channels: The service that knows the cluster's channel.
+        reports: The states of the nodes' Wi-Fi.
         nodes: The ids of the nodes that may be the gateway. If it is empty, any node may.
     """
 
     due_ms = wakes_on = 0
 
-    def __init__(self, replica: "Replica", channels: "Channels", nodes: "Sequence[int]") -> None:
+    def __init__(
+        self,
+        replica: "Replica",
+        channels: "Channels",
+        reports: "WifiReports",
+        nodes: "Sequence[int]",
+    ) -> None:
         self.replica = replica
         self._channels = channels
+        self._reports = reports
         self._nodes = nodes
-        self.appointee = None  # id of the appointed node; None if we are not the leader
+        self.appointee = None  # id of the appointed node, or NOBODY; None if we are not the leader
         self._appointed_ms = 0
-        self.last_contact_ms = 0  # when that node was last reachable
-        self.reported_ms = 0  # when it last reported
-        self.last_report = None  # its last report
-        self._last = CONNECTING  # the last report from any node
-        self._tries = 0  # appointments and transfers since a gateway was active, or another led
+        self._contact_ms = 0  # when that node was last reachable
+        self._reported_ms = 0  # when it last reported
+        self._active_ms = 0  # when it was last active, or was appointed
+        self._report = CONNECTING  # its last report, or why there is no appointee
+        self._failed = codes.NOBODY  # the last appointee, if it has failed in spite of its Wi-Fi
+        self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
+        self._has_transferred = False  # since another node has led
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
         replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
 
@@ -89,7 +102,7 @@ class Appointer:
         if raft.role != codes.LEADER:
             self.appointee = None
             if raft.leader != codes.NOBODY:
-                self._tries = 0
+                self._has_transferred = False
         elif raft.is_current():
             self._appoint(raft, now_ms)
         return now_ms + _REVIEW_MS
@@ -103,79 +116,87 @@ class Appointer:
         return self._appointment() % NUMBER
 
     def _appoint(self, raft: "RaftView", now_ms: int) -> None:
-        """As leader, appoint a new gateway unless the current one is healthy."""
+        """As leader, replace the gateway unless it is healthy, or is the only candidate."""
         appointee = self._appointed_id()
-        if self.appointee is None:  # newly elected: assume that the gateway is active
-            self.appointee, self.last_report = appointee, ACTIVE
-            self.last_contact_ms = self.reported_ms = now_ms
-            self._last = CONNECTING
-            if not self._tries:  # otherwise no other node has led since, and perhaps none can
-                self._appointed_ms = now_ms - _JOIN_MS
-            if not self._tries and appointee == raft.id:
-                self._tries = 1
-                self.replica.transfer_leadership()  # an ESP32's heap is too small for both jobs
-        members = raft.configuration.voters + raft.configuration.learners
-        reachable = sorted([codes.id_of(peer) for peer in members if raft.is_recently_active(peer)])
-        if appointee in reachable or appointee == raft.id:
-            self.last_contact_ms = now_ms
-        if appointee and self.is_appointee_healthy(now_ms):
-            return
-        if now_ms - self._appointed_ms < backoff_ms(self._tries):
-            return
-        eligible = [peer for peer in reachable if self._is_eligible(peer)]
-        if eligible:
-            self._choose(eligible, now_ms)
-        elif not self._is_eligible(raft.id):
-            self._last = NO_NODE
-        elif raft.configuration.majority == 1:
-            self._choose([raft.id], now_ms)  # no voter can miss its heartbeats
-        elif reachable:
-            self._appointed_ms = now_ms
-            self._tries += 1
-            self.replica.transfer_leadership()  # the next leader appoints this node
-
-    def _is_eligible(self, node_id: int) -> bool:
-        return not self._nodes or node_id in self._nodes
-
-    def _choose(self, eligible: list[int], now_ms: int) -> None:
-        """Appoint the node of the sorted list `eligible` that follows the present appointee."""
-        appointee = self._appointed_id()
-        chosen = ([peer for peer in eligible if peer > appointee] + eligible)[0]
+        if appointee != self.appointee:  # the appointment or the leader is new
+            self.appointee = appointee
+            self._report = CONNECTING
+            self._appointed_ms = self._unjoined_ms = now_ms
+            self._contact_ms = self._reported_ms = self._active_ms = now_ms
+        if appointee == raft.id and not self._has_transferred:
+            self._has_transferred = True
+            self.replica.transfer_leadership()
+        candidates = []
+        for peer in raft.configuration.identities:
+            is_reachable = peer == raft.identity or raft.is_recently_active(peer)
+            if is_reachable and (not self._nodes or codes.id_of(peer) in self._nodes):
+                candidates.append(codes.id_of(peer))
+        if appointee in candidates:
+            self._contact_ms = now_ms
+        if appointee:
+            if candidates == [appointee] or self.is_appointee_healthy(now_ms):
+                return
+            has_failed = appointee in candidates and kind_of(self._report) != NO_ROUTER
+            self._failed = appointee if has_failed else codes.NOBODY
+            chosen = codes.NOBODY
+        else:
+            chosen = self._choose(candidates, now_ms)
         if chosen != appointee:
             number = (self._appointment() // NUMBER + 1) % _APPOINTMENTS
             try:
                 self.replica.set_metadata({GATEWAY: chosen + number * NUMBER})
             except Busy:
-                return
-        self.appointee, self._appointed_ms, self.last_report = chosen, now_ms, None
-        self._tries += 1
-        if kind_of(self._last) in (ACTIVE, NO_NODE):
-            self._last = CONNECTING
+                pass
+
+    def _choose(self, candidates: list[int], now_ms: int) -> int:
+        """Return one of the `candidates` that has joined the Wi-Fi, or note why there is NOBODY."""
+        raft = self.replica.raft
+        joined = []
+        failure = 0
+        for node_id, report in self._reports.fresh().items():
+            if node_id not in candidates or report % STATES == ELSEWHERE:
+                continue
+            if report % STATES == JOINED:
+                joined.append(node_id)
+            elif failure in (0, LOST, NOT_FOUND):  # a node that has had an answer knows more
+                failure = report // STATES or failure
+        if not candidates:
+            self._report = NO_NODE
+        elif failure and not joined:
+            self._report = NO_ROUTER + failure * NUMBER
+        else:
+            self._report = CONNECTING
+        if self._failed in joined and now_ms - self._appointed_ms < _OTHERS_FIRST_MS:
+            joined.remove(self._failed)
+        if raft.id not in joined:
+            self._unjoined_ms = now_ms
+        elif len(candidates) > 1:
+            if len(joined) > 1 or now_ms - self._unjoined_ms < _FOLLOWERS_FIRST_MS:
+                joined.remove(raft.id)
+        return joined[raft.random_below(len(joined))] if joined else codes.NOBODY
 
     def is_appointee_healthy(self, now_ms: int) -> bool:
         """Return True if the appointee is active, or if another node would do no better."""
-        if self.last_report is None:
-            return now_ms - self._appointed_ms < _JOIN_MS
-        if now_ms - self.last_contact_ms >= SILENT_MS or now_ms - self.reported_ms >= _MUTE_MS:
+        if now_ms - self._contact_ms >= SILENT_MS or now_ms - self._reported_ms >= _MUTE_MS:
             return False
-        if kind_of(self.last_report) in (NO_BROKER, REJECTED):
-            return now_ms - self._appointed_ms < _BROKER_MS
-        return kind_of(self.last_report) == ACTIVE
+        if kind_of(self._report) == FAILED:
+            return now_ms - self._appointed_ms < _FAILED_MS
+        return kind_of(self._report) != NO_ROUTER and now_ms - self._active_ms < _BROKER_MS
 
     def _on_report(self, sender: int, report: int) -> None:
         """As leader, record a `report` from the node with the identity `sender`."""
         if codes.id_of(sender) != self.appointee:
             return
-        self.last_report = self._last = report
-        self.reported_ms = self.replica.now_ms()
+        self._report = report
+        self._reported_ms = self.replica.now_ms()
         if kind_of(report) == ACTIVE:
-            self._tries = 0
+            self._active_ms = self._reported_ms
 
     def status(self) -> bytes:
         """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""
         if self.appointee is None:
             return b""
-        return pack(_STATUS, self.appointee, self._channels.home, self._last)
+        return pack(_STATUS, self.appointee, self._channels.home, self._report)
 
 
 def kind_of(report: int) -> int:

@@ -5,6 +5,7 @@ from raftnow.firmware.node.metadata import GATEWAY
 from raftnow.firmware.node.replica import APPLIED
 from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
+    CONNECTING,
     FAILED,
     NO_BROKER,
     NO_MQTT_5,
@@ -13,8 +14,7 @@ from raftnow.firmware.services.gateway.appointer import (
     REJECTED,
     Appointer,
 )
-from raftnow.firmware.services.station import JoinError
-from raftnow.firmware.services.wifi_turns import URGENT
+from raftnow.firmware.services.wifi_reports import JOINED
 from raftnow.raft import message as codes
 from raftnow.raft.message import const
 from raftnow.raft.sessions import metadata_fence
@@ -26,23 +26,22 @@ if TYPE_CHECKING:
     from raftnow.firmware.config.gateway import GatewaySettings
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.station import Station
+    from raftnow.firmware.services.wifi_reports import WifiReports
 
 _SOCKET_MS = const(10)  # nothing wakes the node when the broker has sent data
 _REPORT_MS = const(1000)
 _ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
 _CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
 _CONNECT_MS = const(3000)
-_RETRY_MS = const(60_000)  # delay before a failed node retries, so that the others can try first
+_RETRY_MS = const(60_000)  # after an unexpected error, unless another node is appointed
 # For the console, by the kind of report. A user without a collector sees nothing else.
 _STATES = (
     "is active",
-    "cannot join the Wi-Fi (status {}): check its name and password",
-    "cannot move the cluster to the router's channel {}",
+    "waits for the Wi-Fi",
     "gets no answer from the broker: check its address",
     "is rejected by the broker (MQTT code {}): check the user and password",
     "has failed: please report the error above",
-    "is not connected yet",
-    "did not find the Wi-Fi, and the quorum needs it: switch on the missing nodes",
+    "connects to the broker",
 )
 
 
@@ -79,33 +78,33 @@ class Gateway(Appointer):
         station: The node's Wi-Fi.
         settings: The settings of the gateway.
         random_bytes: `random_bytes(n)` returns n random bytes.
-        nodes: As for Appointer.
+        reports, nodes: As for Appointer.
     """
 
     def __init__(
         self,
         replica: "Replica",
         station: "Station",
+        reports: "WifiReports",
         settings: "GatewaySettings",
         random_bytes: "Callable[[int], bytes]",
         nodes: "Sequence[int]" = (),
     ) -> None:
-        super().__init__(replica, station.channels, nodes)
+        super().__init__(replica, station.channels, reports, nodes)
+        station.gateway_network = settings.wifi, settings.wifi_password
         self._station = station
         self._settings = settings
-        self._router = station.router
         self._random_bytes = random_bytes
         self.writer = GatewayWriter(replica)
         self._review_ms = 0
         # State while this node is appointed.
         self._task = None  # the generator `run`
-        self._is_joined = False  # to the router's network
         self._sntp = None  # the generator that sets the time, while it is in the router's network
         self.retry_at_ms = 0  # when to retry after a failure
         self._since_ms = 0  # when it became active
         self.own_report = None  # its report to the leader
         self._report_due_ms = 0  # when to resend that report
-        self._current_ms = 0  # when its store was last known to be current
+        self._current_ms = -_CUT_OFF_MS  # when its store was last known to be current
 
     def tick(self, now_ms: int) -> int:
         """Advance the gateway without blocking, and return when to do that again (ms)."""
@@ -122,16 +121,24 @@ class Gateway(Appointer):
         return self.replica.now_ms() + _SOCKET_MS  # a resync must not take all the time
 
     def _review(self, now_ms: int) -> None:
-        """Appoint a gateway as leader, begin to act as the appointee, and report."""
+        """Appoint a gateway as leader, ask for the router, act as the appointee, and report."""
         raft = self.replica.raft
         if self.replica.is_current():
             self._current_ms = now_ms
         self._review_ms = super().tick(now_ms)
+        station = self._station
+        is_recent = now_ms - self._current_ms < _CUT_OFF_MS
+        wants_router = is_recent and self._appointed_id() in (codes.NOBODY, raft.id)
+        if wants_router != station.serves_gateway:
+            station.serves_gateway = wants_router
+            self.replica.schedule(station)
         if self._task is None:
-            if self._appointed_id() != raft.id:  # not `is_appointed`: a scan cuts us off
+            if not self.is_appointed():
                 self.own_report = None
                 self.retry_at_ms = 0
-            elif now_ms >= self.retry_at_ms and self.is_appointed():
+            elif station.state != JOINED:
+                self.set_report(NO_ROUTER, station.failure)
+            elif now_ms >= self.retry_at_ms:
                 self._task = self.run()
         if self.own_report is not None and now_ms >= self._report_due_ms:
             self._send_report(self.own_report, now_ms)
@@ -161,16 +168,12 @@ class Gateway(Appointer):
     def _advance(self, task: "Generator", now_ms: int) -> None:
         """Run the gateway task until it next yields, and report any failure."""
         try:
-            # Leave a lost router at once, whatever the task waits for.
-            if self._is_joined and not self._router.is_connected():
-                task.throw(JoinError(NO_ROUTER, self._router.failure_reason()))
-            next(task)
-            return
+            if self._station.state == JOINED:
+                next(task)
+                return
+            task.close()
         except StopIteration:
             self.own_report = None
-        except JoinError as failure:
-            self.set_report(*failure.args)
-            self.retry_at_ms = now_ms + _RETRY_MS
         except Exception as error:  # the broker may send anything, and must not stop the node
             print("raftnow: MQTT gateway:", repr(error))
             self.set_report(FAILED)
@@ -182,40 +185,50 @@ class Gateway(Appointer):
 
         This and the methods below are generators that yield while they wait.
         """
-        station, settings = self._station, self._settings
-        # A node that was offline may wrongly believe that it is still appointed.
-        yield from station.catch_up(self.is_appointed)
-        if not self.is_appointed():
-            return
-        station.lend(True)
+        self.set_report(CONNECTING)
         try:
-            yield from station.join(
-                (settings.wifi, settings.wifi_password), URGENT, self.is_appointed
-            )
-            self._is_joined = True
-            yield from station.wait(self.is_appointed, _CONNECT_MS)  # the scan has left us behind
             self._start_sntp()
-            while self.is_appointed():
-                yield from station.catch_up(self.is_appointed)
+            while True:
+                # A node that was offline may wrongly believe that it is still appointed.
+                yield from self._catch_up()
+                if not self.is_appointed():
+                    return
                 yield from self.run_connection()
         finally:
-            self._is_joined = False
             if self._sntp is not None:
                 self._sntp.close()
                 self._sntp = None
-            station.lend(False)
+
+    def _catch_up(self) -> "Iterator[None]":
+        """While appointed, wait until all that was committed before this call is applied."""
+        answers = []
+        while answers != [codes.COMMITTED] and self.is_appointed():
+            answers.clear()
+            self.replica.read(answers.append)
+            yield  # yield even if the answer came at once, as it may be BUSY
+            while not answers:
+                yield
+
+    def _wait(self, is_done: "Callable[[], object]", ms: int) -> "Generator[None, None, bool]":
+        """Wait up to `ms` for `is_done()`. Return False on timeout."""
+        end_ms = self.replica.now_ms() + ms
+        while not is_done():
+            if self.replica.now_ms() >= end_ms:
+                return False
+            yield
+        return True
 
     def _start_sntp(self) -> None:
         server = self._settings.ntp_server
         if server:
-            self._router.make_room()  # for this module, which stays loaded
+            self._station.router.make_room()  # for this module, which stays loaded
             from raftnow.firmware.services.gateway.sntp import synchronise
 
-            self._sntp = synchronise(self.replica, self._router, server, self._random_bytes)
+            self._sntp = synchronise(self.replica, self._station.router, server, self._random_bytes)
 
     def run_connection(self) -> "Iterator[None]":
         """Connect to the broker, and serve the connection until it ends."""
-        self._router.make_room()  # for these modules, which stay loaded
+        self._station.router.make_room()  # for these modules, which stay loaded
         from raftnow.firmware.services.gateway.entities import BrokerConnection
         from raftnow.firmware.services.gateway.mqtt import BrokerRejected
 
@@ -223,8 +236,8 @@ class Gateway(Appointer):
         stream = connection = None
         appointment = self.writer.appointment = self._appointment()
         try:
-            stream = self._router.connect(self._settings.broker, self._settings.port)
-            if not (yield from self._station.wait(stream.is_open, _CONNECT_MS)):
+            stream = self._station.router.connect(self._settings.broker, self._settings.port)
+            if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
                 raise OSError("no answer")
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
             # Checking the appointment first ensures that `connection` never sees the result FENCED,
@@ -246,4 +259,4 @@ class Gateway(Appointer):
                 stream.close()
         if self.is_appointed():
             # Another node may have taken over the session: wait for news of its appointment.
-            yield from self._station.wait(lambda: not self.is_appointed(), _REPORT_MS)
+            yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)

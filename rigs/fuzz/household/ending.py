@@ -7,10 +7,8 @@ status` may name only sleeping nodes and weak links. Otherwise the run violates 
 
 from collections.abc import Callable
 
-from raftnow.firmware.node.admin import ADMIN_FAILS
+from raftnow.firmware.node.admin import ADMIN_FAILS, ADMIN_MOVE
 from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS, TURN
-from raftnow.firmware.services.gateway.appointer import SCAN_ABORTED
-from raftnow.firmware.services.gateway.gateway import Gateway
 from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import delete_command, update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
@@ -184,7 +182,7 @@ class Ending:
         goal = "%d" % self._world.now_ms
 
         def is_published() -> bool:
-            self._help_gateway()
+            self._follow_router_advice()
             if broker.kept.get(topic) != goal and not broker.unacknowledged():
                 broker.want(topic + "/set", goal)
             return broker.kept.get(topic) == goal
@@ -192,28 +190,33 @@ class Ending:
         if "gateway" in self._house.features:
             self._demand("a change from the broker", is_published, _PATIENT_MS)
 
-    def _help_gateway(self) -> None:
-        """Put the router on the cluster's channel, as `status` advises if a scan is cut short.
+    def _router_channels(self, node: HouseNode) -> list[int]:
+        """Return the channels of the access points that reach `node`."""
+        return [each.channel for each in self._house.wifi.broker.in_range_of(node.id)]
 
-        To follow it, the cluster needs a node that the quorum can spare, and that can tell so.
-        """
-        house, voters = self._house, self._world.checks.configuration.voters
-        if len(voters) == 2 or "row" in house.features:
-            for node in self._world.alive():
-                is_aborted = node.service(Gateway).own_report == SCAN_ABORTED
-                if is_aborted and house.wifi.broker.channel != node.channels.home:
-                    house.wifi.set_router(node.channels.home)
+    def _follow_router_advice(self) -> None:
+        """Do what `status` advises if the router reaches no node, or only the leader."""
+        near = [node for node in self._house.nodes() if self._router_channels(node)]
+        if not near:
+            self._note("the router is moved nearer")
+            self._house.wifi.broker.out_of_range.clear()
+        elif [node.id for node in near] == [self._world.leader()]:
+            (leader,) = near
+            channels = self._router_channels(leader)
+            if leader.channels.home not in channels and len(self._house.boards) > 1:
+                leader.call(lambda d: d.replica.send_admin(leader.id, ADMIN_MOVE, channels[0]))
 
     def _demand_wifi(self) -> None:
-        """Demand that the apps join. A leader may lack a successor, and a voter time to scan."""
-        house, world = self._house, self._world
+        """Demand that the cluster is with an access point, and that all apps in its range join."""
+        house = self._house
 
         def have_joined() -> bool:
-            leader = world.leader()
-            if leader and (len(world.checks.configuration.voters) == 2 or "row" in house.features):
-                house.wifi.broker.channel = world.nodes[leader].channels.home
-            stations = [node.apps.station for node in house.nodes() if node.id != leader]
-            return all(station and station.is_connected() for station in stations)
+            self._follow_router_advice()
+            if not all(node.alive for node in house.nodes()):
+                return False
+            near = [n for n in house.nodes() if n.channels.home in self._router_channels(n)]
+            stations = [node.apps.station for node in near]
+            return bool(near) and all(station and station.is_connected() for station in stations)
 
         if "wifi" in house.features:
             self._demand("Wi-Fi for the apps", have_joined, _PATIENT_MS)

@@ -5,6 +5,7 @@ from random import Random
 
 from raftnow.firmware.auth import SecretRing
 from raftnow.firmware.board.crashes import Crashes
+from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.interfaces import Buffer
@@ -16,6 +17,7 @@ from raftnow.tools.sim.environment import reader_of
 from raftnow.tools.sim.faults import AssumedFaults
 from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity
 from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.wifi_driver import AccessPoint
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 from rigs.fuzz.household import apps
 from rigs.wifi import GATEWAY_SETTINGS, Wifi
@@ -42,6 +44,9 @@ _SHORT_SETTINGS = {"promote_ms": 3000, "remove_ms": 30_000}
 _SMALL_STORE = 450  # all but the log must fit: 60 bytes for each of six nodes, and 60 for the rest
 _TURN_US = 50_000  # between two turns of an app: with one every 10 ms, a run costs twice as much
 _WEAK_LOSS = 0.3  # of the longest frames, on the weakest link
+_REPEATER_SHARE = 0.3  # of the houses have a second access point
+_MISSED_PROBES = 0.3
+_ADDRESS_MAX_MS = 10_000
 
 
 def _sealing_of(frame: Buffer) -> tuple[int, int]:
@@ -164,6 +169,7 @@ class House(Observer[HouseNode]):
             joined=False,
             **options,
         )
+        self._set_up_router(Random("%d/router" % seed))
         self.world.own_app = apps.modules("plain", 0, features)
         self.world.air.reach, self.world.message_of = self._reach, self._message_of
         for node_id, board in enumerate(self.boards, 1):
@@ -171,6 +177,21 @@ class House(Observer[HouseNode]):
             node.install(board, configs[node_id])
             if node_id > voters:
                 self.world.after(0, node.power_on)
+
+    def _set_up_router(self, random: Random) -> None:
+        """Make the router as awkward as real ones are."""
+        router = self.wifi.broker
+        router.channel = random.choice((1, random.randint(1, CHANNELS)))
+        if random.random() < _REPEATER_SHARE:
+            channels = [each for each in range(1, CHANNELS + 1) if each != router.channel]
+            router.repeaters.append(AccessPoint(random.choice(channels)))
+        missed_share = random.choice((0, _MISSED_PROBES))
+        for access_point in router, *router.repeaters:
+            access_point.address_ms = random.choice((0, random.randint(0, _ADDRESS_MAX_MS)))
+            access_point.misses_probe = lambda: random.random() < missed_share
+            node_ids = range(1, len(self.boards) + 1)
+            far_nodes = random.choice((0, random.randrange(len(node_ids))))
+            access_point.out_of_range = set(random.sample(node_ids, far_nodes))
 
     def _new_file(self, voters: int) -> ClusterConfig:
         file = ClusterConfig(CLUSTER, bytes.fromhex(SECRET_HEX), [], timezone="UTC")
@@ -305,7 +326,8 @@ class House(Observer[HouseNode]):
     def fault_router(self, random: Random, seconds: float) -> str:
         if not {"gateway", "wifi"} & {*self.features}:
             return ""
-        broker, channel = self.wifi.broker, random.choice((0, 0, 1, 6, 11))
+        broker = self.wifi.broker
+        channel = random.choice((0, broker.channel, random.randint(1, CHANNELS)))
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
             broker.reason = 0x88  # the server is unavailable

@@ -5,14 +5,13 @@ Both interfaces share one station, with the MAC of the STA interface. `wifi` in 
 the host's. The board loses its connection when the router changes channel
 (VirtualBoards.move_router).
 
-A board scans for its router one channel at a time, by default indefinitely, and meanwhile misses
-the frames on its own channel. Here, the scan advances only when the status or the channel is
-queried. As with the official image, the channel cannot be set while scanning or connected.
+The station is tools/sim/wifi_driver.py. Its scan advances only when one of its methods is called.
 """
 
 import _chip
 import airlink
 import utime
+from wifi_driver import AccessPoint, WifiDriver
 
 STA_IF = 0
 AP_IF = 1
@@ -26,9 +25,7 @@ STAT_GOT_IP = 1010
 STAT_NO_AP_FOUND = 201
 STAT_WRONG_PASSWORD = 202
 
-_SCAN_MS = 120  # per channel
-_JOIN_MS = 700  # time to associate and get an IP address
-_HANDSHAKE_TIMEOUT_MS = 3000  # timeout of a handshake that the router abandons
+_BOOT_MS = utime.ticks_ms()
 _NOWHERE = ("0.0.0.0", "0.0.0.0", "0.0.0.0", "0.0.0.0")
 
 
@@ -37,13 +34,17 @@ class _Driver:
 
     def __init__(self):
         self.interfaces = {}
-        self.channel = 1
+        self.station = WifiDriver(
+            clock=lambda: utime.ticks_diff(utime.ticks_ms(), _BOOT_MS),
+            block=utime.sleep_ms,
+            in_range=_access_points,
+            on_tune=lambda channel: self.publish(),
+        )
         self.rate = 0  # the transmit rate, set by espnow.py
 
-    def tune(self, channel):
-        if channel != self.channel:
-            self.channel = channel
-            self.publish()
+    @property
+    def channel(self):
+        return self.station.channel
 
     def publish(self):
         flags = 0
@@ -59,16 +60,17 @@ class _Driver:
         return interface is not None and interface._active
 
 
-driver = _Driver()
-
-
-def _router():
-    """Return the current state of the router in range, or None if there is none."""
+def _access_points():
+    """Return the router as it is now, if there is one in range."""
     router = _chip.settings.get("wifi")
     if router is None:
-        return None
+        return []
     _chip.router.seek(0)
-    return dict(router, channel=int(_chip.router.read() or router["channel"]))
+    channel = int(_chip.router.read() or router["channel"])
+    return [AccessPoint(channel, router["ssid"], router["key"] or "")]
+
+
+driver = _Driver()
 
 
 class WLAN:
@@ -88,8 +90,6 @@ class WLAN:
             self = driver.interfaces[interface] = object.__new__(cls)
             self._number = interface
             self._active = False
-            self._status = STAT_IDLE
-            self._since_ms = 0  # when the scan started
             self._values = {
                 "pm": 1,
                 "txpower": 19.5,
@@ -99,7 +99,6 @@ class WLAN:
                 "key": "",
                 "reconnects": -1,
             }
-            self._wanted = None  # (SSID, password) of the router to connect to
         return self
 
     def __init__(self, interface=STA_IF):
@@ -111,8 +110,8 @@ class WLAN:
     def active(self, on=None):
         if on is not None and bool(on) != self._active:
             self._active = bool(on)
-            if not on:
-                self._status = STAT_IDLE
+            if not on and self._number == STA_IF:
+                driver.station.disconnect()
             driver.publish()
         return self._active
 
@@ -129,7 +128,7 @@ class WLAN:
             mac = _chip.link.mac
             return mac[:5] + bytes([(mac[5] + self._number) & 0xFF])
         if name == "channel":
-            self._look()
+            driver.station.advance()
             started = any(map(driver.is_active, (STA_IF, AP_IF)))
             return driver.channel if started or self._number == AP_IF else 0
         if name not in self._values:
@@ -148,65 +147,31 @@ class WLAN:
         if name == "channel":
             if not 1 <= value <= 14:
                 raise RuntimeError("Wifi Unknown Error 0x0102")
-            if value != driver.channel and WLAN(STA_IF).status() in (STAT_CONNECTING, STAT_GOT_IP):
-                raise RuntimeError("Wifi Unknown Error 0xffffffff")
-            driver.tune(value)
+            if self._number == STA_IF or value != driver.channel:
+                driver.station.config(channel=value)
         elif name == "txpower":
             # The driver rounds down to its own steps: 8 dBm reads back as 7.0.
             self._values[name] = 7.0 if value == 8 else float(value)
         else:
+            if self._number == STA_IF:
+                driver.station.config(**{name: value})
             self._values[name] = value
 
     def connect(self, ssid=None, key=None):
         if not self._active:
             raise OSError("Wifi Invalid Mode")
-        self._wanted = ssid, key
-        self._search()
-
-    def _search(self):
-        self._status = STAT_CONNECTING
-        self._since_ms = utime.ticks_ms()
-
-    def _look(self):
-        """Catch up with the driver's background work since the last call."""
-        router = _router()
-        if self._status == STAT_GOT_IP:
-            if not router or router["channel"] != driver.channel:
-                self._fail(STAT_NO_AP_FOUND)
-        if self._status != STAT_CONNECTING:
-            return
-        passed_ms = utime.ticks_diff(utime.ticks_ms(), self._since_ms)
-        channel = 1 + passed_ms // _SCAN_MS
-        if router and router["ssid"] == self._wanted[0] and channel > router["channel"]:
-            driver.tune(router["channel"])
-            is_rejected = router["key"] != self._wanted[1]
-            passed_ms -= router["channel"] * _SCAN_MS
-            if is_rejected and passed_ms >= _HANDSHAKE_TIMEOUT_MS:
-                self._fail(STAT_WRONG_PASSWORD)
-            elif not is_rejected and passed_ms >= _JOIN_MS:
-                self._status = STAT_GOT_IP
-        elif channel > 13:
-            self._fail(STAT_NO_AP_FOUND)
-        else:
-            driver.tune(channel)
-
-    def _fail(self, status):
-        if self._values["reconnects"]:
-            self._search()
-        else:
-            self._status = status
+        driver.station.connect(ssid, key)
 
     def disconnect(self):
         if not self._active:
             raise OSError("Wifi Not Started")
-        self._status = STAT_IDLE
+        driver.station.disconnect()
 
     def isconnected(self):
         return self.status() == STAT_GOT_IP
 
-    def status(self):
-        self._look()
-        return self._status
+    def status(self, *name):
+        return driver.station.status(*name) if self._number == STA_IF else None
 
     def ifconfig(self):
         if self._number == AP_IF and self._active:
@@ -218,7 +183,7 @@ class WLAN:
 
 def restore(channel, active_interfaces):
     """Restore the interfaces after a soft reset."""
-    driver.channel = channel
+    driver.station.channel = channel
     for number in active_interfaces:
         WLAN(number)._active = True
     driver.publish()

@@ -359,7 +359,7 @@ def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
     nodes.testbed.drop = lambda message, to: message.type == APPEND and len(message.entries) > 0
     nodes.testbed.leader().driver.replica.append(set_command("lamp", True))
     nodes.run(QUORUM_BOUND_MS)
-    assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)]), "a router scan is shorter"
+    assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
     nodes.run(1000)
     testbed, booted_ms = nodes.testbed, nodes.testbed.now_ms
     testbed[nodes.follower()].clock_ms = lambda: testbed.now_ms - booted_ms  # as on a board

@@ -51,7 +51,7 @@ def majority_gone():
     """Return a testbed of five nodes, of which 1, 2 and 3 are switched off."""
     testbed = Generations(5).start_all(1500)
     testbed.write(7)
-    testbed.at_leader(lambda raft: raft.propose_metadata((6,) + (0,) * 7))
+    testbed.at_leader(lambda raft: raft.propose_metadata((6,) + (0,) * 6))
     for number in (1, 2, 3):
         testbed[number].off()
     testbed.run(2000)

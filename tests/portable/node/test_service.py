@@ -3,6 +3,7 @@
 from raftnow.firmware import frame_types
 from raftnow.firmware.board.housekeeping import Watchdog
 from raftnow.firmware.node import replica as door
+from raftnow.firmware.node.admin import ADMIN_MOVE
 from raftnow.firmware.node.metadata import APP
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft import message as codes
@@ -144,8 +145,11 @@ def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
     testbed = Testbed(1, step_ms=1).start_all(1500)
     testbed[1].for_update().withhold_votes(testbed.now_ms + 100)  # as at the end of an epoch
     testbed[1].channels._moved_ms -= 10_000
-    testbed[1].channels.request_move(6, testbed.now_ms)
-    testbed.run(3000)
+    testbed[1].driver.replica.send_admin(1, ADMIN_MOVE, 6)
+    testbed.run(1500)
+    assert testbed[1].channels.home == 1
+    testbed[1].driver.replica.send_admin(1, ADMIN_MOVE, 6)
+    testbed.run(1500)
     assert testbed[1].channels.home == 6
 
 

@@ -8,8 +8,8 @@ from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot
 from tests.portable.network import raises, with_leader
 
-FIRST = (6, 77, 0, 2, 0, 0, 0, 0)
-SECOND = (6, 88, 77, 2, 1, 99, 0, 3)
+FIRST = (6, 77, 0, 2, 0, 0, 0)
+SECOND = (6, 88, 77, 2, 99, 0, 3)
 
 
 def metadata_of(network):
@@ -77,7 +77,7 @@ def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
 
 def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
     """A node would crash whenever it names that app in a frame, also after a restart."""
-    network, too_large = with_leader(), (6, 0, 0, 0, 0, 0, 0, COUNTER_LIMIT)
+    network, too_large = with_leader(), (6, 0, 0, 0, 0, 0, COUNTER_LIMIT)
     commit_metadata(network, 1, FIRST)
     commit_metadata(network, 1, too_large)
     assert metadata_of(network) == [FIRST] * 3

@@ -247,7 +247,7 @@ def drive(sessions, begin, steps):
             results.append(sessions.apply(index, SESSION_COMMAND, b"nonsense"))
         elif index % 13 == 0:
             results.append(
-                sessions.apply(index, METADATA, metadata_entry((index, 2, 3, 4, 5, 6, 7, 8)))
+                sessions.apply(index, METADATA, metadata_entry((index, 2, 3, 4, 5, 6, 7)))
             )
         else:
             sequence = 1 + index // 4 + index % 3
@@ -279,7 +279,7 @@ def test_every_result_fits_into_a_snapshot():
     other = restored(sessions)
     for sequence in range(1, WINDOW + 1):
         assert other.result(1, sequence) == (255 - sequence, COUNTER_LIMIT - sequence, 0)
-    assert len(snapshot_of(sessions)) == 32 + SESSIONS_MAX * (24 + 9 * WINDOW) < 1 << 16
+    assert len(snapshot_of(sessions)) == 28 + SESSIONS_MAX * (24 + 9 * WINDOW) < 1 << 16
 
 
 def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
@@ -287,7 +287,7 @@ def test_a_damaged_snapshot_is_rejected_and_changes_nothing():
     for sequence in (1, 2):
         apply_command(sessions, 2 + sequence, 1, sequence, sequence - 1)
     snapshot_data = snapshot_of(sessions)
-    whole = (32, 32 + 24 + 2 * 9, len(snapshot_data))  # no session, one, both
+    whole = (28, 28 + 24 + 2 * 9, len(snapshot_data))  # no session, one, both
     for size in range(len(snapshot_data)):
         if size not in whole:
             assert "session" in str(
@@ -308,10 +308,10 @@ def test_fenced_command_is_applied_only_while_the_metadata_matches():
         data = commands_entry(1, sequence, sequence - 1, bytes([sequence]), fence=fence)
         return sessions.apply(index, SESSION_COMMAND, data)
 
-    sessions.apply(2, METADATA, metadata_entry((0, 0, 7, 0, 0, 0, 0, 0)))
+    sessions.apply(2, METADATA, metadata_entry((0, 0, 7, 0, 0, 0, 0)))
     assert apply(3, 1, 2, 7) == COMMITTED
     assert apply(4, 2, 2, 8) == FENCED
-    sessions.apply(5, METADATA, metadata_entry((0, 0, 8, 0, 0, 0, 0, 0)))
+    sessions.apply(5, METADATA, metadata_entry((0, 0, 8, 0, 0, 0, 0)))
     assert apply(6, 3, 2, 7) == FENCED
     assert apply(7, 4, 255, 0) == FENCED, "there is no such field"
     assert apply(8, 1, 2, 7) == COMMITTED, "a repeat has the result of the first copy"

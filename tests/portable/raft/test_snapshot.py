@@ -29,7 +29,7 @@ from tests.portable.network import (
 )
 from tests.portable.testbed import Testbed
 
-EMPTY = b"\0\0\x20\0" + bytes(32)  # no members, no sessions, no keys
+EMPTY = b"\0\0\x1c\0" + bytes(28)  # no members, no sessions, no keys
 
 
 def small():

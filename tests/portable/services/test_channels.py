@@ -142,7 +142,7 @@ def test_node_with_a_pending_proposal_does_not_scan():
 def test_node_connected_to_a_router_does_not_scan():
     node = ChannelNode()
     node.router = 1
-    assert node.run(10_000) == [] and not node.channels.is_held
+    assert node.run(10_000) == []
     node.router = None
     node.visit()
 
@@ -150,10 +150,10 @@ def test_node_connected_to_a_router_does_not_scan():
 def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
     node = ChannelNode()
     node.router = 4
-    assert node.run(5000) == [] and node.channel == 4 and node.channels.is_held
+    assert node.run(5000) == [] and node.channel == 4
     node.router = None
     node.run(2000)
-    assert node.channel == 1 and not node.channels.is_held
+    assert node.channel == 1
 
 
 def test_replayed_collector_frames_do_not_stop_the_scan():

@@ -5,6 +5,7 @@ import json
 from raftnow.firmware.config.gateway import parse_gateway
 from raftnow.firmware.config.values import ConfigError
 from raftnow.firmware.node import metadata
+from raftnow.firmware.node.admin import ADMIN_WIFI_REPORT
 from raftnow.firmware.services.gateway.appointer import (
     ACTIVE,
     NO_MQTT_5,
@@ -17,10 +18,18 @@ from raftnow.firmware.services.gateway.appointer import (
 from raftnow.firmware.services.gateway.entities import identifier
 from raftnow.firmware.services.gateway.gateway import Gateway
 from raftnow.firmware.services.gateway.mqtt import MqttClient, key_of, level
+from raftnow.firmware.services.wifi_reports import (
+    ELSEWHERE,
+    NO_ADDRESS,
+    NOT_FOUND,
+    STATES,
+    WRONG_PASSWORD,
+)
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.text import parse_text
 from raftnow.raft.message import BUSY, COMMITTED
 from raftnow.tools.sim.memory_router import MemoryRouter
+from raftnow.tools.sim.wifi_driver import WifiDriver
 from rigs.memory_broker import MemoryBroker
 from tests.portable.network import holding, raises
 from tests.portable.testbed import Testbed
@@ -39,22 +48,29 @@ class GatewayTestbed(Testbed):
         self.turn_ms = turn_ms
         self.broker = MemoryBroker(lambda: self.now_ms)
         for number in self.nodes:
-            self.routers[number] = MemoryRouter(self.broker)
-        for number in self.nodes:
             self.start(number)
         self.until(lambda: self.is_online())
 
     def start(self, number):
         if number not in self.settings.get("gateway_nodes", [number]):
             self[number].configure(gateway=None)  # as the host does
+        wlan = WifiDriver(
+            clock=lambda: self.now_ms,
+            block=lambda ms: None,  # no work takes time on this testbed
+            in_range=lambda: self.broker.in_range_of(number),
+            on_tune=lambda channel: None,
+        )
+        wlan.channel = self[number].identity.channel() or 1
+        self.routers[number] = MemoryRouter(self.broker, wlan)
         self.boot(number)
         gateway = self[number].driver.replica.find(Appointer)
         tick = gateway.tick
         gateway.tick = lambda now_ms: now_ms + 1 if now_ms % self.turn_ms else tick(now_ms)
 
     def reaches(self, number, to):
-        channel = self.routers[number].listens()
-        return channel == self.routers[to].listens() != 0 and super().reaches(number, to)
+        if not super().reaches(number, to):
+            return False
+        return self.routers[number].wlan.channel == self.routers[to].wlan.channel
 
     def run(self, ms):
         for _ in range(0, ms, 1000):
@@ -205,7 +221,7 @@ def test_gateway_failover_loses_no_write():
         testbed.request_write(1, str(value))
     first = testbed.gateway_id()
     testbed.kill(first)
-    assert testbed.until(lambda: testbed.is_online() and testbed.gateway_id() != first) < 3000
+    assert testbed.until(lambda: testbed.is_online() and testbed.gateway_id() != first) < 3500
     testbed.until(lambda: testbed.retained("store/1") == "8")
     written = [text.split(":")[0] for text in testbed.results()]
     assert written[-8:] == ["1 to %d" % n for n in range(1, 9)]
@@ -213,7 +229,6 @@ def test_gateway_failover_loses_no_write():
 
 
 def test_election_does_not_disturb_the_active_gateway():
-    """Not even if it becomes leader: a new scan for the router would take it off the channel."""
     testbed = GatewayTestbed()
     first = testbed.gateway_id()
     connection = testbed.broker.connection
@@ -225,7 +240,7 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.run(1000)
     assert testbed.leader().raft.term == term + 2, "the gateway wins, and transfers its leadership"
     assert testbed.leader().number != first == testbed.gateway_id()
-    assert testbed.broker.connection is connection and testbed.routers[first].tries == 1
+    assert testbed.broker.connection is connection
 
 
 def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
@@ -251,7 +266,7 @@ def test_partitioned_gateway_disconnects_and_stays_inactive():
     testbed.isolate(first)
     testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online())
     testbed.run(3000)
-    assert not testbed.routers[first].is_connected()
+    assert not testbed.routers[first].has_address()
     testbed.cut = set()
     connection = testbed.broker.connection
     testbed.run(5000)
@@ -266,7 +281,7 @@ def test_gateway_that_hears_but_is_not_heard_resigns():
     testbed.write(7)
     testbed.run(100)
     testbed.cut = {(first, other) for other in testbed.nodes}
-    testbed.until(lambda: not testbed.routers[first].is_connected(), 6000)
+    testbed.until(lambda: not testbed.routers[first].has_address(), 6000)
     assert testbed[first].driver.state_machine.get(0) is None
     testbed.until(lambda: testbed.retained("store/0") == "7")
     connection = testbed.broker.connection
@@ -281,28 +296,50 @@ def test_stalled_gateway_is_replaced():
     assert testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online()) < 7000
 
 
-def test_appointee_that_never_reports_is_replaced_after_ten_seconds():
+def test_node_in_range_of_the_router_is_appointed_even_if_it_leads():
     testbed = GatewayTestbed()
-    first = testbed.gateway_id()
-    for node in testbed.on():
-        if node is not testbed.leader():
-            node.driver.replica.find(Gateway).tick = lambda now_ms: now_ms + 1000
-    testbed.until(lambda: testbed.gateway_id() not in (first, 0))
-    second = testbed.gateway_id()
-    assert 9000 < testbed.until(lambda: testbed.gateway_id() != second) < 11_000
+    leader = testbed.leader().number
+    testbed.broker.out_of_range = set(testbed.nodes) - {leader}
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == leader, 20_000)
+    testbed.run(1000)
+    assert testbed.leader().number != leader
 
 
-def test_router_scans_back_off_while_there_is_no_router():
+def test_no_other_access_point_pulls_the_cluster_away_from_the_gateway():
+    testbed = GatewayTestbed()
+    finder = testbed[testbed.other_than(testbed.gateway_id())].driver.replica
+    finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, ELSEWHERE + STATES * 6)
+    testbed.run(1000)
+    assert testbed.leader().channels.home == 1
+
+
+def test_gateway_leaves_its_router_as_the_cluster_moves():
+    testbed = GatewayTestbed()
+    gateway = testbed[testbed.gateway_id()]
+    testbed.leader().channels.propose_move(6)
+    while gateway.channels.home != 6:
+        testbed.run(testbed.step_ms)
+    assert gateway.radio.channel == 6
+
+
+def test_nodes_that_are_not_appointed_leave_the_network():
+    testbed = GatewayTestbed()
+    testbed.run(500)
+    joined = [number for number in testbed.nodes if testbed.routers[number].has_address()]
+    assert joined == [testbed.gateway_id()]
+
+
+def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_address():
     testbed = GatewayTestbed()
     testbed.broker.has_router = False
-    testbed.until(lambda: testbed.status()[2] == NO_ROUTER)
-    testbed.run(120_000)
-    tries = sum([router.tries for router in testbed.routers.values()])
-    testbed.run(120_000)
-    assert sum([router.tries for router in testbed.routers.values()]) - tries <= 4
-    assert testbed.status()[2:] == (NO_ROUTER, 201)
+    testbed.until(lambda: testbed.status()[2:] == (NO_ROUTER, NOT_FOUND), 30_000)
     testbed.broker.has_router = True
-    testbed.until(testbed.is_online, 70_000)
+    testbed.broker.out_of_range = {1, 3}  # these two keep reporting NOT_FOUND
+    testbed.broker.key = "another password"
+    testbed.until(lambda: testbed.status()[3] in WRONG_PASSWORD, 10_000)
+    testbed.broker.key = None
+    testbed.broker.address_ms = 1_000_000
+    testbed.until(lambda: testbed.status()[2:] == (NO_ROUTER, NO_ADDRESS), 40_000)
 
 
 def test_answer_of_an_mqtt_3_broker_is_recognised():
@@ -323,7 +360,9 @@ def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
     assert testbed.gateway_id() == first, "others would be rejected, too"
     testbed.broker.reason = 0x86
     testbed.broker.connection.send_packet(0xE0, b"\x8b")
-    testbed.until(lambda: testbed.gateway_id() != first, 45_000)
+    assert testbed.until(lambda: testbed.gateway_id() != first, 62_000) > 58_000
+    testbed.until(testbed.gateway_id)
+    assert testbed.gateway_id() != first
 
 
 def test_gateway_retries_busy_reads_without_blocking():

@@ -16,7 +16,6 @@ from raftnow.firmware.store.kvstore import (
     with_header,
 )
 from raftnow.raft.message import COMMITTED
-from raftnow.tools.sim.memory_router import MemoryRouter
 from rigs.memory_broker import MemoryBroker
 from rigs.rng import Rng
 from tests.portable.network import new_core, voters_of
@@ -56,7 +55,7 @@ class Home:
     def connect(self, entities: dict, **others) -> None:
         """Replace the gateway with one that has these settings."""
         settings = {"wifi": "Home", "broker": "10.0.0.5", "entities": entities} | others
-        stream = MemoryRouter(self.broker).connect("", 0)
+        stream = self.broker.connect(None, "", 0, False)
         in_flight = self._in_flight = []
         self._arrive = stream.send_raw
         stream.send_raw = lambda data: in_flight.append((self.now_ms, data))

@@ -144,7 +144,7 @@ def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
     assert sum([run_with_random_faults(seed) for seed in seeds]) >= len(seeds)
 
 
-# Scanning for the router does not cost the cluster its leader.
+# Searching for the router does not cost the cluster its leader.
 
 
 def test_bare_majority_keeps_its_leader_while_there_is_no_router():
@@ -157,7 +157,7 @@ def test_bare_majority_keeps_its_leader_while_there_is_no_router():
         testbed.run(1000)
         assert testbed.leader() is not None and testbed.leader().raft.term == term, value
     testbed.broker.has_router = True
-    testbed.until(testbed.is_online, 70_000)
+    testbed.until(testbed.is_online, 10_000)
     assert testbed.leader().raft.term == term
 
 
@@ -172,13 +172,12 @@ def test_three_nodes_fail_over_to_a_router_on_channel_11():
     assert testbed.leader().raft.term == term
 
 
-def test_gateway_that_is_elected_after_a_power_cut_does_not_search_as_leader():
+def test_gateway_that_is_elected_after_a_power_cut_stays_on_the_clusters_channel():
     testbed = GatewayTestbed()
     gateway = testbed.gateway_id()
     testbed.broker.has_router = False
     testbed.broker.connection.close()
     for number in testbed.nodes:
-        testbed.routers[number].leave(1)
         testbed.start(number)
     testbed.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
     testbed.until(lambda: testbed.leader() is not None)

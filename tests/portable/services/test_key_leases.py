@@ -1,8 +1,7 @@
 """Key leases: one directed test for each guard, as random faults rarely reach the subtle ones."""
 
 from raftnow.firmware import frame_types
-from raftnow.firmware.node.metadata import EXTENSION
-from raftnow.firmware.services.leases import CHECK_MS, EXTENDED_MS, MARGIN_MS
+from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS
 from raftnow.firmware.store.encoding import LOCK, OWNER_OF
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
@@ -247,47 +246,3 @@ def test_waiter_is_woken_when_it_can_enter_and_not_for_later_renewals():
     claim = held.leases.claim(KEY + b"2", 2000, lambda: entered.append(held.leases.enter(claim)))
     held.testbed.run(2000)
     assert entered == [True]
-
-
-def check_extended_lease(held):
-    """Require that a lease whose last renewal has just found an extension outlasts its holder."""
-    testbed, began_ms = held.testbed, held.testbed.now_ms
-    while held.is_valid():
-        testbed.run(10)
-    assert EXTENDED_MS - 2000 < testbed.now_ms - began_ms
-    testbed.run(MARGIN_MS)
-    assert held.is_stored()
-    testbed.run(2000)
-    assert not held.is_stored()
-
-
-def test_extended_lease_outlasts_the_extension_and_a_change_of_leader():
-    held = Held()
-    testbed = held.testbed
-    held.leader.driver.replica.set_metadata({EXTENSION: 1})
-    testbed.run(100)
-    testbed.drop = drop_reads
-    held.leader.driver.replica.set_metadata({EXTENSION: 2})
-    testbed.run(100)
-    held.transfer(held.other)
-    check_extended_lease(held)
-
-
-def test_leader_expires_no_lease_while_it_has_not_applied_an_extension():
-    held = Held(1000)
-    testbed = held.testbed
-    testbed.drop = lambda message, to: to == held.leader.number
-    held.leader.driver.replica.set_metadata({EXTENSION: 1})
-    last_index = held.leader.raft.log.last_index
-    testbed.run(1200)
-    assert held.node.driver.replica.metadata()[EXTENSION] == 1, "by overheard commit"
-    assert held.leader.raft.applied_index < held.leader.raft.log.last_index == last_index
-
-
-def test_ttls_are_normal_again_after_an_extension():
-    held = Held()
-    held.leader.driver.replica.set_metadata({EXTENSION: 1})
-    held.testbed.run(2 * EXTENDED_MS)
-    held.testbed.drop = drop_reads
-    held.testbed.run(2100)
-    assert not held.is_valid() and not held.is_stored()

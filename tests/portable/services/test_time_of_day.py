@@ -307,6 +307,6 @@ def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns
     first, second, third = testbed.asked_ms
     assert (second - first) // 1000 == 17 and (third - second) // 1000 == 33
     assert testbed.broker.udp_sockets == 1
-    testbed.broker.has_router = False
+    testbed.routers[testbed.gateway_id()].wlan.disconnect()
     testbed.run(200)
     assert testbed.broker.udp_sockets == 0

@@ -4,11 +4,14 @@ import random
 
 import pytest
 
+from raftnow.firmware.frame_types import ADMIN_REQUEST
+from raftnow.raft.wire import TYPE_AT
 from raftnow.testing import Simulation
 from raftnow.tools.sim.board.app_node import AppNode, Output
-from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.wifi_driver import AccessPoint
 from raftnow.tools.sim.world import World
+from rigs.bench.router import LAYOUTS, Home
 from rigs.wifi import GATEWAY_SETTINGS, Wifi
 from tests.support.app_folder import write
 
@@ -51,11 +54,6 @@ RETRIES = {
 }
 
 
-class OneScan(Observer[AppNode]):
-    def stepped(self, node: AppNode) -> None:
-        assert sum(other.radio.is_away() for other in node.world.alive()) <= 1
-
-
 def running(way: str, nodes: int, channel: int, seed=1, settings=None, **options):
     """Return a world whose apps retry in that way, its Wi-Fi, and their output."""
     output, wifi = Output(), Wifi()
@@ -73,23 +71,24 @@ def connected(world: World) -> set[int]:
 @pytest.mark.slow
 def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
     world, wifi, lines = running("resets", 5, 0, timing=Timing())
-    world.observers.append(OneScan())
     world.run(120_000)
-    assert lines == [] and len(world.checks.leaders) == 1 and 4 <= wifi.scans() <= 8
+    assert lines == []
+    assert len(world.checks.leaders) == 1
     wifi.set_router(6)
-    assert world.run_until_true(lambda: len(connected(world)) == 5, 60_000)
-    assert {text for _, text in lines} == {"joined"} and len(world.checks.leaders) == 2
+    assert world.run_until_true(lambda: len(connected(world)) == 5, 30_000)
+    world.run(5000)
+    assert {text for _, text in lines} == {"joined"}
+    assert len(world.checks.leaders) <= 2
 
 
 @pytest.mark.parametrize("way", ["waits", "pauses"])
 @pytest.mark.costly(fast_cases=1)
-def test_all_nodes_join_one_at_a_time_and_the_cluster_follows_the_router(way):
-    channel, nodes = random.choice((1, 6, 13)), random.choice((1, 2, 3) if way == "waits" else (3,))
+def test_all_nodes_join_and_the_cluster_follows_the_router(way):
+    channel, nodes = random.choice((1, 6, 13)), random.choice((1, 2, 3))
     world, _, lines = running(way, nodes, 0, random.randrange(1000))
-    world.observers.append(OneScan())
     world.run(8000)
     assert len(world.checks.leaders) == 1
-    world.set_router(channel if nodes > 2 else 1)  # a voter that the quorum needs aborts its scan
+    world.set_router(channel)
     assert world.run_until_true(lambda: len({*lines}) == nodes, 60_000)
     assert {text for _, text in lines} == {"joined"} and len(world.checks.leaders) <= 2
     assert {node.channels.home for node in world.alive()} == {world.network.channel}
@@ -98,49 +97,133 @@ def test_all_nodes_join_one_at_a_time_and_the_cluster_follows_the_router(way):
 def test_app_leaves_the_connection_of_the_active_gateway_alone():
     world, wifi, _ = running("waits", 3, 1, settings=GATEWAY_SETTINGS)
     assert world.run_until_true(lambda: wifi.has_gateway() and len(connected(world)) == 3, 20_000)
-    connection, scans = wifi.broker.connection, wifi.scans()
+    connection, probes = wifi.broker.connection, wifi.probes()
     way = "wlan.active(False); wlan.connect('home', b'at the door'); wlan.disconnect()"
     world.own_app = {"app": (HOLDS % (way + "; await asyncio.sleep(1)")).encode()}
     world.run(5000)
-    assert not connected(world) and (wifi.broker.connection, wifi.scans()) == (connection, scans)
+    assert not connected(world) and (wifi.broker.connection, wifi.probes()) == (connection, probes)
 
 
-@pytest.mark.costly
-def test_cluster_stays_with_the_router_that_a_node_has_joined(capsys):
-    world, wifi, _ = running("waits", 3, 1)
-    world.run(500)
-    far = next(node for node in world.alive() if node.id != world.leader())
-    far.radio.router.network = type(wifi.broker)(wifi.broker.clock)
-    far.radio.router.network.has_router = False
-    assert world.run_until_true(lambda: len(connected(world)) == 2, 20_000)
-    far.radio.router.network.set_router(6)
-    world.run(12_000)
-    assert far.channels.home == 1 and len(connected(world)) == 2
-    assert "the cluster cannot move to the router's channel 6" in capsys.readouterr().out
+CONNECTS = """
+import asyncio, network
+
+async def main(cluster):
+    if cluster.node.id in %r:
+        async with cluster.lock("upload %%d" %% cluster.node.id):
+            network.WLAN().connect("home", "password")
+            await asyncio.sleep(1000)
+"""
+
+
+def connect(world: World, node_ids: set[int]) -> None:
+    """Let the apps of these nodes call `connect`, each inside a lock. Return when one has."""
+    world.own_app = {"app": (CONNECTS % node_ids).encode()}
+    assert world.run_until_true(lambda: any(n.apps.station.wanted for n in world.alive()), 5000)
+
+
+def idle_world(nodes: int) -> World:
+    world = World(random.randrange(1000), nodes, kind=AppNode, settings={"app_wifi": True})
+    world.run(2000)
+    return world
 
 
 @pytest.mark.slow
-def test_node_without_a_quorum_joins_and_still_finds_its_cluster_on_another_channel():
-    world, _, _ = running("waits", 3, 1)
-    world.run(500)
-    world.partition([[1], [2, 3]])
-    for node in world.nodes[2], world.nodes[3]:
-        node.radio.router.network = type(world.network)(world.network.clock)
-        node.radio.router.network.channel = 3
-    assert world.run_until_true(lambda: 1 in connected(world), 25_000)
-    world.heal()
-    assert world.nodes[2].channels.home == 3
-    assert world.run_until_true(lambda: world.nodes[1].channels.home == 3, 70_000)
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_all_apps_are_connected_within_3_s_on_the_clusters_channel(layout):
+    world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
+    node_ids = {node.id for node in world.alive()}
+    connect(world, node_ids)
+    assert world.run_until_true(lambda: connected(world) == node_ids, 3000)
 
 
-def test_node_that_loses_its_cluster_as_its_turn_begins_still_joins():
-    world, _, _ = running("waits", 3, 1)
-    assert world.run_until_true(world.leader, 5000)
-    node = next(node for node in world.alive() if node.id != world.leader())
-    assert world.run_until_true(node.apps.station._has_turn, 20_000)
-    for other in {*world.nodes} - {node.id}:
-        world.crash(other)
+@pytest.mark.slow
+@pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_holder_of_a_lock_finds_the_router_on_channel_11(layout, leads):
+    world = Home(layout, seed=random.randrange(1000), kind=AppNode, app_wifi=True).world
+    world.set_router(11)
+    holder = random.choice([n for n in world.alive() if (n.id == world.leader()) == leads])
+    connect(world, {holder.id})
+    (claim,) = holder.leases.claims
     assert world.run_until_true(lambda: connected(world), 30_000)
+    assert holder.leases.is_valid(claim)
+
+
+@pytest.mark.costly
+def test_leader_that_searches_alone_transfers_its_leadership_once():
+    world = idle_world(3)
+    world.set_router(0)
+    connect(world, {world.leader()})
+    world.run(14_000)
+    assert len(world.checks.leaders) == 1
+    world.run(40_000)
+    assert len(world.checks.leaders) == 2
+
+
+@pytest.mark.costly
+def test_node_beyond_the_routers_range_delays_nobody_and_does_not_pull_the_cluster_away():
+    world = idle_world(3)
+    far = next(node for node in world.alive() if node.id != world.leader())
+    world.network.out_of_range = {far.id}
+    world.network.repeaters.append(AccessPoint(6))
+    connect(world, set(world.nodes))
+    assert world.run_until_true(lambda: len(connected(world)) == 2, 3000)
+    world.run(20_000)
+    probes = far.radio.router.wlan.scans
+    world.run(10_000)
+    assert 0 < far.radio.router.wlan.scans - probes <= 4
+    assert far.channels.home == 1
+    assert len(connected(world)) == 2
+
+
+@pytest.mark.costly
+def test_leader_keeps_the_cluster_with_a_joined_node_even_if_its_answers_are_lost():
+    world = idle_world(3)
+    far = next(node for node in world.alive() if node.id != world.leader())
+    world.network.out_of_range = {far.id}
+    world.network.repeaters.append(AccessPoint(6))
+    far.radio.misses = lambda frame: frame[TYPE_AT] == ADMIN_REQUEST
+    connect(world, set(world.nodes))
+    assert not world.run_until_true(lambda: far.channels.home != 1, 20_000)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("channel", [1, 6, 13])
+def test_node_without_a_leader_joins_on_any_channel_and_finds_its_cluster_again(channel):
+    world, wifi, _ = running("waits", 3, channel, random.randrange(1000), timing=Timing())
+    wifi.broker.out_of_range = {2, 3}
+    wifi.broker.repeaters.append(AccessPoint(3))
+    wifi.broker.repeaters[0].out_of_range = {1}
+    world.partition([[1], [2, 3]])
+    world.run(1000)
+    assert world.run_until_true(lambda: len(connected(world)) == 3, 30_000)
+    assert world.nodes[2].channels.home == 3
+    world.heal()
+    assert world.run_until_true(world.nodes[1].running.replica.is_current, 40_000)
+
+
+CONFIGURES = """
+import asyncio, network
+
+async def main(cluster):
+    wlan = network.WLAN()
+    wlan.connect("home", "password")
+    await asyncio.sleep(13)
+    print(wlan.status())
+    wlan.disconnect()
+    for _ in range(20):
+        wlan.config(hostname="lamp")
+        await asyncio.sleep(0.05)
+    wlan.connect("home", "password")
+    print(wlan.status())
+"""
+
+
+def test_app_that_has_disconnected_does_not_notice_that_its_node_still_searches(tmp_path):
+    with Simulation(write(tmp_path, {"app.py": CONFIGURES}), nodes=1) as sim:
+        sim.router_off()
+        sim.run(16)
+    assert sim.nodes[0].output == ["201", "1001"]
 
 
 USES = """
@@ -184,7 +267,7 @@ def test_no_server_answers_and_what_cannot_work_says_why(tmp_path, status, refus
     with Simulation(write(tmp_path, {"app.py": USES}), nodes=1) as sim:
         if status.startswith("201"):
             sim.router_off()
-        sim.run(7)
+        sim.run(14)
     first, accepted, *connections, ap, scan, last = sim.nodes[0].output
     assert (first, last) == (status + " home", "[] 0") and accepted.endswith("EAGAIN")
     assert connections == 3 * [refusal]

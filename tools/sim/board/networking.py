@@ -50,7 +50,7 @@ class Networking:
         self.mac, self.channel, self.router, self.block = mac, channel, router, block
 
     def is_connected(self) -> bool:
-        return self.router is not None and self.router.is_connected()
+        return self.router is not None and self.router.has_address()
 
     def contents(self, module: str) -> dict[str, Any]:
         """Return {name: value} of what `module` has for networks, except for `network.WLAN`."""
@@ -114,8 +114,10 @@ class WLAN:
 
     def config(self, *names: str, **values: Any) -> Any:
         if not names:
+            if self._network.router and not self._is_ap:
+                self._network.router.wlan.config(**values)  # it refuses them while it connects
             return self._values.update(values)
-        ssid = self._network.router.ssid if self._network.router else ""
+        ssid = self._network.router.wlan.ssid if self._network.router else ""
         values = {"ssid": ssid, "essid": ssid, **self._values, "channel": self._network.channel()}
         if names[0] not in values:
             raise ValueError("unknown config param")

@@ -1,0 +1,139 @@
+"""The benchmarks of a cluster whose Wi-Fi router fails and returns."""
+
+import contextlib
+import io
+from collections.abc import Sequence
+from statistics import median
+
+from raftnow.firmware.api.lock import default_ttl_ms
+from raftnow.firmware.services.leases import CHECK_MS
+from raftnow.raft.settings import Settings
+from raftnow.tools.sim.holders import Keeper
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.wifi_driver import LOSS_MS
+from rigs.bench.cluster import BenchCluster
+from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
+
+LAYOUTS = ("three", "two of three", "three in a row", "nine")
+_TTL_MS = default_ttl_ms(Settings())
+_NOTICED_MS = LOSS_MS + 4000  # by then, all nodes search for a router that has been switched off
+_SETTLE_MS = 6000
+
+
+class Home(BenchCluster):
+    """A cluster in one of the LAYOUTS, with a router on its channel. `options` are BenchCluster's.
+
+    The row begins with its leader at one end, so that a node depends on a relay node.
+    """
+
+    def __init__(self, layout: str, **options) -> None:
+        self.wifi = Wifi()
+        super().__init__(9 if layout == "nine" else 3, observers=[self.wifi], **options)
+        self.world.run(_SETTLE_MS)
+        if layout == "two of three":
+            self.world.crash(self.followers()[0])
+        elif layout == "three in a row":
+            self.world.cut_link(self.leader(), self.followers()[0])
+        self.world.run(_SETTLE_MS)
+
+    def gateway_after_s(self, channel: int) -> float:
+        """Switch the router on, on `channel`, and return the time until a gateway is active."""
+        began_ms = self.world.now_ms
+        self.wifi.set_router(channel)
+        self.wait(self.wifi.has_gateway)
+        return round((self.world.now_ms - began_ms) / 1000, 1)
+
+
+class _QuorumWatch(Observer[SimulatedNode]):
+    """Counts the steps after which an app would find `has_quorum` false."""
+
+    losses = 0
+
+    def stepped(self, node: SimulatedNode) -> None:
+        if not node.running.replica.is_current():
+            self.losses += 1
+
+
+def router_outage(minutes=10.0, layouts: Sequence[str] = LAYOUTS, seed=1):
+    """What `minutes` without a router cost a cluster with an MQTT gateway, in which every node
+    holds a lock with the default TTL. `no_quorum` counts the steps in which `has_quorum` is false.
+    The one log entry dismisses the gateway. The router then returns on the same channel, and after
+    further outages on channels 6, 11 and 13: the last columns give the longest wait for a gateway.
+    """
+    with contextlib.redirect_stdout(io.StringIO()):  # the nodes print the state of their Wi-Fi
+        return [_outage(layout, minutes, seed) for layout in layouts]
+
+
+def _outage(layout: str, minutes: float, seed: int) -> dict:
+    home = Home(layout, seed=seed, **GATEWAY_SETTINGS)
+    world = home.world
+    holders = [keep_own_lock(world, node.id, _TTL_MS) for node in world.alive()]
+    home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
+    terms = len(world.checks.leaders)
+    log = world.nodes[home.leader()].raft.log
+    last_index = log.last_index
+    watch = _QuorumWatch()
+    world.observers.append(watch)
+    home.wifi.set_router(0)
+    world.run(60_000 * minutes)
+    row = {
+        "layout": layout,
+        "minutes": minutes,
+        "locks_lost": world.checks.counts["locks lost"],
+        "no_quorum": watch.losses,
+        "elections": len(world.checks.leaders) - terms,
+        "log_entries": log.last_index - last_index,
+    }
+    row["same_channel_s"] = home.gateway_after_s(1)
+    times_s = []
+    for channel in 6, 11, 13:
+        home.wifi.set_router(0)
+        world.run(_NOTICED_MS)
+        times_s.append(home.gateway_after_s(channel))
+    return row | {"other_channel_s": max(times_s)}
+
+
+def router_lock_failover(deaths=12, layouts: Sequence[str] = LAYOUTS, seed=1):
+    """The time in ms from the death of a lock's holder until another node has entered: in a cluster
+    without Wi-Fi, and while all nodes search for a router that is off. The holder is a follower on
+    which no other node depends. Of two nodes, none can be spared, so there the holder only stops
+    renewing its lock.
+    """
+    rows = []
+    with contextlib.redirect_stdout(io.StringIO()):
+        for layout in layouts:
+            row: dict = {"layout": layout, "deaths": deaths}
+            for name, settings in ("no_wifi", {}), ("router_off", GATEWAY_SETTINGS):
+                home = Home(layout, seed=seed, **settings)
+                home.wifi.set_router(0)
+                home.world.run(_NOTICED_MS)
+                times_ms = [_fail_over(home) for _ in range(deaths)]
+                row[name + "_median"] = round(median(times_ms))
+                row[name + "_max"] = round(max(times_ms))
+            rows.append(row)
+    return rows
+
+
+def _fail_over(home: Home) -> float:
+    """Let a follower take the lock and die. Return the ms until another node has entered."""
+    world = home.world
+    busy = {home.leader(), *world.relays().values()}
+    victim = next(node for node in world.alive() if node.id not in busy)
+    holder = Keeper(world, victim, (_TTL_MS,))
+    home.wait(lambda: holder.token)
+    others = [node for node in world.alive() if node is not victim]
+    standby = Keeper(world, world.random.choice(others), (_TTL_MS,))
+    world.run(world.random.uniform(200, 1000))
+    began_ms = world.now_ms
+    if len(others) > 1:
+        world.crash(victim.id)
+    else:
+        victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
+    home.wait(lambda: standby.token)
+    took_ms = world.now_ms - began_ms
+    holder.keeps_running = False
+    standby.keeps_running = False
+    world.reset(victim.id)
+    world.run(_SETTLE_MS / 2)
+    return took_ms

@@ -1,0 +1,243 @@
+"""A model of the ESP32's Wi-Fi driver as a station, for simulated nodes and virtual boards.
+
+Its times, statuses and errors were measured on the official ESP32_GENERIC v1.27.0 with Espressif's
+driver, in an emulated ESP32 with a WPA2 router. What was not measured is marked as assumed.
+
+This module also runs on MicroPython, and imports nothing.
+"""
+
+TYPE_CHECKING = False  # MicroPython has no module `typing`
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+STAT_WRONG_PASSWORD = 15  # the handshake has timed out
+STAT_BEACON_TIMEOUT = 200
+STAT_NO_AP_FOUND = 201
+STAT_IDLE = 1000
+STAT_CONNECTING = 1001
+STAT_GOT_IP = 1010
+
+CALL_MS = 3  # `connect`, `disconnect` and setting the channel take 2 to 5 ms
+KEY_MS = 235  # the first answer for a password blocks the next call for this long
+JOIN_MS = 1100  # from the answer to `isconnected()`, if the DHCP server answers at once
+LOSS_MS = 8500  # until a lost router is noticed
+_ANSWER_MS = 17
+_REJECTION_MS = 4000
+_DWELL_MS = 120
+_LAST_CHANNEL = 14
+# From this channel on, the driver sends no probe, but waits for a beacon.
+_FIRST_PASSIVE = 12
+_PASSIVE_DWELL_MS = 360
+_BEACON_MS = 102
+
+_IDLE = "idle"
+_SCANNING = "scanning"
+_ASSOCIATED = "associated"
+_CONNECTED = "connected"
+
+
+class AccessPoint:
+    """A router's radio on `channel`. If `ssid` or `key` is None, it accepts any.
+
+    Attributes:
+        rejection: The status with which it rejects all stations; 0 accepts them.
+        address_ms: How long its DHCP server takes.
+        misses_probe: Returns True if the next probe gets no answer.
+        out_of_range: The ids of the nodes that it does not reach.
+    """
+
+    def __init__(self, channel: int, ssid: "str | None" = None, key: "str | None" = None) -> None:
+        self.channel = channel
+        self.ssid = ssid
+        self.key = key
+        self.rejection = 0
+        self.address_ms = 0
+        self.misses_probe: Callable[[], bool] = lambda: False
+        self.out_of_range: set[int] = set()
+
+
+class WifiDriver:
+    """The part of `network.WLAN` that joins a network. Its work advances whenever it is called.
+
+    Args:
+        clock: Returns the time in ms.
+        block: `block(ms)` blocks the caller.
+        in_range: Returns the access points that are on, and reach this board.
+        on_tune: `on_tune(channel)` is called when the radio has changed its channel.
+
+    Attributes:
+        channel: The radio's channel, as of the last call.
+        ssid: The network's name.
+        scans: How many scans have begun.
+        derived_ms: When the caller was last blocked for KEY_MS, or None.
+    """
+
+    PM_NONE = 0
+
+    def __init__(
+        self,
+        clock: "Callable[[], float]",
+        block: "Callable[[int], object]",
+        in_range: "Callable[[], list[AccessPoint]]",
+        on_tune: "Callable[[int], object]",
+    ) -> None:
+        self._clock = clock
+        self._block = block
+        self._in_range = in_range
+        self._on_tune = on_tune
+        self.channel = 1
+        self.ssid = ""
+        self.scans = 0
+        self.derived_ms: float | None = None
+        self._key = ""
+        self._answered: tuple[str, str] | None = None  # the last network that has answered
+        self._derived: tuple[str, str] | None = None  # the one whose key is known
+        self._reconnects = -1
+        self._first_channel = 1
+        self._state = _IDLE
+        self._status = STAT_IDLE
+        self._since_ms: float = 0  # when the scan reached this channel, or the router answered
+        self._remaining: list[int] = []  # the channels that the scan has yet to visit
+        self._answering: AccessPoint | None = None
+        self._silent_ms: float | None = None  # since when the router has been missing
+
+    # The methods of `network.WLAN`.
+
+    def connect(self, ssid: "str | None" = None, key: "str | None" = None) -> None:
+        self._call(CALL_MS)
+        self._require_no_attempt()
+        if ssid is not None:
+            self.ssid = ssid
+            self._key = key or ""
+            self._first_channel = 1
+        self._status = STAT_IDLE if self.scans and not self._reconnects else STAT_CONNECTING
+        self._scan(self._clock())
+
+    def disconnect(self) -> None:
+        self._call(CALL_MS)
+        self._state = _IDLE
+        self._status = STAT_IDLE
+
+    def isconnected(self) -> bool:
+        return self.status() == STAT_GOT_IP
+
+    def status(self, name: str = "") -> int:
+        self._call(0)
+        if name != "rssi":
+            return self._status
+        if self._state in (_IDLE, _SCANNING):
+            raise OSError("Wifi Not Connected")
+        return -60
+
+    def config(self, name: str = "", **values: "Any") -> "int | None":
+        """Get the channel, or set parameters. Only `channel` and `reconnects` have an effect."""
+        self._call(CALL_MS if "channel" in values else 0)
+        if name:
+            return self.channel
+        if "channel" in values:
+            if self._state != _IDLE:
+                raise RuntimeError("Wifi Unknown Error 0xffffffff")
+            self._first_channel = values["channel"]
+            self.tune(values["channel"])
+        self._require_no_attempt()
+        self._reconnects = values.get("reconnects", self._reconnects)
+        return None
+
+    def _call(self, ms: int) -> None:
+        self.advance()
+        if self._derived != self._answered:
+            self._derived = self._answered
+            self.derived_ms = self._clock()
+            ms += KEY_MS
+        if ms:
+            self._block(ms)
+
+    def _require_no_attempt(self) -> None:
+        if self._state in (_SCANNING, _ASSOCIATED):
+            raise OSError("Wifi Internal State Error")
+
+    # For the fakes of the radio and of sockets.
+
+    def is_idle(self) -> bool:
+        """Return True unless a scan or a router determines the channel."""
+        self.advance()
+        return self._state == _IDLE
+
+    def has_link(self) -> bool:
+        """Return True if packets reach the router. `isconnected` notices a loss much later."""
+        self.advance()
+        return self._state == _CONNECTED and self._silent_ms is None
+
+    def tune(self, channel: int) -> None:
+        """Put the radio on `channel`."""
+        if channel != self.channel:
+            self.channel = channel
+            self._on_tune(channel)
+
+    def advance(self) -> None:
+        """Catch up with what the driver has done in the background."""
+        now_ms = self._clock()
+        while self._state == _SCANNING and now_ms >= self._visit_end_ms():
+            end_ms = self._visit_end_ms()
+            if self._answering is not None:
+                self._state = _ASSOCIATED
+                self._since_ms = end_ms
+                self._silent_ms = None
+                self._answered = self.ssid, self._key
+            elif self._remaining:
+                self._visit(self._remaining.pop(0), end_ms)
+            else:
+                self._fail(STAT_NO_AP_FOUND, end_ms)
+        if self._state in (_ASSOCIATED, _CONNECTED):
+            self._follow_router(now_ms)
+
+    def _scan(self, at_ms: float) -> None:
+        self.scans += 1
+        self._state = _SCANNING
+        self._remaining = list(range(1, _LAST_CHANNEL + 1))
+        self._remaining.remove(self._first_channel)
+        self._visit(self._first_channel, at_ms)
+
+    def _visit(self, channel: int, at_ms: float) -> None:
+        self.tune(channel)
+        self._since_ms = at_ms
+        found = self._access_point()
+        self._answering = None if found is None or found.misses_probe() else found
+
+    def _visit_end_ms(self) -> float:
+        is_passive = self.channel >= _FIRST_PASSIVE
+        if self._answering is None:
+            return self._since_ms + (_PASSIVE_DWELL_MS if is_passive else _DWELL_MS)
+        if is_passive:
+            return self._since_ms + _BEACON_MS - self._since_ms % _BEACON_MS
+        return self._since_ms + _ANSWER_MS
+
+    def _access_point(self) -> "AccessPoint | None":
+        for each in self._in_range():
+            if each.channel == self.channel and each.ssid in (None, self.ssid):
+                return each
+        return None
+
+    def _follow_router(self, now_ms: float) -> None:
+        router = self._access_point()
+        if self._silent_ms is not None:
+            # It is assumed that a router that is back dismisses the stations that it has forgotten.
+            if router is not None or now_ms - self._silent_ms >= LOSS_MS:
+                self._fail(STAT_BEACON_TIMEOUT, now_ms)
+        elif router is None:
+            self._silent_ms = now_ms
+        elif router.rejection or router.key not in (None, self._key):
+            if now_ms - self._since_ms >= _REJECTION_MS:
+                self._fail(router.rejection or STAT_WRONG_PASSWORD, now_ms)
+        elif now_ms - self._since_ms >= JOIN_MS + router.address_ms:
+            self._state = _CONNECTED
+            self._status = STAT_GOT_IP
+
+    def _fail(self, status: int, at_ms: float) -> None:
+        if self._reconnects:
+            self._status = STAT_CONNECTING
+            self._scan(at_ms)
+        else:
+            self._state = _IDLE
+            self._status = status
