@@ -125,9 +125,8 @@ class Terminal(App):
         self._state.update(printable(_state(self._watching.live, link)))
         nodes, keys = model.node_ids(), model.keys()
         names = ["[%s]" % shortened(printable(str(key)), LETTERS_MAX) for key in keys]
-        stores = [node.store.values for node in model.nodes.values() if node.store]
         widths = [
-            max([VALUE_WIDTH, len(name) + 1, *(len(_shown(d.get(key))) + 2 for d in stores)])
+            max([VALUE_WIDTH, len(name) + 1, *(len(_value(model, n, key)) + 2 for n in nodes)])
             for name, key in zip(names, keys, strict=True)
         ]
         first = max([WIDTHS[0], *(len(_heading("●", node)) + 1 for node in model.nodes.values())])
@@ -305,10 +304,14 @@ def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) 
     for fact in facts:
         yield Text("·" if fact is None else str(fact), style)
     for key in keys:
-        if node.store is None:
-            yield Text("·", "dim")
-        elif model.differs(node_id, key):
-            yield Text(_shown(node.store.values.get(key)) + " (old)", "bold red")
-        else:
-            old = node.silent or node.outdated
-            yield Text(_shown(node.store.values.get(key)), "dim" if old else "")
+        yield _value(model, node_id, key)
+
+
+def _value(model: Model, node_id: int, key: Key) -> Text:
+    node = model.nodes[node_id]
+    if node.store is None:
+        return Text("·", "dim")
+    text = _shown(node.store.values.get(key))
+    if model.differs(node_id, key):
+        return Text(text + " (old)", "bold red")
+    return Text(text, "dim" if node.silent or node.outdated else "")

@@ -6,9 +6,10 @@ leader, then the entry to the followers, and then their acks travel back.
 """
 
 from raftnow.host_ui.model.events import Mark
+from raftnow.raft.message import RESULT
 
 HOP_MS = 550  # how long a mark travels; a real transmission takes about a millisecond
-# The result of a client's write through a follower waits for five other marks.
+# The result of a client's write through a follower waits for four marks; a relay node adds more.
 DELAY_MAX_MS = 5 * HOP_MS
 
 
@@ -33,7 +34,10 @@ class Journeys:
             return None
         leaves_ms = mark.at_ms
         for (_, sender, addressee), arrives_ms in self._arrivals.items():
-            if sender != mark.src and addressee in (mark.src, None):
+            is_incoming = sender != mark.src and addressee in (mark.src, None)
+            # A follower learns of the commit from a heartbeat, which is not shown. Its result must
+            # not seem to overtake the acks.
+            if is_incoming or mark.type == RESULT:
                 leaves_ms = max(leaves_ms, arrives_ms)
         if leaves_ms - mark.at_ms > DELAY_MAX_MS:
             return None

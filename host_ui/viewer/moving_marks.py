@@ -44,11 +44,11 @@ class Flight(NamedTuple):
     direction: QPointF  # of length 1
 
 
-def paint_arrow(painter: QPainter, name: str, flight: Flight, reach: float) -> None:
-    """Paint the arrow that shows where the mark `name` is going, even while it stands still."""
+def paint_arrow(painter: QPainter, flight: Flight, reach: float) -> None:
+    """Paint the arrow that shows where a mark is going, even while it stands still."""
     ahead = flight.direction * reach
     aside = QPointF(-ahead.y(), ahead.x())
-    painter.setPen(QPen(QColor(FRAME_SIGNS[name].colour), reach / 4))
+    painter.setPen(QPen(theme.colour("dim"), reach / 5))
     for line in ARROW:
         painter.drawPolyline(QPolygonF([flight.position + ahead * x + aside * y for x, y in line]))
 
@@ -83,29 +83,30 @@ class MovingMarks:
         Args:
             now_ms: The displayed time.
             boxes: Maps each node id to its card. FIRST_CLIENT_ID stands for all clients.
-            reach: The radius of a mark in px. No mark touches a box.
+            reach: The radius of a mark in px. A mark passes behind the boxes in its way.
         """
         while self._marks and now_ms - self._marks[0][2] >= self._lasts_ms:
             self._marks.popleft()
-        edge = 2.5 * reach
-        boxes = {node: box.adjusted(-edge, -edge, edge, edge) for node, box in boxes.items()}
         for mark, target, leaves_ms in self._marks:
             one, other = (boxes.get(min(node, FIRST_CLIENT_ID)) for node in (mark.src, target))
             done = (now_ms - leaves_ms) / self._lasts_ms
             if one is None or other is None or not 0 <= done < 1:
                 continue
             way = other.center() - one.center()
-            start, end = _share_inside(one, way), 1 - _share_inside(other, way)
+            start = _share_inside(one, way, reach)
+            end = 1 - _share_inside(other, way, reach)
             flown = (done if self.motion else STANDS_AT) * (1 if mark.dst is not None else 0.85)
             direction = way / max(1, math.hypot(way.x(), way.y()))
             # Offset sideways, so that marks in opposite directions do not overlap.
             beside = QPointF(-direction.y(), direction.x()) * reach
-            point = one.center() + way * (start + flown * (end - start))
-            if not any(box.contains(point) for box in boxes.values() if box not in (one, other)):
+            point = one.center() + way * (start + flown * (end - start)) + beside
+            if not any(box.contains(point) for box in boxes.values()):
                 opacity = min(1.0, (1 - done) / FADING) if self.motion else 1.0
-                yield Flight(mark, point + beside, opacity, direction)
+                yield Flight(mark, point, opacity, direction)
 
 
-def _share_inside(box: QRectF, way: QPointF) -> float:
-    """Return the share of `way` that is inside `box`, if it begins at the box's centre."""
-    return 0.5 / max(abs(way.x()) / box.width(), abs(way.y()) / box.height(), 1)
+def _share_inside(box: QRectF, way: QPointF, reach: float) -> float:
+    """Return the share of `way`, from the centre of `box`, over which a mark overlaps the box."""
+    wide = box.width() + 3 * reach
+    high = box.height() + 3 * reach
+    return 0.5 / max(abs(way.x()) / wide, abs(way.y()) / high, 1)

@@ -122,7 +122,7 @@ class TopologyView(QWidget):
     def _reach(self) -> float:
         """The radius of a mark. Marks are small where heartbeats at full speed crowd the view."""
         is_crowded = self.moving.beats and not self._is_lesson
-        return REACH * (1.2 if is_crowded else 2)
+        return REACH * (1.2 if is_crowded else max(1.2, 2 * min(1, self._zoom)))
 
     def _size(self, seen: SceneNode) -> QSizeF:
         """Return the size of a node's card. It does not shrink while the node is gone."""
@@ -241,7 +241,7 @@ class TopologyView(QWidget):
         taken += [_centred(flight.position, QSizeF(2, 2) * reach) for flight in flights]
         for flight in flights:
             painter.setOpacity(flight.opacity)
-            paint_arrow(painter, sign_of(flight.mark), flight, reach)
+            paint_arrow(painter, flight, reach)
             paint_sign(painter, sign_of(flight.mark), flight.position, reach)
             if self.moving.beats:
                 continue
@@ -280,12 +280,18 @@ class TopologyView(QWidget):
     def _paint_legend(self, painter: QPainter) -> None:
         letters = self.fontMetrics()
         widths = {name: letters.horizontalAdvance(name) + 30 for name in FRAME_SIGNS}
-        at = QPointF((self.width() - sum(widths.values())) / 2, self.height() - letters.height())
+        total = sum(widths.values())
+        scale = min(1, self.width() / total)
+        painter.save()
+        painter.translate(self.width() / 2, self.height() - letters.height())
+        painter.scale(scale, scale)
+        at = QPointF(-total / 2, 0)
         for name, wide in widths.items():
             paint_sign(painter, name, at + QPointF(PAD, 0))
             box = _centred(at + QPointF(wide / 2 + 5, 0), QSizeF(wide, letters.height()))
             _text(painter, box, CENTRE, name, "dim", self.font())
             at += QPointF(wide, 0)
+        painter.restore()
 
     def _paint_node(self, painter: QPainter, seen: SceneNode, card: QRectF) -> None:
         is_gone, is_plain = seen.style == GONE, seen.style == FOLLOWS and not seen.warning

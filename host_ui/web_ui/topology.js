@@ -28,7 +28,7 @@ function mark([colour, corners, isHollow]) {
 /** Create a mark of radius `reach` that travels at `angle`, with host_ui.model.style.ARROW and a caption. */
 function traveller(sign, arrow, angle, reach, caption = "") {
   const lines = arrow.map((points) => draw("polyline", { points: points.join(" ") }));
-  const pointer = draw("g", { class: "arrow", stroke: sign[0], transform: `rotate(${(angle * 180) / Math.PI})` }, ...lines);
+  const pointer = draw("g", { class: "arrow", transform: `rotate(${(angle * 180) / Math.PI})` }, ...lines);
   const x = -Math.sin(angle) * 2 * reach;
   const y = Math.cos(angle) * 2 * reach;
   const text = draw("text", { x, y, class: "caption", style: `text-anchor: ${x < 0 ? "end" : "start"}` }, caption);

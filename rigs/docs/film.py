@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer import qt, theme
 from rigs.docs.screenshots import STEP_MS, pause, wait_until_calm, window_of
 
 NAME = "lamp.gif"
-SIZE = 1120, 610  # of the viewer, pixels
+SIZE = 1280, 640  # of the viewer, pixels
 HEIGHT = 52  # of the caption, pixels
 
 
@@ -26,15 +26,20 @@ def shoot(path: pathlib.Path) -> None:
                 is_still = frames and frame == frames[-1]
                 frames.append(frames[-1] if is_still else frame)  # which saves much memory
 
+        def distance_to_leader(node: int) -> float:
+            boxes = window.topology.boxes
+            leader = qt.not_null(window.model.leader())
+            return (boxes[node].center() - boxes[leader].center()).manhattanLength()
+
         def press_a_button() -> int:
-            node = min(set(window.model.followers()) - {window.model.leader()})
+            node = max(window.model.followers(), key=distance_to_leader)
             window.topology.touched.emit(node, 0, 1)
             window.topology.touched.emit(node, 0, 0)
             return node
 
         qt.not_null(window.demo).setMaximumHeight(0)  # the captions replace the banner
         wait_until_calm(window)
-        leader = window.model.leader()
+        leader = qt.not_null(window.model.leader())
         record(1500, f"Five nodes share the state of a lamp. Node {leader} leads.")
         record(3300, f"A button is pressed on node {press_a_button()}. All nodes log the write.")
         window.faults.switch(leader, False)
@@ -42,7 +47,7 @@ def shoot(path: pathlib.Path) -> None:
         record(3300, f"A button is pressed on node {press_a_button()}. Four nodes carry on.")
         window.faults.switch(leader, True)
         record(3600, f"Node {leader} returns, and catches up.")
-    colours = _palette(frames[::20])  # with one palette, the file holds only what changes
+    colours = _palette(frames[::10])  # with one palette, the file holds only what changes
     first, *others = [frame.quantize(palette=colours, dither=Image.Dither.NONE) for frame in frames]
     first.save(path, save_all=True, append_images=others, duration=STEP_MS, loop=0)
 

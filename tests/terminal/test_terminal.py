@@ -156,7 +156,9 @@ def test_keys_press_a_button_and_switch_a_node_off_and_on(tmp_path, simulated_ti
             await pilot.press("up", "k")
             await until(pilot, lambda: lines(app)[3].split()[:3] == ["✕", "2", "off"])
             assert [node.id for node in demo.world.alive()] == [1, 3]
-            await pilot.press("b", "k")
+            await pilot.press("1", "b")
+            await until(pilot, lambda: lines(app)[3].endswith("false (old)"))
+            await pilot.press("down", "b", "k")
             await until(pilot, lambda: any("node 2 has restarted" in row for row in lines(app)))
             await pilot.press("slash", "k", "1")
             assert app._line.value == "k1"
