@@ -55,6 +55,7 @@ class VirtualBoard:
         state: "off", "on", or "dead" if the process exited by itself.
         mac: The Wi-Fi MAC, 6 bytes.
         options: See VirtualBoards.add.
+        on_reset: Called with the cause whenever the board resets itself.
     """
 
     def __init__(self, directory, mac, options, clock, air, router):
@@ -89,6 +90,8 @@ class VirtualBoard:
         self._wakes_at = NEVER  # when it is the process's turn
         self._interrupts_at = NEVER  # when a pending Ctrl-C is raised at the latest
         self._started_at = 0
+        self._stalled_until = 0
+        self.on_reset = lambda cause: None
         self.plug()
 
     def plug(self):
@@ -182,8 +185,14 @@ class VirtualBoard:
             self._typed += text
             self._wakes_at = self._clock.now_us
 
+    def stall(self, time_us):
+        """Give the board no turn for this long, as if it waited in a driver."""
+        self._stalled_until = self._clock.now_us + time_us
+
     def waits_for(self):
         """See rigs.clock.Task."""
+        if self._clock.now_us < self._stalled_until:
+            return self._stalled_until, []
         due_us = min(self._wakes_at, self._watchdog_due, self._reboots_at)
         if self.port.has_output():
             due_us = min(due_us, self._clock.now_us + _RETRY_US)
@@ -316,6 +325,7 @@ class VirtualBoard:
         self._cause = cause
         wakes_at = self._clock.now_us + 1000 * asleep_ms
         self._reboots_at = max(wakes_at, self._started_at + _REBOOT_US)
+        self.on_reset(cause)
 
 
 def _read(end):

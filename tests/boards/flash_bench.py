@@ -1,263 +1,217 @@
-"""Fake USB-connected boards, initially blank, for testing `raftnow flash`.
+"""Blank boards on USB, and a person who presses the buttons that `raftnow flash` asks for.
 
-Each board consists of a mock bootloader for the real esptool, and a virtual board with a serial
-port for the real mpremote. When a bootloader session ends, the bench inspects the flash, and boots
-the virtual board with the partition table and the frozen modules that it finds there.
-
-`python -m tests.boards.flash_bench ARGS` runs `raftnow ARGS` with these boards as the USB ports.
-Environment variables specify the boards, the firmware, and when to kill the process.
+When a board starts, the bench inspects its flash, and boots the virtual board with the partition
+table and the frozen modules that it finds there. The images are short ones (small_freeze.py).
 """
 
-import json
+import contextlib
+import functools
 import os
-import pickle
 import re
-import signal
-import socket
-import threading
-from pathlib import Path
+from collections.abc import Sequence
+from random import Random
 
+import pytest
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.tools import build
+from raftnow.tools.boards.chip import Chip
+from raftnow.tools.boards.reporter import ConsoleReporter
+from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.boards.writer import ImageWriter
+from raftnow.tools.image import images, partitions
 from rigs import clock
+from rigs.virtual.boards import VirtualBoards
+from rigs.virtual.image import create_blank
 from tests.boards import small_freeze
+from tests.boards.usb_boards import UsbBoard
+from tests.boards.usb_bus import Bus, HostKilled
+from tests.support.cli import run_cli
 
-ROOT = Path(__file__).resolve().parents[2]
-PORTS, DOOR, KILL, MODULES = "BENCH_PORTS", "BENCH_DOOR", "BENCH_KILL", "BENCH_MODULES"
+KILLED = -9
+_NO_IMAGE = b"invalid header: 0xffffffff\r\n"
+_real_official = images._official
 
 
-def firmware(version):
+@functools.cache
+def firmware(version: int) -> dict[str, bytes]:
     """Return the firmware's modules, plus one module that differs for each `version`."""
-    from raftnow.tools import build
-
-    source = b"VERSION = %d" % version
-    return build.modules() | {
-        "raftnow/firmware/edition.py": build.compiled("raftnow/firmware/edition.py", source)
-    }
+    path = "raftnow/firmware/edition.py"
+    return build.modules() | {path: build.compiled(path, b"VERSION = %d" % version)}
 
 
-def small_image(path):
-    """Save an unbootable image whose short application is quick to write, and return `path`."""
-    from raftnow.tools.image import images, partitions
-
-    official = images.get(images.KINDS["ESP32"]).data
+@functools.cache
+def small_image(kind: images.Kind) -> bytes:
+    """Return an unbootable image whose short application is quick to write."""
+    official = _real_official(kind)
     names = re.search(rb"v1.27.0 on [-0-9]+", official)[0] + b"\0Generic ESP32 module with ESP32"
-    start = official[: partitions.APPLICATION.address - 0x1000]
-    path.write_bytes(start + small_freeze.application(names))
-    return path
+    start = official[: partitions.APPLICATION.address - kind.offset]
+    return start + small_freeze.application(names, kind.number)
 
 
-class Loader:
-    """The mock bootloader of one board, with its `flash` contents and its `url` for esptool."""
+class Bench(contextlib.ExitStack):
+    """A host whose USB bus has the virtual `boards` that are added here.
 
-    def __init__(self, chip):
-        from esp32_mock_bootloader import server
-
-        # Seconds until it drops a client that is idle during a read.
-        server._CLIENT_RECV_TIMEOUT = 5
-        image = server.FlashImage()
-        self.flash = image.data
-        self._door = socket.create_server(("127.0.0.1", 0))
-        self.url = "socket://127.0.0.1:%d" % self._door.getsockname()[1]
-        self._is_over = threading.Event()
-
-        def serve():
-            while not self._is_over.is_set():
-                client, _ = self._door.accept()
-                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                # Otherwise, it disconnects 3 s after a write.
-                options = {"flash": image, "exit_on_disconnect": True}
-                line = server.BootloaderConnection(sock=client)
-                server.handle_client(line, self._is_over, chip, **options)
-
-        threading.Thread(target=serve, daemon=True).start()
-
-    def close(self):
-        self._is_over.set()
-        socket.create_connection(self._door.getsockname()).close()
-        self._door.close()
-
-
-class Bench:
-    """`count` fake boards named board1, board2, ... in the VirtualBoards `boards`.
-
-    Args:
-        image: The file of a `small_image`, which stands for the official one.
-        is_broken: If true, boards fail to boot any other image.
+    Attributes:
+        usb: {name: its UsbBoard}.
+        requests: What the person was asked to do.
+        failure: If not None, a board with our firmware prints this instead of starting.
     """
 
-    def __init__(self, boards, count, image, is_broken=False):
-        from raftnow.tools.image import images
-
+    def __init__(self, boards: VirtualBoards) -> None:
+        super().__init__()
         self.boards = boards
-        self._official = images.get(images.KINDS["ESP32"], image)
-        self._is_broken = is_broken
-        self._firmware = {}  # {version: its modules}
-        self.names = ["board%d" % n for n in range(1, count + 1)]
-        self.loaders = {}
-        self._has_started = set()
-        for name in self.names:
-            if name not in boards.names:
-                boards.add(name)
-            self.loaders[name] = Loader("esp32")
-        self._door = socket.create_server(("127.0.0.1", 0))
-        threading.Thread(target=self._serve, daemon=True).start()
+        self.random = Random(os.urandom(8))
+        self.usb: dict[str, UsbBoard] = {}
+        self.requests: list[str] = []
+        self._lines: list[str] = []  # of the present command
+        self.failure: bytes | None = None
+        self._versions = [1]
+        self._formatted = set()  # the boards whose virtual flash has our partition table
+        self._steps_left = 0
+        time = self.enter_context(clock.simulated_time())
+        self.bus = Bus(time, self.random)
+        time.add(self.bus)
+        self.callback(time.remove, self.bus)
+        self._install(self.enter_context(pytest.MonkeyPatch.context()))
 
-    def __enter__(self):
-        return self
+    def _install(self, patch: pytest.MonkeyPatch) -> None:
+        def before(owner, name, call):
+            method = getattr(owner, name)
+            patch.setattr(owner, name, lambda *values: (call(*values), method(*values))[1])
 
-    def __exit__(self, *_):
-        for loader in self.loaders.values():
-            loader.close()
-        self._door.shutdown(socket.SHUT_RDWR)  # unlike `close`, this ends `accept`
-        self._door.close()
+        self.bus.install(patch)
+        patch.setattr(images, "_official", small_image)
+        patch.setattr("raftnow.tools.image.firmware.freeze", small_freeze.freeze)
+        patch.setattr("raftnow.tools.boards.flash._parallel_map", parallel_map)
+        patch.setattr("raftnow.host_ui.client.link.NEAR", ("127.0.0.1",))
+        patch.setattr(ImageWriter, "firmware", lambda _: firmware(self._versions[-1]))
+        # All mock bootloaders have the same MAC address.
+        patch.setattr(Chip, "mac", lambda chip: chip._esp._port.device.board.virtual.mac.hex())
+        before(ConsoleReporter, "info", lambda _, port, text: self._read(port, text))
+        for owner, name in (Chip, "_write"), (SerialBoard, "run"), (SerialBoard, "_compare"):
+            before(owner, name, lambda *_: self._count_step())
 
-    def firmware(self, version=1):
-        """Return the modules of this version of the firmware, which the boards can then boot."""
-        if version not in self._firmware:
-            self._firmware[version] = firmware(version)
-        return self._firmware[version]
+    def add(self, kind=UsbBoard, holds_boot=False, used=b"", **options) -> UsbBoard:
+        """Plug in a board called board1, board2 and so on.
 
-    def run(self, *words, names=None, kill_at=0, version=1, **environment):
-        """Run `raftnow WORDS` with the boards `names`, and return the CompletedProcess.
-
-        If `kill_at` is set, the process is killed before that step.
+        Args:
+            kind: A class of usb_boards.
+            holds_boot: Whether the person holds BOOT meanwhile.
+            used: The start of other firmware in its flash.
+            **options: Those of VirtualBoards.add. With any, that firmware is MicroPython.
         """
-        modules = Path(self.boards.directory, "firmware.pickle")
-        modules.write_bytes(pickle.dumps(self.firmware(version)))
-        ports = [
-            (self.boards.port(name), self.loaders[name].url, name, self.boards.mac(name).hex())
-            for name in names or self.names
-        ]
-        folders = {
-            PORTS: json.dumps(ports),
-            DOOR: str(self._door.getsockname()[1]),
-            KILL: str(kill_at),
-            MODULES: str(modules),
-        }
-        return clock.run_python(__name__, *words, env=os.environ | folders | environment, cwd=ROOT)
+        name = f"board{len(self.usb) + 1}"
+        virtual = self.boards.add(name, **options)
+        load = functools.partial(self._load, name, bool(used), bool(options))
+        board = self.usb[name] = kind(self.bus, virtual, load)
+        if used:
+            offset = _kind_of(board).offset
+            board.flash.data[offset : offset + len(used)] = used
+        board.plug_in(holds_boot)
+        self.callback(board.unplug)
+        return board
 
-    def stop(self, name):
-        """Stop a board, as if it were held in reset or waiting in its bootloader."""
-        self.boards.kill(name)
+    def port(self, name: str) -> str:
+        return self.usb[name].device.info.device
 
-    def start(self, name):
-        """Boot a board from the contents of its flash."""
-        from raftnow.tools.image import partitions
-        from rigs.virtual.image import create_blank
+    def run(self, *words, names: Sequence[str] = (), code=0, kill_at=0, version=1) -> str:
+        """Run `raftnow WORDS`, and return its output.
 
-        self.stop(name)
-        loader = self.loaders[name].flash
-        table = bytes(loader[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
-        if table[:2] == b"\xff\xff" and self.boards.boots(name):
-            self.boards.start(name)  # its earlier firmware is only in the virtual board
-        start, official = self._official.application
-        application = bytes(loader[start : start + len(official)])
-        modules = self._modules_in(application) if table[:2] == b"\xaaP" else None
+        Args:
+            names: The boards to pass with --port.
+            code: The exit code that it must have, or None for any.
+            kill_at: Kill the command before this step, unless it is 0.
+            version: The version of the firmware that it writes.
+        """
+        self._versions.append(version)
+        self._steps_left = kill_at
+        self._lines = []
+        try:
+            done = run_cli(*words, *[f"--port={self.port(name)}" for name in names])
+        except HostKilled:
+            assert code == KILLED
+            for port in list(self.bus.open_ports):
+                port.close()
+            return "\n".join(self._lines)
+        finally:
+            self.bus.on_use = lambda board: None
+            self._steps_left = 0
+        if not isinstance(done.exception, UserError | SystemExit | None):
+            raise done.exception
+        output = done.output + str(done.exception or "")
+        assert code in (None, done.exit_code), output
+        return output
+
+    def _count_step(self) -> None:
+        def die(board):
+            raise HostKilled
+
+        self._steps_left -= 1
+        if self._steps_left == 0:
+            self.bus.on_use = die
+
+    def _read(self, port: str, text: str) -> None:
+        """Let the person read a line of the command's output."""
+        self._lines.append(text)
+        if "RESET" in text and "within" in text:
+            self.requests.append(text)
+            for device in self.bus.devices:
+                if device.info.device == port:
+                    press = functools.partial(device.board.press_reset, "BOOT" in text)
+                    self.bus.after(self.random.uniform(1, 10), press)
+
+    def _load(self, name: str, is_used: bool, had_micropython: bool, board: UsbBoard):
+        """Prepare a virtual board from its flash: see UsbBoard."""
+        flash = board.flash.data
+        table = bytes(flash[partitions.TABLE_ADDRESS :][: partitions.TABLE_BYTES])
+        if table[:2] == b"\xff\xff" and is_used:
+            return None if had_micropython else b""
+        if table[:2] != b"\xaaP":
+            return _NO_IMAGE
+        start, official = images.get(_kind_of(board)).application
+        application = bytes(flash[start : start + len(official)])
+        modules = self._modules_in(application, official)
         if modules is None:
-            return
-        flash = self.boards.image(name)
-        if name not in self._has_started:
-            self._has_started.add(name)
-            create_blank(flash, partitions.unpack(table))
-        with open(flash, "r+b") as file:
+            return _NO_IMAGE
+        if name not in self._formatted:
+            self._formatted.add(name)
+            create_blank(self.boards.image(name), partitions.unpack(table))
+        with self.boards.image(name).open("r+b") as file:
             file.seek(start)
             file.write(application)
-        if modules and self._is_broken:
-            return
         self.boards.flash(name, modules)
-        self.boards.start(name)
+        return self.failure if modules else None
 
-    def _modules_in(self, application):
+    def _modules_in(self, application: bytes, official: bytes) -> dict[str, bytes] | None:
         """Return the modules that are frozen in `application`, or None if it is incomplete."""
-        official, app = self._official.application[1], small_freeze.frozen_app(application)
-        for modules in self._firmware.values():
+        app = small_freeze.frozen_app(application)
+        for modules in map(firmware, set(self._versions)):
             if application == small_freeze.freeze(official, modules | app):
                 return modules | app
         return {} if application == official else None
 
-    def _serve(self):
-        while True:
-            try:
-                client, _ = self._door.accept()
-            except OSError:
-                return
-            with client:
-                what, name = client.recv(100).decode().split()
-                {"start": self.start, "stop": self.stop}[what](name)
-                client.sendall(b"ok")
 
-
-def main():
-    from raftnow.host_ui.client.usb import ports
-    from raftnow.tools.boards import chip, flash, serial, writer
-    from raftnow.tools.cli import main as cli
-    from raftnow.tools.image import firmware
-
-    there = json.loads(os.environ[PORTS])
-    names = {url: name for _, url, name, _ in there}
-
-    def tell(what, url):
-        with socket.create_connection(("127.0.0.1", int(os.environ[DOOR]))) as door:
-            door.sendall(("%s %s" % (what, names[url])).encode())
-            door.recv(2)
-
-    def restart(esp, mode):
-        esp._port.close()
-        tell("start", esp._port.port)
-
-    def enter(esp_port, **options):
-        tell("stop", esp_port)
-        return detect(esp_port, **options)
-
-    detect, chip.esptool.detect_chip = chip.esptool.detect_chip, enter
-    ports.find = lambda: [ports.Port(port, url, port, chip) for port, url, _, chip in there]
-    chip.esptool.reset_chip = restart
-    chip.Chip.mac = lambda self: next(mac for port, _, _, mac in there if port == self.port)
-    writer.ImageWriter.firmware = lambda self: pickle.loads(Path(os.environ[MODULES]).read_bytes())
-    firmware.freeze = small_freeze.freeze
-    flash._parallel_map = parallel_map
-    left = int(os.environ[KILL])
-    if left:
-        die_within(
-            left,
-            (chip.Chip, "_write"),
-            (serial.SerialBoard, "run"),
-            (serial.SerialBoard, "_compare"),
-        )
-    cli.main()
+def _kind_of(board: UsbBoard) -> images.Kind:
+    return next(k for k in images.KINDS.values() if k.name.replace("-", "").lower() == board.chip)
 
 
 def parallel_map(do, items):
     """Like tools.boards.flash._parallel_map, with threads that take part in simulated time."""
     results = {}
+    errors = []
 
     def run(position, item):
-        results[position] = do(item)
+        try:
+            results[position] = do(item)
+        except BaseException as error:
+            errors.append(error)
 
     threads = [clock.Thread(target=run, args=numbered) for numbered in enumerate(items)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
+    if errors:
+        raise errors[0]
     return [results[position] for position in range(len(threads))]
-
-
-def die_within(steps, *methods):
-    """Kill this process before the `steps`-th call of one of these methods."""
-    count = 0
-
-    def wrap(method):
-        def counted(*args, **named):
-            nonlocal count
-            count += 1
-            if count == steps:
-                os.kill(os.getpid(), signal.SIGKILL)
-            return method(*args, **named)
-
-        return counted
-
-    for kind, name in methods:
-        setattr(kind, name, wrap(getattr(kind, name)))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,7 +1,4 @@
-"""A fake of tools.image.freeze for images that are short, and so quick to write, but do not boot.
-
-The install page's tests put this file in its place, so it imports nothing of the tests.
-"""
+"""A fake of tools.image.freeze for short images, which are quick to write but do not boot."""
 
 import ast
 import hashlib
@@ -12,10 +9,11 @@ _HEADER_SIZE = 32
 _NAMES_SIZE = 100
 
 
-def application(held: bytes) -> bytes:
+def application(held: bytes, chip_number: int) -> bytes:
     """Return an application image with one segment that starts with `held`."""
     held = held.ljust(_SIZE - _HEADER_SIZE, b"\0")
-    data = b"\xe9\1" + bytes(21) + b"\1" + bytes(4) + len(held).to_bytes(4, "little") + held
+    header = b"\xe9\1" + bytes(10) + bytes([chip_number]) + bytes(10) + b"\1"
+    data = header + bytes(4) + len(held).to_bytes(4, "little") + held
     data += bytes(-(len(data) + 1) % 16 + 1)
     return data + hashlib.sha256(data).digest()
 
@@ -26,7 +24,7 @@ def freeze(official: bytes, modules: dict[str, bytes]) -> bytes:
     digest = hashlib.sha256(b"".join(ours)).digest()
     app = {path: data for path, data in modules.items() if path.startswith("raftnow_app/")}
     names = official[_HEADER_SIZE:][:_NAMES_SIZE]
-    return application(names + digest + b"app: %r\0" % app)
+    return application(names + digest + b"app: %r\0" % app, official[12])
 
 
 def frozen_app(data: bytes) -> dict[str, bytes]:

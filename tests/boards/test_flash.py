@@ -4,7 +4,6 @@ import contextlib
 import errno
 import os
 import re
-import socket
 import unittest.mock
 from dataclasses import replace
 from pathlib import Path
@@ -36,7 +35,8 @@ from rigs.virtual import image as virtual_image
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster, free_port
 from tests.boards import flash_bench
-from tests.boards.flash_bench import Bench
+from tests.boards.flash_bench import KILLED, Bench
+from tests.boards.usb_boards import UsbBoard, WithoutAutoReset
 from tests.harness.waiting import WAIT_S
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
@@ -58,7 +58,15 @@ def boards(tmp_path):
 @pytest.fixture
 def small(tmp_path):
     """A small image, which is quick to write."""
-    return flash_bench.small_image(tmp_path / "small.bin")
+    path = tmp_path / "small.bin"
+    path.write_bytes(flash_bench.small_image(ESP32))
+    return path
+
+
+@pytest.fixture
+def bench(boards):
+    with Bench(boards) as bench:
+        yield bench
 
 
 @pytest.fixture
@@ -99,92 +107,100 @@ def roles(link):
 
 
 def test_blank_boards_form_a_cluster_that_grows_and_survives_an_interrupted_update(
-    boards, file, tmp_path, small
+    bench, boards, file, app_file
 ):
     """The cluster stays available. `raftnow flash` repairs a board that lost power mid-update.
 
     All of that keeps the app frozen.
     """
-    words = ("--all", "--image", small, "--cluster", file)
-    (tmp_path / "lamp.py").write_text("async def main(cluster): print('a lamp', __file__)")
-    with Bench(boards, 4, small) as bench:
-        first, last = bench.names[:3], bench.names[3:]
-        done = bench.run("flash", *words, "--app", tmp_path / "lamp.py", names=first)
-        assert done.returncode == 0, done.stderr
-        assert "the code of lamp.py takes about 0.1 KB of heap" in done.stderr
-        boards.wait_for("board2", "a lamp /.frozen/")
-        cluster = ClusterConfig.load(file)
-        assert cluster.nodes == [1, 2, 3] and os.stat(file).st_mode & 0o777 == 0o600
-        logs = [boards.log(name).read_text(errors="replace") for name in first]
-        assert not [text for text in (done.stderr, *logs) if cluster.secret.hex() in text]
-        cluster.host, cluster.port = "127.0.0.1", free_port()
-        cluster.save(file)
-        port = plug_in(boards, "collector").name
-        done = bench.run("flash", "--port", port, "--role", "collector", "--cluster", file)
-        assert done.returncode == 0 and "raftnow: collector, UDP port" in done.stderr, done.stderr
-        with serial.SerialBoard(port) as board:
-            assert board.files().keys() == {"/boot.py", "/main.py", "/raftnow-config.json"}
-        with Link.to(cluster) as link:
-            leader = link.wait_leader(WAIT_S)
-            assert link.set(leader, 2, 34, WAIT_S).state == "committed"
-            cut = bench.run("update", *words, names=first, version=2, kill_at=6)
-            assert cut.returncode == -9 and "writing MicroPython" in cut.stderr
-            broken = next(name for name in first if boards.state(name) != "on")
-            assert link.wait_leader(WAIT_S) == leader and broken != "board%d" % leader
-            done = bench.run("flash", *words, names=[broken, *last], version=2)
-            assert done.returncode == 0, done.stderr
-            warned = re.findall(r"(\S+): warning: other nodes have a flashed app", done.stderr)
-            assert warned == [boards.port(*last)]
-            assert link.run(lambda: (link.stores().get(4) or (0, {}))[1].get("2") == 34, WAIT_S)
-            assert roles(link)[4] == LEARNER
-            done = bench.run("update", *words, names=first, version=2)
-            assert done.returncode == 0, done.stderr
-            back = re.findall(r"node (\d) is back", done.stderr)
-            assert sorted(back) == ["1", "2", "3"] and back[-1] == str(leader), done.stderr
-            assert re.search(
-                r"transferring leadership to node \d from node %d" % leader, done.stderr
-            )
-            assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
-            assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
-        entries = ClusterConfig.load(file).boards
-        frozen = {entry.id: entry.frozen for entry in entries if entry.model == "ESP32"}
-        assert frozen[1] == frozen[2] == frozen[3] != frozen[4] == ""
-        for name in first:
-            places = re.findall(r"a lamp /(\.frozen|raftnow)", boards.log(name).read_text("latin1"))
-            assert len(places) > 1 and places[-1] == ".frozen"
+    words = ("--cluster", file)
+    lamp = app_file("async def main(cluster): print('a lamp', __file__)", "lamp.py")
+    for _ in range(4):
+        bench.add()
+    *first, last = bench.usb
+    output = bench.run("flash", *words, "--app", lamp, names=first)
+    assert "the code of lamp.py takes about 0.1 KB of heap" in output
+    boards.wait_for("board2", "a lamp /.frozen/")
+    cluster = ClusterConfig.load(file)
+    assert cluster.nodes == [1, 2, 3]
+    assert os.stat(file).st_mode & 0o777 == 0o600
+    logs = [boards.log(name).read_text(errors="replace") for name in first]
+    assert not [text for text in (output, *logs) if cluster.secret.hex() in text]
+
+    cluster = replace(cluster, host="127.0.0.1", port=free_port())
+    cluster.save(file)
+    port = plug_in(boards, "collector").name
+    output = bench.run("flash", "--port", port, "--role", "collector", *words)
+    assert "raftnow: collector, UDP port" in output
+    with serial.SerialBoard(port) as board:
+        assert board.files().keys() == {"/boot.py", "/main.py", "/raftnow-config.json"}
+
+    with Link(cluster.host, cluster.port, cluster.network_name, cluster.secret) as link:
+        leader = link.wait_leader(WAIT_S)
+        assert link.set(leader, 2, 34, WAIT_S).state == "committed"
+        broken = next(name for name in first if name != f"board{leader}")
+        output = bench.run("update", *words, names=[broken], version=2, kill_at=6, code=KILLED)
+        assert "writing MicroPython" in output
+        assert boards.state(broken) == "off"
+        assert link.wait_leader(WAIT_S) == leader
+
+        output = bench.run("flash", *words, names=[broken, last], version=2)
+        warned = re.findall(r"(\S+): warning: other nodes have a flashed app", output)
+        assert warned == [bench.port(last)]
+        assert link.run(lambda: (link.stores().get(4) or (0, {}))[1].get("2") == 34, WAIT_S)
+        assert roles(link)[4] == LEARNER
+
+        for board in bench.usb.values():  # Native USB tells which node is at which port.
+            board.device.info.serial_number = board.virtual.mac.hex()
+        output = bench.run("update", *words, names=first, version=2)
+        back = re.findall(r"node (\d) is back", output)
+        assert sorted(back) == ["1", "2", "3"]
+        assert back[-1] == str(leader)
+        assert re.search(rf"transferring leadership to node \d from node {leader}", output)
+        assert link.read(link.wait_leader(WAIT_S), WAIT_S).values["2"] == 34
+        assert [roles(link)[node] for node in (1, 2, 3)] == [VOTER] * 3
+    entries = ClusterConfig.load(file).boards
+    frozen = {entry.id: entry.frozen for entry in entries if entry.model == "ESP32"}
+    assert frozen[1] == frozen[2] == frozen[3] != frozen[4] == ""
+    for name in first:
+        places = re.findall(r"a lamp /(\.frozen|raftnow)", boards.log(name).read_text("latin1"))
+        assert len(places) > 1
+        assert places[-1] == ".frozen"
 
 
-def test_board_with_other_firmware_is_backed_up_and_erased(boards, file, tmp_path, small):
-    boards.add("board1", files={"/main.py": "print('a lamp')", "/lib/lamp.py": "x"}, layout="stock")
-    boards.start("board1")
-    words = ("flash", "--all", "--image", small, "--cluster", file)
-    with Bench(boards, 1, small) as bench:
-        bench.loaders["board1"].flash[0x1000:0x100B] = b"what it ran"
-        rejected = bench.run(*words)
-        assert rejected.returncode == 1 and "There is no terminal to ask on" in rejected.stderr
-        # Killed while writing the chip. The next run does not ask for confirmation again.
-        killed = bench.run(*words, "--yes", kill_at=15)
-        assert killed.returncode == -9 and "writing MicroPython" in killed.stderr
-        boards.kill("board1")
-        done = bench.run(*words)
-    assert done.returncode == 0, done.stderr
-    saved = Path(re.search(r"saved its 3 files in (.*)", killed.stderr)[1])
+def test_board_with_other_firmware_is_backed_up_and_erased(bench, file, tmp_path):
+    files = {"/main.py": "print('a lamp')", "/lib/lamp.py": "x"}
+    bench.add(used=b"what it ran", files=files, layout="stock")
+    words = ("flash", "--all", "--cluster", file)
+
+    rejected = bench.run(*words, code=1)
+    # It is killed while it writes the chip. The next run does not ask for confirmation again.
+    killed = bench.run(*words, "--yes", kill_at=15, code=KILLED)
+    bench.run(*words)
+
+    assert "There is no terminal to ask on" in rejected
+    assert "writing MicroPython" in killed
+    saved = Path(re.search(r"saved its 3 files in (.*)", killed)[1])
     assert (saved / "main.py").read_text() == "print('a lamp')"
     assert (saved / "lib" / "lamp.py").read_text() == "x"
     assert saved.parents[2] == tmp_path
-    with serial.SerialBoard(boards.port("board1")) as board:
+    with serial.SerialBoard(bench.port("board1")) as board:
         assert "/lib/lamp.py" not in board.files()
 
 
-def test_official_micropython_is_restored_if_the_board_fails_to_boot(boards, file, small):
-    with Bench(boards, 1, small, is_broken=True) as bench:
-        done = bench.run("flash", "--all", "--image", small, "--cluster", file)
-        assert done.returncode == 1 and "which has the official MicroPython again" in done.stderr
-        start, application = images.Image(ESP32, small.read_bytes()).application
-        assert bench.loaders["board1"].flash[start : start + len(application)] == application
-    (console_log,) = Path(re.search(r"Its console output is in (\S+):", done.stderr)[1]).iterdir()
+def test_official_micropython_is_restored_if_the_board_crashes(bench, file):
+    board = bench.add()
+    bench.failure = b"Guru Meditation Error: Core 0 panic'ed (LoadProhibited)\r\n"
+
+    error = bench.run("flash", "--all", "--cluster", file, code=1)
+
+    assert "which has the official MicroPython again" in error
+    start, application = images.get(ESP32).application
+    assert board.flash.data[start : start + len(application)] == application
+    (console_log,) = Path(re.search(r"Its console output is in (\S+):", error)[1]).iterdir()
     # On Windows 10, COM3.txt names the port, not a file.
-    assert console_log.name == "port-%s.txt" % Path(boards.port("board1")).name
+    assert console_log.name == "port-ttyBENCH0.txt"
+    assert "Guru Meditation" in console_log.read_text()
     assert not file.exists()
 
 
@@ -228,32 +244,44 @@ POINTS = range(1, 25)
 
 
 @pytest.mark.parametrize("point", POINTS if os.environ.get("ALL") else [20])
-def test_a_run_that_was_killed_is_completed_by_the_next(boards, file, small, point):
-    words = ("flash", "--all", "--image", small, "--cluster", file)
-    with Bench(boards, 1, small) as bench:
-        assert bench.run(*words, kill_at=point).returncode == -9
-        done = bench.run(*words)
-        assert done.returncode == 0, done.stderr
-        again = bench.run(*words)
-        assert "writing" not in again.stderr and "(0 files sent)" in again.stderr, again.stderr
-    assert "node 1, up" in done.stderr
+def test_a_run_that_was_killed_is_completed_by_the_next(bench, file, point):
+    words = ("flash", "--all", "--cluster", file)
+    bench.add()
+    bench.run(*words, kill_at=point, code=KILLED)
+
+    completed = bench.run(*words)
+    again = bench.run(*words)
+
+    assert "node 1, up" in completed
+    assert "writing" not in again
+    assert "(0 files sent)" in again
     assert ClusterConfig.load(file).nodes == [1]
     # The first run left no temporary files.
-    with serial.SerialBoard(boards.port("board1")) as board:
+    with serial.SerialBoard(bench.port("board1")) as board:
         assert not [path for path in board.files() if path.endswith(".new")]
 
 
-def test_image_is_remembered_for_its_board(boards, file, small):
+def test_image_is_remembered_for_its_board(bench, file, small):
     words = ("flash", "--all", "--cluster", file)
-    with Bench(boards, 1, small) as bench:  # its boards boot no other image
-        assert bench.run(*words, "--image", small).returncode == 0
-        bench.stop("board1")  # so that only its bootloader can tell which board it is
-        done = bench.run(*words, version=2)
-        assert done.returncode == 0 and "writing MicroPython" in done.stderr, done.stderr
-        assert ClusterConfig.load(file).boards[0].image == small.name
-        small.unlink()
-        gone = bench.run(*words)
-    assert gone.returncode == 1 and "small.bin, which is gone: pass one with" in gone.stderr
+    board = bench.add()
+    assert "warning" not in bench.run(*words, "--image", small)
+    assert ClusterConfig.load(file).boards[0].image == small.name
+    small.unlink()
+
+    while_running = bench.run(*words, code=1)
+    board.press_reset(holds_boot=True)  # Now only its bootloader can tell which board it is.
+    in_bootloader = bench.run(*words, code=1)
+
+    assert "small.bin, which is gone: pass one with" in while_running
+    assert "small.bin, which is gone: pass one with" in in_bootloader
+
+
+def test_image_of_an_untested_release_gets_a_warning(bench, reporter, small):
+    small.write_bytes(small.read_bytes().replace(b"v1.27.0", b"v1.29.0"))
+
+    ImageWriter(NO_FILE, reporter).image(ESP32, {}, small)
+
+    assert "is MicroPython v1.29.0, and raftnow was tested with v1.27.0" in reporter.lines[0]
 
 
 def test_image_that_is_not_remembered_is_replaced_only_after_a_question(monkeypatch, small):
@@ -269,24 +297,14 @@ def test_image_that_is_not_remembered_is_replaced_only_after_a_question(monkeypa
 
 
 @pytest.fixture
-def mock():
-    """Provide `mock(chip)`, which starts a mock bootloader and returns its Port.
+def mock(bench):
+    """Provide `mock(chip)`, which plugs in a blank board with that chip and returns its Port."""
 
-    With `once`, it accepts only one connection, and waits for that client.
-    """
-    from esp32_mock_bootloader.session import Session
+    def plug(name):
+        bench.add(type("Board", (UsbBoard,), {"chip": name}))
+        return ports.find()[-1]
 
-    sessions = []
-
-    def start(name, once=False):
-        session = Session.foreground(name, exit_on_disconnect=once, timeout=None)
-        sessions.append(session)
-        return Port("/dev/ttyX", session.__enter__().url)
-
-    yield start
-    for session in sessions:
-        with session.proc.stderr:
-            session.__exit__(None, None, None)
+    return plug
 
 
 class FakeReporter:
@@ -314,31 +332,11 @@ def test_unsupported_chip_is_rejected(mock, name):
         Chip(mock(name))
 
 
-def test_real_port_is_written_through_the_esptool_stub(mock, monkeypatch, small):
-    """Covers the stub and the baud rate change, but not the reset lines or reads.
-
-    The mock's reads have a timeout of 50 ms in real time.
-    """
-    url = mock("esp32", once=True).loader
-    detect = chip.esptool.detect_chip
-
-    def connected(port, connect_mode, connect_attempts):
-        assert (port, connect_mode) == ("/dev/ttyUSB0", "default-reset")
-        return detect(url, connect_mode="no-reset")
-
-    monkeypatch.setattr(chip.esptool, "detect_chip", connected)
-    real = Chip(Port("/dev/ttyUSB0"))
-    assert real._esp.IS_STUB
-    image = images.get(ESP32, small)
-    real.write(image, False, lambda done, of: None)
-    assert real.holds(*image.table) and real.holds(*image.application)
-    real.close()
-
-
 @pytest.mark.parametrize("failure", ["rejects the speed", "loses all", "loses long packets"])
-def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(monkeypatch, small, failure):
-    loader = flash_bench.Loader("esp32")
-    detect, command = chip.esptool.detect_chip, ESPLoader.command
+def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(
+    mock, monkeypatch, small, failure
+):
+    command = ESPLoader.command
 
     def set_speed(esp, baud):
         if failure == "rejects the speed" and baud > 115200:
@@ -350,30 +348,24 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(monkeypatch,
             raise FatalError("No serial data received.")
         return command(esp, op, data, *others, **named)
 
-    monkeypatch.setattr(
-        chip.esptool, "detect_chip", lambda *_, **__: detect(loader.url, connect_mode="no-reset")
-    )
     monkeypatch.setattr(ESPLoader, "_set_port_baudrate", set_speed)
     monkeypatch.setattr(ESPLoader, "command", send)
-    monkeypatch.setattr(chip, "_slow_ports", set())
     image = images.get(ESP32, small)
-    with contextlib.closing(loader), contextlib.closing(Chip(Port("/dev/ttyUSB0"))) as real:
+    with Chip(mock("esp32")) as real:
         real.write(image, True, lambda done, of: None)
         assert real.holds(*image.application) and real._esp._port.baudrate == 115200
 
 
 def test_failure_to_load_the_stub_names_the_driver_for_a_mac(mock, monkeypatch):
-    url, detect, command = mock("esp32").loader, chip.esptool.detect_chip, ESPLoader.command
+    command = ESPLoader.command
 
     def send(esp, op=None, *others, **named):
         is_lost = op == ESPLoader.ESP_CMDS["MEM_DATA"]
         return (0, b"\1\7\0\0") if is_lost else command(esp, op, *others, **named)
 
     monkeypatch.setattr(ESPLoader, "command", send)
-    with detect(url, connect_mode="no-reset") as esp:
-        monkeypatch.setattr(chip.esptool, "detect_chip", lambda *_, **__: esp)
-        with pytest.raises(BoardError, match=r"target RAM \(result was 0107.* CH9102 needs WCH's"):
-            Chip(Port("/dev/cu.usbmodem52780006671"))
+    with pytest.raises(BoardError, match=r"target RAM \(result was 0107.* CH9102 needs WCH's"):
+        Chip(mock("esp32"))
 
 
 def test_board_with_two_ports_on_a_mac_is_found_once(monkeypatch):
@@ -400,16 +392,15 @@ def test_board_with_two_ports_on_a_mac_is_found_once(monkeypatch):
     ],
 )
 def test_psram_that_the_image_does_not_use_is_reported(
-    reporter, monkeypatch, name, efuse, is_used, told
+    mock, reporter, monkeypatch, name, efuse, is_used, told
 ):
     monkeypatch.setattr(CHIP_DEFS[name], efuse[0], lambda esp: efuse[1])
     monkeypatch.setattr(chip.esptool, "reset_chip", lambda *_: None)
     monkeypatch.setattr(ImageWriter, "write", lambda *_: None)
-    monkeypatch.setattr(flash, "connect", lambda port: contextlib.nullcontext())
-    identity = provision.BoardIdentity("0123456789ab", "", is_ours=False, has_psram=is_used)
+    monkeypatch.setattr(flash, "connect", lambda *_: contextlib.nullcontext())
+    identity = provision.BoardIdentity("025241465401", "", is_ours=False, has_psram=is_used)
     monkeypatch.setattr(provision, "identify", lambda board: identity)
-    with contextlib.closing(flash_bench.Loader(name)) as loader:
-        flash.Flasher(NO_FILE, reporter)._install(Port("/dev/ttyX", loader.url), {}, True, True)
+    flash.Flasher(NO_FILE, reporter)._install(mock(name), {}, True, True)
     assert re.search("^warning: .*" + told if told else "^starting", reporter.lines[-1])
 
 
@@ -419,13 +410,10 @@ def test_a_small_flash_is_rejected(mock, monkeypatch):
         Chip(mock("esp32"))
 
 
-def test_unresponsive_port_is_reported(monkeypatch):
-    """The port opens, but no ESP32 is attached."""
-    monkeypatch.setattr(chip, "_ATTEMPTS", 1)
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        url = "socket://127.0.0.1:%d" % server.getsockname()[1]
-        with pytest.raises(BoardError, match="no ESP32 answers.* hold the board's BOOT"):
-            Chip(Port("/dev/ttyX", url))
+def test_unresponsive_port_is_reported(bench):
+    bench.add(WithoutAutoReset)
+    with pytest.raises(BoardError, match="no ESP32 answers.* hold the board's BOOT"):
+        Chip(*ports.find())
 
 
 @pytest.mark.parametrize(
@@ -435,6 +423,10 @@ def test_unresponsive_port_is_reported(monkeypatch):
         ((16, "could not open port"), "another program uses"),
         ((2, "could not open port"), "is it plugged in"),
         # Windows
+        (
+            ("PermissionError(13, 'A device is not functioning.', None, 31)",),
+            "drivers for the CH340",
+        ),
         (("PermissionError(13, 'Access is denied.', None, 5)",), "another program uses"),
         (("FileNotFoundError(2, 'The system cannot find', None, 2)",), "is it plugged in"),
     ],
@@ -448,32 +440,22 @@ def test_failure_to_open_a_port_is_explained(reporter, monkeypatch, error_args, 
     assert len(reporter.lines) == 2 and why in reporter.lines[1]
 
 
-def test_unplugging_during_a_write_is_reported(small):
-    from esp32_mock_bootloader.session import Session
-
-    with (
-        Session.foreground("esp32", exit_on_disconnect=False, timeout=None) as session,
-        session.proc.stderr,
-    ):
-        loader = Chip(Port("/dev/ttyX", session.url))
-        connection = loader._esp._port._socket  # pyserial does not close it once it is broken
-
-        def unplug(done, of):
-            session.proc.kill()
-
-        with connection, pytest.raises(BoardError, match="/dev/ttyX is gone: plug it in again"):
-            loader.write(images.get(ESP32, small), False, unplug)
+def test_unplugging_during_a_write_is_reported(bench):
+    board = bench.add()
+    with Chip(*ports.find()) as loader, pytest.raises(BoardError, match="is gone: plug it in"):
+        loader.write(images.get(ESP32), False, lambda done, of: board.unplug())
 
 
-def test_renamed_port_is_found_by_its_usb_location(monkeypatch):
-    port = Port("/dev/cu.usbmodem1101", location="1-1.1")
-    others = [Port("/dev/cu.usbserial-7", location="1-2"), Port("/dev/cu.usbmodem12345")]
-    monkeypatch.setattr(ports, "find", lambda: others)
-    port.find_again()
-    assert port.name == "/dev/cu.usbmodem1101"
-    others.append(Port("/dev/cu.usbmodem1234561", location="1-1.1"))
-    port.find_again()
-    assert port.name == "/dev/cu.usbmodem1234561"
+def test_port_is_found_by_its_socket_and_not_by_its_old_name(bench):
+    first = bench.add()
+    (port,) = ports.find()
+    first.unplug()
+    bench.add()  # This board gets the name of the first.
+
+    assert not port.find_again()
+    first.plug_in()
+    assert port.find_again()
+    assert port.name == bench.port("board1")
 
 
 def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
@@ -538,8 +520,8 @@ def test_update_never_erases_a_journal(other_layout, small, monkeypatch):
     monkeypatch.setattr(
         provision, "identify", unittest.mock.Mock(side_effect=serial.NotRunning(""))
     )
-    monkeypatch.setattr(flash, "Chip", lambda port: contextlib.nullcontext(board))
-    monkeypatch.setattr(flash, "connect", lambda port: pytest.fail("the board was written"))
+    monkeypatch.setattr(flash, "Chip", lambda *_: contextlib.nullcontext(board))
+    monkeypatch.setattr(flash, "connect", lambda *_: pytest.fail("the board was written"))
     with pytest.raises(BoardError, match="cannot be updated.*'raftnow flash'"):
         flash.Flasher(NO_FILE, FakeReporter(), small).update(port)
     assert all(board.holds(address, STALE) for address in DATA_ADDRESSES)

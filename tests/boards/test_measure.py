@@ -5,6 +5,7 @@ import json
 import pytest
 
 from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import measure
 from raftnow.tools.boards.serial import BoardError, SerialBoard
 from raftnow.tools.sim.air import airtime_us
@@ -47,7 +48,7 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
 def test_failed_measurement_is_reported_with_its_error(monkeypatch):
     monkeypatch.setattr(measure, "FIGURES", {"impossible": "1 // 0"})
     with VirtualCluster("error", nodes=1) as demo:
-        report = measure.measure_board(demo.boards.port(demo.board(1)))
+        report = measure.measure_board(Port(demo.boards.port(demo.board(1))))
     assert "failed: " in report["impossible"] and "ZeroDivisionError" in report["impossible"]
 
 

@@ -51,7 +51,9 @@ def test_the_official_release_is_downloaded_once(online):
     online[url] = b"a page of the hotel's Wi-Fi"
     assert images.get(ESP32).data == IMAGE.read_bytes()
     (images.CACHE / IMAGE.name).write_bytes(IMAGE.read_bytes()[:-1])
-    with pytest.raises(ImageError, match="go online, or fetch ESP32_GENERIC-.* put it in .*cache"):
+    with pytest.raises(
+        ImageError, match="download ESP32_GENERIC-.* release, and put it in .*cache"
+    ):
         images.get(ESP32)
     text = "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: unable to get local issuer"
     online[url] = URLError(ssl.SSLCertVerificationError(1, text))  # common on Macs

@@ -28,7 +28,7 @@ def test_run_is_reproducible():
 @pytest.mark.slow
 def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
     def write_and_deny(*_):
-        flash.SerialBoard(Board(2).mac).write(provision.CONFIG, b"{}")
+        flash.SerialBoard(flash.Port(Board(2).mac)).write(provision.CONFIG, b"{}")
         raise BoardError("nothing was changed")
 
     monkeypatch.setattr(store, "backup", write_and_deny)

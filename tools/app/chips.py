@@ -59,7 +59,8 @@ MODELS = {
     "ESP32-C6": Model(222, has_tls=True),
 }
 # It has megabytes, but a garbage collection of that much takes long enough to disturb elections.
-PSRAM = max(MODELS.values())
+# In an emulator, an app got at least 133 KB more with PSRAM than on a plain S3.
+PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 
 
 def model(name: str) -> Model:

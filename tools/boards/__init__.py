@@ -19,11 +19,11 @@ Only this folder opens serial ports for that, with esptool and mpremote.
 
 from typing import Protocol
 
-from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.usb.ports import BoardError
 
+__all__ = ["BUTTON_S", "BoardError", "Reporter"]
 
-class BoardError(UserError):
-    """An error that the user can fix. The message says how."""
+BUTTON_S = 60  # A command that has asked the user to press a button waits this long.
 
 
 class Reporter(Protocol):

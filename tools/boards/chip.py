@@ -6,26 +6,34 @@ board that has the raftnow table was initialized completely, and its data can be
 
 import contextlib
 import hashlib
+import itertools
 import os
+import time
 from collections.abc import Callable, Iterator
 from operator import methodcaller
-from typing import NoReturn, Self, TypeVar
+from typing import Any, NoReturn, Self, TypeVar
 
 import esptool
 from esptool import loader
 from esptool.logger import log
 from esptool.util import flash_size_bytes
 
-from raftnow.host_ui.client.usb.ports import Port, open_error_text
-from raftnow.tools.boards import BoardError
-from raftnow.tools.boards.serial import NotRunning, gone
+from raftnow.host_ui.client.usb.ports import PORT_ERRORS, Port, gone, serial_of
+from raftnow.tools.boards import BUTTON_S, BoardError
+from raftnow.tools.boards.serial import NotRunning
 from raftnow.tools.image import images, partitions
 from raftnow.tools.image.partitions import TABLE_ADDRESS
 
 # esptool hex-dumps every packet, even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
 
-_ATTEMPTS = 5  # to enter the bootloader
+# Each opening of the port tries one of these: esptool's mode, and how many of its reset sequences.
+# After native USB has reconnected, or the user has pressed BOOT, the chip needs no further reset.
+_ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
+_AUTOMATIC_ATTEMPTS = 4  # before the user is asked
+_TIMEOUT_S = 3
+# esptool's packet reader is a generator, so it raises StopIteration once the port has failed.
+_LOST = (*PORT_ERRORS, StopIteration)
 _FAST_BAUD = 460800
 _CHUNK = 0x10000
 _SECTOR = 4096
@@ -38,9 +46,9 @@ _NO_ANSWER = (
     "no ESP32 answers at %s: is it the right port? If so, hold the board's BOOT button, press"
     " RESET, and run this again"
 )
-_NO_ANSWER_WHEN_SLOW = (
-    "the adapter at %s only works at 115200 baud, and cannot reset the board: hold its BOOT button,"
-    " press RESET, and run this again (in a terminal: with ESPTOOL_BAUD=115200)"
+_PRESS_BOOT = (
+    "does not enter its bootloader: hold the board's BOOT button, press RESET, and release BOOT,"
+    f" within {BUTTON_S} s"
 )
 _NO_STUB = (
     "on a Mac, a board with a CH9102 needs WCH's driver: install it from"
@@ -48,11 +56,14 @@ _NO_STUB = (
 )
 
 _Result = TypeVar("_Result")
-_slow_ports: set[str] = set()  # ports where the high baud rate failed; it is not retried
 
 
 class Chip:
     """A connection to a chip's bootloader. Leaving the `with` block resets the chip.
+
+    Args:
+        port: The board's port.
+        say: Tells the user which buttons to press, if the chip needs that.
 
     Attributes:
         kind: The chip model.
@@ -62,55 +73,77 @@ class Chip:
         BoardError: No chip responds, or the chip is unsupported.
     """
 
-    def __init__(self, port: Port) -> None:
-        self.port = port.name
-        self._address = port.loader
-        # A fake chip has no reset and boot lines, and cannot run esptool's flasher stub.
-        self._is_real = "://" not in port.loader
+    def __init__(self, port: Port, say: Callable[[str], object] = lambda text: None) -> None:
+        self._port = port
+        self._say = say
+        self._opened = contextlib.ExitStack()
         self._is_fast = False
-        self._connected: esptool.ESPLoader | None = None
         log.set_verbosity("silent")
-        with self._translate_errors():
+        with contextlib.ExitStack() as on_failure, self._translate_errors():
+            on_failure.callback(self.close)
             self._connect()
-            is_slow = self.port in _slow_ports or os.environ.get("ESPTOOL_BAUD") == "115200"
-            if self._is_real and not is_slow:
+            if os.environ.get("ESPTOOL_BAUD") != "115200":
                 self._speed_up()
-        size = self._call(esptool.detect_flash_size)
-        self.flash_bytes = flash_size_bytes(size) or 0
-        if self.flash_bytes < partitions.MIN_FLASH_BYTES:
-            self._reject("%s of flash, and 4MB are needed" % size)
+            size = self._call(esptool.detect_flash_size)
+            self.flash_bytes = flash_size_bytes(size) or 0
+            if self.flash_bytes < partitions.MIN_FLASH_BYTES:
+                self._reject("%s of flash, and 4MB are needed" % size)
+            on_failure.pop_all()
 
-    def _connect(self, advice: str = _NO_ANSWER) -> None:
-        """Reset the chip into its bootloader at 115200 baud. `advice` is the error on failure."""
-        mode = "default-reset" if self._is_real else "no-reset"
+    @property
+    def port(self) -> str:
+        """The present name of the board's port."""
+        return self._port.name
+
+    def _enter_bootloader(self) -> esptool.ESPLoader:
+        """Reset the chip into its bootloader, or wait until the user has done so."""
+        attempts = itertools.cycle(_ATTEMPTS)
+        for attempt in itertools.islice(attempts, _AUTOMATIC_ATTEMPTS):
+            if esp := self._detect(*attempt):
+                return esp
+        self._say(_PRESS_BOOT)
+        end_s = time.monotonic() + BUTTON_S
+        while time.monotonic() < end_s:
+            if esp := self._detect(*next(attempts)):
+                return esp
+        raise NotRunning(_NO_ANSWER % self.port)
+
+    def _detect(self, mode: str, resets: int) -> esptool.ESPLoader | None:
+        """Open the port anew. Return None if no bootloader answers, or the port vanishes."""
+        self.close()
+        line: Any = serial_of(self._opened.enter_context(self._port.opened(_TIMEOUT_S, _TIMEOUT_S)))
+        line.open = _refuse_to_reopen
         try:
-            self._connected = esptool.detect_chip(
-                self._address, connect_mode=mode, connect_attempts=_ATTEMPTS
-            )
+            line.inter_byte_timeout = None  # mpremote has set one
+            return esptool.detect_chip(line, connect_mode=mode, connect_attempts=resets)
         except esptool.FatalError as error:
-            if "onnect" in str(error):
-                raise NotRunning(advice % self.port) from None
-            raise
+            if "Failed to autodetect" in str(error):
+                raise
+        except _LOST:
+            pass
+        return None
+
+    def _connect(self) -> None:
+        """Start esptool's flasher on the chip, at 115200 baud."""
+        self._esp = self._enter_bootloader()
         if self._esp.CHIP_NAME not in images.KINDS:
             self._reject("an %s, which raftnow does not support" % self._esp.CHIP_NAME)
         self.kind = images.KINDS[self._esp.CHIP_NAME]
-        if self._is_real:
-            self._connected = esptool.run_stub(self._esp)
+        self._port.check_board(self.mac())
+        self._esp = esptool.run_stub(self._esp)
         esptool.attach_flash(self._esp)
 
     def _speed_up(self) -> None:
         try:
             self._esp.change_baud(_FAST_BAUD)
             self._is_fast = True
-        except (esptool.FatalError, OSError):
+        except (esptool.FatalError, *_LOST):
             self._slow_down()
 
     def _slow_down(self) -> None:
         """Reconnect at 115200 baud. The chip has switched its baud rate, so it needs a reset."""
-        _slow_ports.add(self.port)
         self._is_fast = False
-        self.close()
-        self._connect(_NO_ANSWER_WHEN_SLOW)
+        self._connect()
 
     def _call(self, action: Callable[[esptool.ESPLoader], _Result]) -> _Result:
         """Run an idempotent `action`, and retry at 115200 baud if it fails at high speed.
@@ -126,13 +159,7 @@ class Chip:
             self._slow_down()
             return action(self._esp)
 
-    @property
-    def _esp(self) -> esptool.ESPLoader:
-        assert self._connected is not None
-        return self._connected
-
     def _reject(self, what: str) -> NoReturn:
-        self.close()
         text = "the board at %s has %s: use one with %s"
         raise BoardError(text % (self.port, what, ", ".join(images.KINDS)))
 
@@ -140,14 +167,28 @@ class Chip:
         return self
 
     def __exit__(self, *_: object) -> None:
-        with self._translate_errors():
-            esptool.reset_chip(self._esp, "hard-reset")
-        self.close()
+        # The port may vanish in the middle of the reset. The caller sees whether the chip starts.
+        with self._opened, contextlib.suppress(esptool.FatalError, *_LOST):
+            self._reset()
+
+    def _reset(self) -> None:
+        """Leave the bootloader.
+
+        A reset by native USB does not sample the BOOT pin again, but the watchdog's does (esptool's
+        manual, "Leaving Download Mode in USB-Serial/JTAG Mode"). esptool has none for a C6.
+        """
+        esp: Any = self._esp  # Only the classes of some chips have the register below.
+        if not (esp.uses_usb_jtag_serial() or esp.uses_usb_otg()):
+            esptool.reset_chip(esp, "hard-reset")
+            return
+        if hasattr(esp, "RTC_CNTL_FORCE_DOWNLOAD_BOOT_MASK"):
+            # MicroPython enters the bootloader by this bit, which only "hard-reset" would clear.
+            esp.write_reg(esp.RTC_CNTL_OPTION1_REG, 0, esp.RTC_CNTL_FORCE_DOWNLOAD_BOOT_MASK)
+        esptool.reset_chip(esp, "watchdog-reset")
 
     def close(self) -> None:
         """Close the port. The chip stays in its bootloader."""
-        with contextlib.suppress(OSError):
-            self._esp._port.close()
+        self._opened.close()
 
     def mac(self) -> str:
         """Return the Wi-Fi MAC address in hex."""
@@ -230,7 +271,10 @@ class Chip:
             first = str(error).strip().splitlines()[0]
             advice = _NO_STUB if "write to target RAM" in first else "run this again"
             raise BoardError("the board at %s: %s; %s" % (self.port, first, advice)) from None
-        except OSError as error:
-            raise BoardError(
-                open_error_text(self.port, error) if self._connected is None else gone(self.port)
-            ) from None
+        except _LOST:
+            raise BoardError(gone(self.port)) from None
+
+
+def _refuse_to_reopen() -> NoReturn:
+    """Keep esptool from opening a vanished port by its old name, which another board may have."""
+    raise OSError("the port has vanished")

@@ -13,6 +13,7 @@ from typing import Any
 from esptool.targets import CHIP_DEFS
 
 from raftnow.host_ui.client import files
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.boards.writer import SAVED
@@ -20,9 +21,19 @@ from raftnow.tools.image import images
 from raftnow.tools.sim import probes, timing
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
-# {label: expression to evaluate in measure_on_board.py}
+# The benchmarks enlarge the heap at the expense of Wi-Fi. So the memory is measured separately,
+# with the board's own node, which is started as at a boot but never runs.
+_START_NODE = """
+import esp32, gc, machine
+from raftnow.firmware import start
+node = start.start(None)
+machine.WDT(timeout=86400000)
+from raftnow.firmware.board.loop import unused_heap
+gc.collect()
+"""
+# {label: expression to evaluate after _START_NODE}
 FIGURES = {
-    "heap in use, and free, bytes": "gc.mem_alloc(), gc.mem_free()",
+    "heap of the node without its app: in use, and free, bytes": "gc.mem_alloc(), unused_heap()",
     "memory left for Wi-Fi, bytes": "sum([r[1] for r in esp32.idf_heap_info(esp32.HEAP_DATA)])",
 }
 _RECORD_BYTES = 64  # about one log entry in the journal
@@ -31,7 +42,7 @@ _FRAME_BYTES = 100
 _RATES = ("1M", "2M", "5M", "11M", "6M", "12M", "24M", "54M")  # MicroPython's names
 
 
-def measure_board(port: str) -> dict:
+def measure_board(port: Port) -> dict:
     """Benchmark the board at `port`.
 
     Returns:
@@ -43,6 +54,8 @@ def measure_board(port: str) -> dict:
     with SerialBoard(port) as board:
         about = _prepare(board)
         about |= _compare_work(board) | _compare_flash(board)
+    with SerialBoard(port) as board:
+        board.run(_START_NODE)
         return about | {what: _ask(board, call) for what, call in FIGURES.items()}
 
 
@@ -89,7 +102,7 @@ def _side_by_side(measured_us: float, model_us: float) -> str:
     return "%.2f ms measured, %.2f ms in the model" % (measured_us / 1000, model_us / 1000)
 
 
-def listen(sender: str, receiver: str) -> dict:
+def listen(sender: Port, receiver: Port) -> dict:
     """Send frames between the boards at two ports, at each rate.
 
     Returns:

@@ -10,9 +10,8 @@ from raftnow.tools.boards import BoardError
 
 def _virtual(path: pathlib.Path) -> Port:
     """Return the Port of a virtual board (see rigs/virtual/process.py)."""
-    return Port(
-        str(path), chip=json.loads(path.with_name("settings.json").read_text("utf-8"))["mac"]
-    )
+    settings = json.loads(path.with_name("settings.json").read_text("utf-8"))
+    return Port(str(path), mac=settings["mac"])
 
 
 def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[Port]:
@@ -29,7 +28,7 @@ def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[P
     virtual = sorted(pathlib.Path(cluster).parent.glob("*/port")) if cluster else []
     found = {port.name: port for port in [*map(_virtual, virtual)] or ports.find()}
     if named:
-        return [found.get(name) or Port(name) for name in named]
+        return [found.get(name) or Port.named(name) for name in named]
     if not found:
         raise BoardError(
             "no board found: plug one in with a USB cable that carries data, as many only charge."

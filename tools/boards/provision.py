@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from raftnow.firmware.storage import app_files, nvs, settings_files
 from raftnow.firmware.storage.base import APP_FOLDER
 from raftnow.host_ui.client.apps import read_modules
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.app import chips, packing
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.serial import SerialBoard
@@ -209,7 +210,7 @@ def modules_of(app: Files) -> dict[str, bytes]:
         return {}
 
 
-def logs(port: str) -> dict[str, str]:
+def logs(port: Port) -> dict[str, str]:
     """Return the crash logs of the board at `port`, as {path: text}.
 
     This restarts the board, and waits for it to come up.

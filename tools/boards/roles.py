@@ -10,7 +10,7 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.printing import node_label
 from raftnow.host_ui.client.usb import cable
-from raftnow.host_ui.client.usb.ports import Port, PortError
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError, Reporter
 
@@ -35,7 +35,7 @@ def port_for_collector(
     if path.exists():
         cluster = ClusterConfig.load(path)
         for port in ports:
-            with contextlib.suppress(PortError):
+            with contextlib.suppress(BoardError):
                 node = cable.identify(port.name, cluster)
                 nodes[port] = node_label(node, cluster.names.get(node))
     spare = [port for port in ports if port not in nodes]

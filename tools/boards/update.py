@@ -34,7 +34,9 @@ class UsbTarget:
     """The Target at `port`. `update` is that method of a flash.Flasher."""
 
     def __init__(self, port: Port, cluster: ClusterConfig, update: Callable[[Port], int]) -> None:
-        self.node = {board.chip: board.id for board in cluster.boards}.get(port.chip or "")
+        self.node = {board.chip: board.id for board in cluster.boards}.get(
+            port.mac or port.chip or ""
+        )
         self._port = port
         self._update = update
 

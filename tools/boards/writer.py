@@ -2,6 +2,7 @@
 
 import contextlib
 import pathlib
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -9,8 +10,9 @@ from functools import partial
 
 from raftnow.host_ui.client import files
 from raftnow.host_ui.client.cluster_config import ClusterConfig
-from raftnow.host_ui.client.usb.ports import Port, claimed
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools import build
+from raftnow.tools.app.budget import WARNING
 from raftnow.tools.boards import BoardError, Reporter, provision
 from raftnow.tools.boards.chip import Chip
 from raftnow.tools.boards.provision import BoardIdentity, Files
@@ -20,6 +22,9 @@ from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_
 
 SAVED = "saved"  # a folder next to the cluster file
 _CONSOLE_S = 5  # a board in a boot loop only repeats its output
+# What ESP-IDF's panic handler and its bootloaders print about an image that does not run.
+_CRASH = re.compile(r"Guru Meditation|abort\(\) was|No bootable app|invalid header|flash read err")
+_BROWNOUT = "Brownout detector"
 
 
 class ImageWriter:
@@ -85,7 +90,14 @@ class ImageWriter:
         with self._lock:
             if key not in self._images:
                 modules = self.firmware() | app_modules(provision.modules_of(app))
-                image = firmware_image(images.get(kind, file), modules)
+                plain = images.get(kind, file)
+                if plain.version != images.VERSION:
+                    self._reporter.info(
+                        str(file),
+                        f"{WARNING}this is MicroPython {plain.version}, and raftnow was tested with"
+                        f" {images.VERSION}: if a board misbehaves, try that release",
+                    )
+                image = firmware_image(plain, modules)
                 self._images[key] = with_fast_flash(image) if self._has_fast_flash() else image
             return self._images[key]
 
@@ -133,16 +145,18 @@ class ImageWriter:
 
     @contextlib.contextmanager
     def restore_official_on_failure(self, port: Port) -> Iterator[None]:
-        """Restore the official image if a board fails to run the image that was just written."""
+        """Restore the official image if a board is seen to crash with the one just written."""
         try:
             yield
         except NotRunning as error:
             if port not in self._written:
                 raise
-            self._reporter.info(port.name, "does not start: restoring the official MicroPython")
             output = error.output or _console(port)
+            if _BROWNOUT in output or not _CRASH.search(output):
+                raise BoardError(_advice_without_a_crash(port, output)) from None
+            self._reporter.info(port.name, "crashes: restoring the official MicroPython")
             image = images.get(*self._written.pop(port))
-            with claimed(port.name), Chip(port) as chip:
+            with Chip(port, partial(self._reporter.info, port.name)) as chip:
                 chip.write(image, True, partial(self._reporter.progress, port.name))
             name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
             folder = self._archive("console", {name: output.encode()})
@@ -180,8 +194,21 @@ class ImageWriter:
         return folder
 
 
+def _advice_without_a_crash(port: Port, output: str) -> str:
+    """Return what to try with a board that has not come up, and has printed `output`."""
+    written = f"the image is written, but the board at {port.name}"
+    if _BROWNOUT in output:
+        return f"{written} lacks power: use a shorter cable or a powered hub, and run this again"
+    last = output.strip().rpartition("\n")[2]
+    seen = f"has not come up, and has last printed {last!r}" if last else "is silent"
+    return (
+        f"{written} {seen}. Unplug it, plug it in without holding BOOT, and run this again."
+        " If that does not help, try its other socket, another cable, or nothing on its pins"
+    )
+
+
 def _console(port: Port) -> str:
     """Capture the console output of a board that fails to boot."""
-    with contextlib.suppress(BoardError), SerialBoard(port.name) as board:
+    with contextlib.suppress(BoardError), SerialBoard(port) as board:
         return "\n".join(board.lines(_CONSOLE_S))
     return ""

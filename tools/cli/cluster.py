@@ -162,7 +162,7 @@ def recover(
     chosen = ports.choose(port, False, cluster)[0]
     question = "Are the others permanently lost, and should node %d continue without them?"
     ConsoleReporter(yes).confirm(question % found.seed[0])
-    with serial.SerialBoard(chosen.name) as board:
+    with serial.SerialBoard(chosen) as board:
         fresh = recovery.recover(loaded, cluster, found, board)
     progress("node %d leads generation %d of the cluster" % (found.seed[0], fresh.generation))
 

@@ -106,7 +106,7 @@ def _read_by_usb(port: list[str] | None, every: bool, cluster: str) -> None:
     chosen = ports.choose(port, every, cluster)
     progress("the boards restart now, one after another, so that the cluster keeps working")
     for board in chosen:
-        found = provision.logs(board.name)
+        found = provision.logs(board)
         echo("== %s: %s" % (board.name, "" if found else "this board has never crashed"))
         for text in found.values():
             echo(text)

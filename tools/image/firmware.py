@@ -84,15 +84,14 @@ def describe_dry_run() -> Iterator[str]:
     This dry run needs no board and no network. If the official image is cached, the new image is
     built and checked, and a failure raises ImageError.
     """
-    version = images.RELEASE.partition("-")[2]
     for kind in KINDS.values():
         if images.is_cached(kind):
             size = len(firmware_image(images.get(kind)).application[1])
             text = "%s: MicroPython %s with our firmware, %d KB"
-            yield text % (kind.name, version, size // 1024)
+            yield text % (kind.name, images.VERSION, size // 1024)
         else:
             text = "%s: would fetch MicroPython %s from micropython.org, and add our firmware"
-            yield text % (kind.name, version)
+            yield text % (kind.name, images.VERSION)
 
 
 def main(arguments: list[str]) -> None:

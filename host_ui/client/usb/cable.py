@@ -12,7 +12,7 @@ STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Win
 _READ_BYTES = 4096
 _WRITE_S = 0.2
 _GOODBYE_MS = 300
-_IDENTIFY_MS = 2000
+_IDENTIFY_MS = 3000  # enough for a board that restarts when its port is opened
 
 
 def now_ms() -> int:
@@ -29,7 +29,7 @@ class Cable:
         is_broken: True once the port has failed, as it does when its board is unplugged.
 
     Raises:
-        PortError: The port cannot be opened.
+        BoardError: The port cannot be opened.
     """
 
     def __init__(self, port: str) -> None:
@@ -45,7 +45,7 @@ class Cable:
             self._read()
             if data := self.line.outgoing(now_ms()):
                 self._serial.write(data)
-        except OSError:
+        except ports.PORT_ERRORS:
             self.is_broken = True
 
     def _read(self) -> None:
@@ -85,7 +85,7 @@ class Cable:
 
     def close(self) -> None:
         """Close the tap, and then the port: native USB blocks a node that nobody reads."""
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(*ports.PORT_ERRORS):
             self._serial.write(tap.GOODBYE)
             end_ms = now_ms() + _GOODBYE_MS
             while self.line.node and now_ms() < end_ms:
@@ -98,7 +98,7 @@ def identify(port: str, cluster: ClusterConfig) -> int:
     """Return the id of the node at `port`, without stopping or restarting it.
 
     Raises:
-        PortError: The port cannot be opened, or no node of `cluster` answers there.
+        BoardError: The port cannot be opened, or no node of `cluster` answers there.
     """
     with ports.claimed(port), contextlib.closing(Cable(port)) as cable:
         end_ms = now_ms() + _IDENTIFY_MS
@@ -107,4 +107,4 @@ def identify(port: str, cluster: ClusterConfig) -> int:
             if node := cable.node_of(cluster):
                 return node.id
             time.sleep(STEP_S)
-        raise ports.PortError(cable.refusal(cluster) or cable.silence())
+        raise ports.BoardError(cable.refusal(cluster) or cable.silence())

@@ -16,6 +16,7 @@ _UNSENT_MAX = 1024
 _TEXT_MAX = 4096
 # A REPL echoes this character and the backspace, and is then as it was. The firmware ignores both.
 _ECHO_PROBE = b"#\b"
+_BOOT_MESSAGE = b"rst:0x"  # from the chip's ROM
 
 
 class NodeState(NamedTuple):
@@ -42,6 +43,7 @@ class Line:
     Attributes:
         node: The node's latest state, or None while its tap does not answer.
         notice: Why `node` is None, if the board has shown that.
+        was_reset: Whether the board has restarted as its port was opened, as an ESP32-CAM does.
         heard_ms: When the tap last answered, or else when the line was created.
         frames: (RSSI in dBm or tap.OWN_FRAME, frame) of the frames from the tap, oldest first.
         dropped: The number of frames that the tap has dropped since it first answered.
@@ -50,7 +52,9 @@ class Line:
     def __init__(self, now_ms: int) -> None:
         self.node: NodeState | None = None
         self.notice: Notice | None = None
+        self.was_reset = False
         self.heard_ms = now_ms
+        self._opened_ms = now_ms
         self.frames: deque[tuple[int, bytes]] = deque()
         self.dropped = 0
         self._text = b""  # the incomplete last line
@@ -103,6 +107,8 @@ class Line:
             elif content[:1].isdigit():
                 self._in_flight = max(0, self._in_flight - int(content[:1]))
                 self._take_chunk(content[1:], now_ms)
+            elif _BOOT_MESSAGE in line and now_ms - self._opened_ms < SILENT_MS:
+                self.was_reset = True
         if self._has_probed and _ECHO_PROBE in self._text:
             self._lose_node(Notice.AT_REPL)
 

@@ -1,5 +1,9 @@
 """Finding, claiming and opening the serial ports of boards.
 
+A port's name says little. The port of a chip with native USB vanishes at each reset, returns late,
+and may then have the name that another board had. So a Port is a socket on the USB bus, whose name
+is looked up before each opening, and whose board is checked by its MAC address.
+
 Whoever opens a port holds its claim. The USB link gives its claim up when another command waits for
 the port, so `raftnow flash` works while the viewer is open.
 """
@@ -7,10 +11,13 @@ the port, so `raftnow flash` works while the viewer is open.
 import contextlib
 import errno
 import os
+import re
+import struct
+import sys
 import time
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import serial
 from mpremote.transport import TransportError
@@ -21,9 +28,18 @@ from serial.tools.list_ports_common import ListPortInfo
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.usb.locks import shared_file, try_lock
 
+if sys.platform == "win32":
+    PORT_ERRORS = (OSError,)
+else:
+    import fcntl
+    import termios
+
+    PORT_ERRORS = (OSError, termios.error)  # pyserial lets the second one through
+
 BAUD = 115200
+_ESPRESSIF = 0x303A  # the vendor id of native USB
 _MAKERS = {
-    0x303A: "Espressif",
+    _ESPRESSIF: "Espressif",
     0x10C4: "Silicon Labs CP210x",
     0x1A86: "WCH CH34x",
     0x0403: "FTDI",
@@ -34,43 +50,108 @@ _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
 _SERIAL_NUMBER_MIN = 5  # A shorter one is not unique: every CP2102 has "0001".
 _CLAIM_S = 3
 _RETRY_S = 0.02
+_RETURN_S = 10  # A port is back within this time after a reset.
+_LOOK_S = 0.1
+_DRAIN_S = 0.05
 
 
-class PortError(UserError):
-    """A port cannot be opened. The message says why, and what to do."""
+class BoardError(UserError):
+    """A problem with a board or its port that the user can fix. The message says how."""
 
 
 @dataclass(eq=False)
 class Port:
-    """A serial port that may have a board."""
+    """A serial port that may have a board.
 
-    name: str  # for mpremote
-    loader: str = ""  # for esptool; differs from `name` only for fake chips
-    location: str | None = None  # the physical USB socket, if the OS reports it
-    chip: str | None = None  # the board's Wi-Fi MAC in hex, if it is the USB serial number
+    Attributes:
+        name: Its name when it was last seen.
+        location: Its socket on the USB bus, if the OS reports that.
+        chip: Its USB serial number in lower case. On native USB, that is often the MAC address.
+        mac: The Wi-Fi MAC address of its board in hex, once the board has told it.
+    """
 
-    def __post_init__(self) -> None:
-        self.loader = self.loader or self.name
+    name: str
+    location: str | None = None
+    chip: str | None = None
+    mac: str = ""
 
-    def find_again(self) -> None:
-        """Refresh `name`: a chip with native USB may re-enumerate under another name."""
-        for port in find():
-            if self.location and port.location == self.location:
+    @classmethod
+    def named(cls, name: str) -> "Port":
+        """Return the Port that has this name now. It need not be on USB, or exist."""
+        adapter = _adapter_at(name)
+        return _port_of(adapter) if adapter else cls(name)
+
+    def find_again(self) -> bool:
+        """Refresh `name`. Return False if the port is not on the bus at present."""
+        if not self._is_on_usb():
+            return True
+        for port in map(_port_of, _adapters()):
+            if port.location == self.location if self.location else self._has_number_of(port):
                 self.name = port.name
+                return True
+        return False
+
+    def _is_on_usb(self) -> bool:
+        return bool(self.location) or len(self.chip or "") >= _SERIAL_NUMBER_MIN
+
+    def _has_number_of(self, other: "Port") -> bool:
+        # MicroPython pads the MAC address, which the bootloader of the same chip does not.
+        return (other.chip or "").rstrip("0") == (self.chip or "").rstrip("0")
+
+    @contextlib.contextmanager
+    def opened(self, read_s: float, write_s: float) -> Iterator[SerialTransport]:
+        """Wait for the port if it is away, claim it, and open it. See `open_port`."""
+        # A port that has just returned can be busy, or lack its permissions, for a moment.
+        end_s = time.monotonic() + (_RETURN_S if self._is_on_usb() else 0)
+        with contextlib.ExitStack() as stack:
+            while True:
+                try:
+                    if not self.find_again():
+                        raise BoardError(gone(self.name))
+                    stack.enter_context(claimed(self.name))
+                    name = self.name
+                    if self.find_again() and self.name == name:  # The claim may have taken time.
+                        transport = open_port(name, read_s, write_s)
+                        break
+                except BoardError:
+                    if time.monotonic() >= end_s:
+                        raise
+                stack.close()
+                time.sleep(_LOOK_S)
+            stack.callback(close_port, transport)
+            yield transport
+
+    def check_board(self, mac: str) -> None:
+        """Note the `mac` of the board that answers. Raise BoardError if another has done so."""
+        if self.mac not in ("", mac):
+            raise BoardError(f"another board is at {self.name} now: run this again")
+        self.mac = mac
 
 
 def find() -> list[Port]:
     """Return the Ports whose USB vendor is one that ESP32 boards use, sorted by name."""
-    return [
-        Port(port.device, "", port.location, (port.serial_number or "").replace(":", "").lower())
-        for port in _adapters()
-        if port.vid in _MAKERS
-    ]
+    return [_port_of(adapter) for adapter in _adapters() if adapter.vid in _MAKERS]
+
+
+def _port_of(adapter: ListPortInfo) -> Port:
+    location = adapter.location
+    if location and adapter.vid == _ESPRESSIF:
+        # The bootloader and MicroPython are different devices, with different interfaces.
+        location = location.partition(":")[0]
+    return Port(adapter.device, location, (adapter.serial_number or "").replace(":", "").lower())
+
+
+def _adapter_at(name: str) -> ListPortInfo | None:
+    names = name, os.path.realpath(name)
+    return next((adapter for adapter in _adapters() if adapter.device in names), None)
 
 
 def _adapters() -> list[ListPortInfo]:
     """Return one port for each serial adapter on USB."""
-    present = [port for port in sorted(list_ports.comports()) if port.vid]
+    try:
+        present = [port for port in sorted(list_ports.comports()) if port.vid]
+    except (OSError, TypeError):  # A device has vanished while pyserial read its description.
+        return []
     doubled = {port.location for port in present if port.device.startswith(_MAKERS_PORTS)}
     return [
         port
@@ -84,9 +165,8 @@ def identity_of(name: str) -> str:
 
     The names of USB ports change, so the string has the adapter's serial number or else its socket.
     """
-    for adapter in _adapters():
-        if adapter.device in (name, os.path.realpath(name)):
-            return _identity(adapter)
+    if adapter := _adapter_at(name):
+        return _identity(adapter)
     return os.path.abspath(name) if os.path.exists(name) else ""
 
 
@@ -147,26 +227,56 @@ def open_port(name: str, read_s: float, write_s: float) -> SerialTransport:
         write_s: The timeout of a write.
 
     Raises:
-        PortError: The port cannot be opened.
+        BoardError: The port cannot be opened.
     """
+    adapter = _adapter_at(name)
     try:
         with contextlib.suppress(TransportError):
             transport = SerialTransport(name, BAUD, timeout=read_s)
-            serial_of(transport).write_timeout = write_s
+            with contextlib.ExitStack() as on_failure:
+                on_failure.callback(close_port, transport)
+                if adapter and adapter.vid != _ESPRESSIF:
+                    _release_lines(serial_of(transport))
+                serial_of(transport).write_timeout = write_s
+                on_failure.pop_all()
             return transport
         # mpremote gives no reason, so open the port directly to get one.
         serial.serial_for_url(name, exclusive=True).close()
-    except Exception as error:  # pyserial lets termios.error through, which is no OSError
-        raise PortError(open_error_text(name, error)) from None
-    raise PortError(f"{name} cannot be opened: try again")
+    except (*PORT_ERRORS, ValueError) as error:
+        raise BoardError(open_error_text(name, error)) from None
+    raise BoardError(f"{name} cannot be opened: try again")
+
+
+def _release_lines(port: serial.SerialBase) -> None:
+    """Switch DTR and RTS off, because they hold an ESP32-CAM in reset (micropython#17532).
+
+    Both change at once if possible: RTS alone resets most boards, and DTR alone starts the CAM's
+    bootloader. Native USB must keep DTR, without which MicroPython takes the port for closed.
+    """
+    with contextlib.suppress(OSError):  # Not every port has these lines.
+        if sys.platform != "win32":
+            both = struct.pack("I", termios.TIOCM_DTR | termios.TIOCM_RTS)
+            fcntl.ioctl(port.fileno(), termios.TIOCMBIC, both)
+        port.rts = False
+        port.dtr = False
 
 
 def close_port(transport: SerialTransport) -> None:
     """Close a port without resetting its board. The port may be gone."""
-    try:
+    port: Any = serial_of(transport)  # pyserial declares these members only in its subclasses
+    with contextlib.suppress(*PORT_ERRORS):
+        # Linux would wait for 30 s if the board does not read its input.
+        if port.is_open and getattr(port, "out_waiting", 0):
+            time.sleep(_DRAIN_S)
+            port.reset_output_buffer()
         transport.close()
-    except OSError:
-        serial_of(transport).close()
+    with contextlib.suppress(*PORT_ERRORS):
+        port.close()
+
+
+def gone(name: str) -> str:
+    """Return the message for a board that has been disconnected from the port `name`."""
+    return f"the board at {name} is gone: plug it in again, and run this again"
 
 
 def serial_of(transport: SerialTransport) -> serial.SerialBase:
@@ -179,6 +289,11 @@ def open_error_text(name: str, error: Exception) -> str:
     """Return the message for the OS `error` from opening the port `name`."""
     number = getattr(error, "errno", None)
     text = str(error)  # Windows provides only the text.
+    if re.search(r"None, 31\)", text):  # ERROR_GEN_FAILURE (esptool#879)
+        return (
+            f"the driver of {name} fails with Windows error 31. Recent drivers for the CH340 do so"
+            " with some chips: choose version 3.5 of 2019 in the Device Manager"
+        )
     if number in (errno.EACCES, errno.EPERM):
         return (
             f"no permission to open {name}: add yourself to the group that owns it"

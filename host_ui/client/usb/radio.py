@@ -17,6 +17,7 @@ from raftnow.raft.message import NOBODY
 
 _CLAIMS_MS = 100  # between two checks whether another command wants a port
 _SEARCH_MS = 400  # A running node answers within this time, and then the next port is opened.
+_BOOT_MS = 3000
 _RETRY_MS = 2000  # after a board has refused
 # These apply while a node serves, and only a better one is sought.
 _BETTER_SEARCH_MS = 1000  # longer than an election takes
@@ -103,9 +104,16 @@ class UsbRadio:
         if self.node is not None:
             self.channel = self.node.channel
             self._close_the_others(now_ms)
-        if self._rank != Rank.FOLLOWER and now_ms >= self._search_ms:
+        if now_ms >= self._search_ms and not self._is_content(now_ms):
             self._search_ms = now_ms + (_BETTER_SEARCH_MS if self.cable else _SEARCH_MS)
             self._open_next(now_ms)
+
+    def _is_content(self, now_ms: int) -> bool:
+        """Return True if no further port is to be opened at present."""
+        # If the opening has restarted one board, it would probably restart the others too.
+        return self._rank == Rank.FOLLOWER or any(
+            cable.line.was_reset and now_ms - cable.line.heard_ms < _BOOT_MS for cable in self._open
+        )
 
     def problem(self) -> str:
         """Return what was found on USB and what to do, while no node is in use."""
@@ -174,7 +182,7 @@ class UsbRadio:
             try:
                 self._open_port(port)
                 return
-            except ports.PortError as error:
+            except ports.BoardError as error:
                 self._failures[port] = _Failure(now_ms, str(error), False)
 
     def _may_open(self, port: str, now_ms: int) -> bool:
@@ -188,7 +196,7 @@ class UsbRadio:
     def _open_port(self, port: str) -> None:
         claim = None if ports.is_wanted(port) else ports.try_claim(port)
         if claim is None:
-            raise ports.PortError(_in_use(port))
+            raise ports.BoardError(_in_use(port))
         with contextlib.ExitStack() as stack:
             stack.enter_context(claim)
             cable = stack.enter_context(contextlib.closing(Cable(port)))

@@ -26,6 +26,7 @@ from raftnow.firmware.config import Config
 from raftnow.host_ui.client import admin, cluster_config, link
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.requests import DONE, Command
+from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID
 from raftnow.tools.boards import BoardError, flash, provision
 from raftnow.tools.boards.serial import SerialBoard
@@ -170,6 +171,9 @@ class Host:
                 world.end_proposal(proposal, COMMITTED, done.log_index, done.log_term, done.output)
             return done
 
+        def connect(port: Port, *_: object) -> SerialBoard:
+            return self.usb(port.name)
+
         return [
             (link, {"time": time, "clock_ms": lambda: _UPTIME_MS + world.now_us // 1000}),
             (link, {"os": SimpleNamespace(urandom=random_bytes)}),
@@ -177,7 +181,7 @@ class Host:
             (link.Link, {"_open_socket": lambda _: self._connect(), "change": change}),
             (admin, {"time": time}),
             (cluster_config, {"secrets": SimpleNamespace(token_bytes=random_bytes)}),
-            (flash, {"SerialBoard": self.usb, "connect": lambda port: self.usb(port.name)}),
+            (flash, {"SerialBoard": connect, "connect": connect}),
             (provision, {"identify": Usb.identify}),
         ]
 

@@ -1,0 +1,164 @@
+"""Flashing and watching boards with each kind of USB. The seed draws their states and delays."""
+
+import itertools
+import time
+
+import pytest
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.usb import ports
+from raftnow.tools.boards import provision
+from raftnow.tools.boards.serial import SerialBoard
+from raftnow.tools.image import partitions
+from rigs.virtual.boards import VirtualBoards
+from tests.boards.flash_bench import Bench
+from tests.boards.usb_boards import KINDS, Esp32Cam, JtagC3, JtagC6, NativeS3, UsbBoard
+from tests.harness.waiting import wait_until
+from tests.support.desk import idle, timed_write
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "images")]
+
+APP = "async def main(cluster): print('app number %d', __file__)"
+
+
+@pytest.fixture
+def bench(tmp_path):
+    with VirtualBoards(tmp_path / "boards") as boards, Bench(boards) as bench:
+        yield bench
+
+
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "cluster.toml"
+
+
+@pytest.fixture
+def flash(bench, file):
+    """Provide a function that runs `raftnow flash` on all boards, with the options of Bench.run."""
+    return lambda *words, **options: bench.run(
+        "flash", "--all", "--yes", "--cluster", file, *words, **options
+    )
+
+
+def assert_each_board_has_its_own_identity(bench, file):
+    ids = {entry.chip: entry.id for entry in ClusterConfig.load(file).boards}
+    for port in ports.find():
+        with SerialBoard(port) as board:
+            assert provision.config_of(board)["id"] == ids.pop(provision.identify(board).chip)
+    assert not ids
+
+
+@pytest.mark.parametrize("kind", [*KINDS, "three at once"])
+def test_boards_are_flashed_twice_updated_and_watched(bench, flash, file, app_file, kind):
+    random = bench.random
+    for each in [kind] if kind in KINDS else [NativeS3, *random.choices(KINDS, k=2)]:
+        bench.add(each, holds_boot=random.random() < 0.5, used=random.choice([b"", b"factory"]))
+
+    flash("--app", app_file(APP % 1))
+    flash("--app", app_file(APP % 2))
+    updated = bench.run("update", "--all", "--cluster", file, version=2)
+    status = bench.run("status", "--cluster", file, code=None)
+
+    assert updated.count("writing MicroPython") == len(bench.usb)
+    assert " leads, " in status
+    assert " on USB (" in status
+    for name in bench.usb:
+        bench.boards.wait_for(name, "app number 2 /.frozen/")
+    assert_each_board_has_its_own_identity(bench, file)
+
+
+@pytest.mark.parametrize("kind, requests", [(JtagC3, 0), (NativeS3, 0), (JtagC6, 1)])
+def test_only_a_c6_needs_its_reset_button_after_boot_was_held(bench, flash, kind, requests):
+    bench.add(kind, holds_boot=True)
+
+    flash()
+
+    assert len(bench.requests) == requests
+
+
+def test_firmware_that_reads_no_input_does_not_hold_up_the_flasher(bench, flash):
+    bench.add(JtagC3, used=b"factory")
+    began_s = time.monotonic()
+
+    flash()
+
+    assert time.monotonic() - began_s < 60
+    assert not bench.requests
+
+
+@pytest.mark.parametrize(
+    "output, advice", [(b"", "is silent"), (b"Brownout detector was triggered\r\n", "lacks power")]
+)
+def test_image_stays_on_a_board_that_is_not_seen_to_crash(bench, flash, output, advice):
+    board = bench.add()
+    bench.failure = output
+
+    error = flash(code=1)
+
+    assert advice in error
+    assert "bug report" not in error
+    assert b"app: {}" in board.flash.data[partitions.APPLICATION.address :]
+
+
+def test_port_may_vanish_at_any_moment(bench, flash, file, app_file):
+    random = bench.random
+    board = bench.add(random.choice(KINDS))
+
+    def pull_the_cable_at(use):
+        uses = itertools.count()
+
+        def on_use(_):
+            if next(uses) == use:
+                board.unplug()
+                bench.bus.after(random.choice([0.1, 3, 15]), board.plug_in)
+
+        return on_use
+
+    for number in range(6):
+        bench.bus.on_use = pull_the_cable_at(round(10 ** random.uniform(0, 4)))
+        flash("--app", app_file(APP % number), code=None)  # This raises after a traceback.
+        wait_until(lambda: board.device)
+
+    assert "The leader is node 1" in flash()
+
+
+def test_board_that_is_swapped_on_the_way_to_the_bootloader_is_not_written(bench, flash):
+    first = bench.add(UsbBoard, used=b"MicroPython", layout="stock")
+    second = bench.add()
+    second.unplug()
+    second.location = first.location
+    first.virtual.on_reset = lambda cause: cause == "hard" and (first.unplug(), second.plug_in())
+
+    error = flash(code=1)
+
+    assert "another board is at" in error
+    assert set(second.flash.data) == {0xFF}
+
+
+def test_watching_neither_restarts_nor_blocks_a_board(bench, flash, file):
+    native = [bench.add(JtagC3), bench.add(NativeS3)]
+    bench.add(UsbBoard)
+    flash()
+    boots = [board.virtual.boots for board in bench.usb.values()]
+    stalls = [board.stalls for board in native]
+
+    for node in 1, 2, 3:
+        bench.run("use-port", bench.port(f"board{node}"), "--cluster", file)
+        bench.run("set", "key", node, "--cluster", file)
+        time.sleep(1)
+
+    assert [board.virtual.boots for board in bench.usb.values()] == boots
+    assert [board.stalls for board in native] == stalls
+
+
+def test_watching_restarts_only_one_of_three_cams(bench, flash, file):
+    boards = [bench.add(Esp32Cam) for _ in range(3)]
+    flash()
+    boots = sum(board.virtual.boots for board in boards)
+
+    with Link.to(ClusterConfig.load(file)) as link:
+        timed_write(link, 1)
+        idle(link, 3)
+
+    assert sum(board.virtual.boots for board in boards) == boots + 1

@@ -1,0 +1,381 @@
+"""The kinds of USB that boards have. None of this was measured: each class cites its documents.
+
+A board is a mock bootloader for the real esptool, and a virtual board for the real mpremote.
+"""
+
+import enum
+import queue
+import struct
+import threading
+from collections.abc import Callable
+
+from esp32_mock_bootloader import protocol, server
+from esptool.targets import CHIP_DEFS
+
+from rigs.virtual.process import VirtualBoard
+from tests.boards.usb_bus import Bus, Device
+
+_ESPRESSIF = 0x303A
+_HOST_BUFFER_BYTES = 4096  # N_TTY_BUF_SIZE in Linux
+_USB_PACKET_BYTES = 64
+_LOOP_S = 0.3  # between two starts of a chip that cannot boot
+
+
+class Mode(enum.Enum):
+    """What a chip does."""
+
+    OFF = enum.auto()  # or held in reset
+    BOOTLOADER = enum.auto()
+    MICROPYTHON = enum.auto()
+    OTHER = enum.auto()  # It runs other firmware, or fails to boot again and again.
+
+
+class Bootloader:
+    """One session of the mock bootloader. Its thread runs only during `exchange`."""
+
+    def __init__(self, chip: str, flash: server.FlashImage) -> None:
+        self._requests = queue.SimpleQueue()
+        self._replies = queue.SimpleQueue()
+        self._output = b""
+        arguments = server.BootloaderConnection(sock=self), threading.Event(), chip
+        options = {"flash": flash, "exit_on_disconnect": True}
+        self._thread = threading.Thread(target=server.handle_client, args=arguments, kwargs=options)
+        self._thread.daemon = True
+        self._thread.start()
+        self._replies.get()
+
+    def exchange(self, data: bytes) -> bytes:
+        self._requests.put(data)
+        return self._replies.get(timeout=60)
+
+    def end(self) -> None:
+        self._requests.put(b"")
+        self._thread.join()
+
+    # The socket that the mock uses.
+
+    def recv(self, size: int) -> bytes:
+        self._replies.put(self._output)
+        self._output = b""
+        data = self._requests.get()
+        if not data:
+            self._requests.put(data)  # The connection stays closed.
+        return data
+
+    def sendall(self, data: bytes) -> None:
+        self._output += data
+
+    def settimeout(self, seconds: float) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+
+class UsbBoard:
+    """A board behind a USB-to-serial chip, with the usual two transistors for an automatic reset.
+
+    RTS alone resets the chip, and DTR alone pulls BOOT low (esptool's manual, "Boot Mode
+    Selection", "Automatic Bootloader").
+
+    Args:
+        bus: The host's bus.
+        virtual: The virtual board, whose serial port this object replaces.
+        load: `load(board)` prepares `virtual` from the flash. It returns None if MicroPython
+            starts, or else what the chip prints at each attempt.
+
+    Attributes:
+        flash: The flash that the bootloader reads and writes.
+        device: Its port, or None while it has none.
+    """
+
+    chip = "esp32"
+
+    def __init__(self, bus: Bus, virtual: VirtualBoard, load: Callable) -> None:
+        self.virtual = virtual
+        self.flash = server.FlashImage()
+        self.location = f"1-{virtual.mac[-1]}"
+        self.device: Device | None = None
+        self.mode = Mode.OFF
+        self.dtr = False
+        self.rts = False
+        self._bus = bus
+        self._load = load
+        self._bootloader: Bootloader | None = None
+        self._stops = 0
+        virtual.port.close()
+        virtual.port = self
+        virtual.on_reset = lambda cause: cause == "soft" or self._on_own_reset()
+
+    # What a person does.
+
+    def plug_in(self, holds_boot: bool = False) -> None:
+        self.press_reset(holds_boot)
+        self._attach()
+
+    def unplug(self) -> None:
+        self._stop()
+        self._detach()
+
+    def press_reset(self, holds_boot: bool = False) -> None:
+        self._start(holds_boot)
+
+    # What the host does.
+
+    def set_lines(self, dtr: bool, rts: bool) -> None:
+        before = self.dtr, self.rts
+        self.dtr = dtr
+        self.rts = rts
+        if before != (dtr, rts):
+            self._on_lines(*before)
+
+    def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        if self.rts and not self.dtr:
+            self._stop()
+        elif had_rts and not had_dtr:
+            # A capacitor delays the start, and BOOT is sampled only then.
+            self._unless_stopped(0.005, lambda: self._start(self.dtr and not self.rts))
+
+    def receive(self, data: bytes) -> bool:
+        """Take the host's bytes. Return False if its write blocks."""
+        if self._bootloader and data:
+            self._send(self._bootloader.exchange(data))
+        elif self.mode == Mode.MICROPYTHON:
+            self.virtual.type(data)
+        return True
+
+    # The chip.
+
+    def _stop(self) -> None:
+        self._stops += 1
+        self.mode = Mode.OFF
+        self.virtual.end()
+        if self._bootloader:
+            self._bootloader.end()
+            self._bootloader = None
+
+    def _start(self, into_bootloader: bool) -> None:
+        self._stop()
+        self._send(b"rst:0x1 (POWERON_RESET)\r\n")
+        if into_bootloader:
+            self.mode = Mode.BOOTLOADER
+            self._bootloader = Bootloader(self.chip, self.flash)
+        elif (output := self._load(self)) is None:
+            self.mode = Mode.MICROPYTHON
+            self._unless_stopped(self._bus.random.uniform(0.3, 1.2), self.virtual.start)
+        else:
+            self.mode = Mode.OTHER
+            self._repeat(output)
+
+    def _repeat(self, output: bytes) -> None:
+        self._send(output)
+        self._unless_stopped(_LOOP_S, lambda: self._repeat(output))
+
+    def _on_own_reset(self) -> None:
+        """Handle `machine.reset()`, which a USB-to-serial chip does not notice."""
+
+    def _unless_stopped(self, seconds: float, call: Callable[[], object]) -> None:
+        stops = self._stops
+        self._bus.after(seconds, lambda: stops == self._stops and call())
+
+    # The port.
+
+    def _description(self) -> tuple[int, int, str | None, str]:
+        """Return the vendor, product, serial number and location, here those of a CH340."""
+        return 0x1A86, 0x7523, None, self.location
+
+    def _attach(self, usable_after_s: float = 0) -> None:
+        if self.device is None:
+            self.device = self._bus.attach(self, usable_after_s)
+            info = self.device.info
+            info.vid, info.pid, info.serial_number, info.location = self._description()
+
+    def _detach(self) -> None:
+        if self.device:
+            self._bus.devices.remove(self.device)
+        self.device = None
+        self.dtr = False
+        self.rts = False
+
+    def _send(self, data: bytes) -> None:
+        if self.device and self.device.is_open:
+            self.device.unread += data
+
+    # The interface of rigs.virtual.port.SerialPort.
+
+    def write(self, data: bytes) -> None:
+        self._send(data.replace(b"\r", b"").replace(b"\n", b"\r\n"))
+
+    def read(self) -> bytes:
+        return b""
+
+    def has_output(self) -> bool:
+        return False
+
+    def may_have_input(self) -> bool:
+        return False
+
+    def close(self) -> None:
+        self.unplug()
+
+
+class WithoutAutoReset(UsbBoard):
+    """A board whose DTR and RTS lead nowhere (esptool's manual, "Manual Bootloader")."""
+
+    def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        pass
+
+
+class Esp32Cam(UsbBoard):
+    """An ESP32-CAM on its base: RTS is RESET and DTR is BOOT (micropython#17532, ampy#103)."""
+
+    def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        if self.rts:
+            self._stop()
+        elif had_rts:
+            self._start(self.dtr)
+
+
+class JtagC3(UsbBoard):
+    """The USB-Serial-JTAG of a C3.
+
+    - DTR alone selects the bootloader, RTS alone resets, and neither clears the selection (the
+      chip's Technical Reference Manual, "CDC-ACM Settings with RTS and DTR").
+    - That reset does not sample BOOT again. RESET and the watchdog do, and they disconnect USB
+      (esptool's manual, "Leaving Download Mode in USB-Serial/JTAG Mode").
+    - Firmware that reads no input blocks the host's writes (esp-idf#11896).
+    - Output that nobody reads blocks MicroPython once (ports/esp32/usb_serial_jtag.c).
+
+    Attributes:
+        stalls: How often unread output has blocked the board.
+    """
+
+    chip = "esp32c3"
+    stalls = 0
+    _was_boot_held = False
+    _selects_bootloader = False
+    _was_read = False
+    _unread_input = 0
+
+    def press_reset(self, holds_boot: bool = False) -> None:
+        self._was_boot_held = holds_boot
+        self._start(holds_boot)
+        self._reconnect()
+
+    def _on_own_reset(self) -> None:
+        self._reconnect()
+
+    def _reconnect(self) -> None:
+        self._detach()
+        self._was_read = False
+        random = self._bus.random
+        away_s = random.choice([0.2, 1, 4]) * random.uniform(0.5, 1.5)
+        self._unless_stopped(away_s, lambda: self._attach(random.uniform(0, 0.3)))
+
+    def _description(self) -> tuple[int, int, str | None, str]:
+        return _ESPRESSIF, 0x1001, self.virtual.mac.hex(":").upper(), f"{self.location}:1.0"
+
+    def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        if not self.rts:
+            self._selects_bootloader = self.dtr
+        elif not self.dtr:
+            self._reset_by_usb()
+
+    def _reset_by_usb(self) -> None:
+        self._start(self._selects_bootloader or self._was_boot_held)
+
+    def receive(self, data: bytes) -> bool:
+        if self.mode == Mode.OTHER:
+            self._unread_input += 1
+            return self._unread_input == 1
+        if self._bootloader and len(data) < _USB_PACKET_BYTES:
+            for frame in server.slip_decode_frames(data):
+                if frame[:2] == bytes([0, protocol.CMD_WRITE_REG]):
+                    self._on_register(*struct.unpack_from("<II", frame, 8))
+        return super().receive(data)
+
+    def _on_register(self, address: int, value: int) -> None:
+        if address == CHIP_DEFS[self.chip].RTC_CNTL_WDTCONFIG0_REG and value >> 31:
+            self._unless_stopped(0.015, self.press_reset)
+
+    def _is_read(self) -> bool:
+        device = self.device
+        return bool(device and device.is_open and len(device.unread) < _HOST_BUFFER_BYTES)
+
+    def _blocked_ms(self) -> int:
+        return 200 if self._was_read else 0
+
+    def write(self, data: bytes) -> None:
+        is_read = self._is_read()
+        if is_read:
+            super().write(data)
+        elif self._blocked_ms():
+            self.stalls += 1
+            self.virtual.stall(1000 * self._blocked_ms())
+        self._was_read = is_read
+
+
+class JtagC6(JtagC3):
+    """The same on a C6, for which esptool has no watchdog reset (esptool/targets/esp32c6.py)."""
+
+    chip = "esp32c6"
+
+
+class NativeS3(JtagC3):
+    """An S3, on which MicroPython replaces the USB-Serial-JTAG with a USB device of its own.
+
+    - RTS alone and then DTR alone make MicroPython enter the bootloader 250 ms later. While DTR is
+      on, each write that nobody reads blocks it for 500 ms (shared/tinyusb/mp_usbd_cdc.c).
+    - The port vanishes at each change between the two (micropython#15108, esptool#980).
+    """
+
+    chip = "esp32s3"
+
+    def _description(self) -> tuple[int, int, str | None, str]:
+        if self.mode != Mode.MICROPYTHON:
+            return super()._description()
+        return _ESPRESSIF, 0x4001, self.virtual.mac.hex() + "0000", self.location
+
+    def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        if self.mode != Mode.MICROPYTHON:
+            super()._on_lines(had_dtr, had_rts)
+        elif (had_dtr, had_rts, self.dtr, self.rts) == (False, True, True, False):
+            self._unless_stopped(self._bus.random.uniform(0.25, 0.4), self._enter_bootloader)
+
+    def _enter_bootloader(self) -> None:
+        self._start(True)
+        self._reconnect()
+
+    def _reset_by_usb(self) -> None:
+        super()._reset_by_usb()
+        if self.mode == Mode.MICROPYTHON:
+            self._reconnect()
+
+    def _blocked_ms(self) -> int:
+        return 500 if self.dtr else 0
+
+
+class NativeS2(NativeS3):
+    """An S2, whose bootloader is a USB device without a serial number.
+
+    A chip without firmware has a port only if BOOT was held (ESP-IDF's guide "USB OTG Console").
+    """
+
+    chip = "esp32s2"
+
+    def plug_in(self, holds_boot: bool = False) -> None:
+        super().plug_in(holds_boot or self._load(self) is not None)
+
+    def _description(self) -> tuple[int, int, str | None, str]:
+        if self.mode == Mode.MICROPYTHON:
+            return super()._description()
+        return _ESPRESSIF, 0x0002, "0", f"{self.location}:1.0"
+
+    def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
+        if self.mode == Mode.MICROPYTHON:
+            super()._on_lines(had_dtr, had_rts)
+        elif had_rts and not self.rts and not self.dtr and not self._was_boot_held:
+            self.press_reset()
+
+
+KINDS = (UsbBoard, WithoutAutoReset, Esp32Cam, JtagC3, JtagC6, NativeS3, NativeS2)

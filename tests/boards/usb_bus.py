@@ -1,0 +1,195 @@
+"""A host's USB bus, with ports that vanish, return late, and return under other names.
+
+It stands in for pyserial's ports and their list, as they behave on Linux. Everything above that is
+real: raftnow, mpremote and esptool.
+"""
+
+import errno
+import fcntl
+import heapq
+import itertools
+import struct
+import termios
+import time
+from collections.abc import Callable
+from random import Random
+
+import serial
+from serial.tools.list_ports_common import ListPortInfo
+
+from rigs.clock import NEVER, Clock
+
+_PREFIX = "/dev/ttyBENCH"
+_FIRST_DESCRIPTOR = 100_000
+_POLL_S = 0.002
+
+
+class HostKilled(BaseException):
+    """The command has been killed. Nothing that it still does reaches a board."""
+
+
+class Device:
+    """One enumeration of a `board` (usb_boards.UsbBoard), until it disconnects.
+
+    Attributes:
+        unread: What the board has sent, and the host has not read yet.
+        usable_s: Until this time, udev has not given the port its permissions.
+    """
+
+    def __init__(self, board, name: str, usable_s: float) -> None:
+        self.board = board
+        self.info = ListPortInfo(name, skip_link_detection=True)
+        self.is_open = False
+        self.unread = bytearray()
+        self.usable_s = usable_s
+
+
+class Bus:
+    """The bus, which is a rigs.clock.Task.
+
+    Attributes:
+        on_use: Called with the board before each operation on an open port.
+    """
+
+    def __init__(self, clock: Clock, random: Random) -> None:
+        self.random = random
+        self.devices: list[Device] = []
+        self.on_use: Callable[[object], object] = lambda board: None
+        self.open_ports: list[BusSerial] = []
+        self._clock = clock
+        self._events = []
+        self._order = itertools.count()
+
+    def install(self, patch) -> None:
+        """Put the bus in the place of the host's, with a pytest.MonkeyPatch."""
+        real_serial = serial.serial_for_url
+        real_ioctl = fcntl.ioctl
+
+        def serial_for_url(name, do_not_open=False, **options):
+            if not name.startswith(_PREFIX):
+                return real_serial(name, do_not_open=do_not_open, **options)
+            port = BusSerial(self, name, _FIRST_DESCRIPTOR + next(self._order), **options)
+            if not do_not_open:
+                port.open()
+            return port
+
+        def ioctl(descriptor, *arguments):
+            for port in self.open_ports:
+                if port.fileno() == descriptor:
+                    return port.ioctl(*arguments)
+            return real_ioctl(descriptor, *arguments)
+
+        patch.setattr(serial, "serial_for_url", serial_for_url)
+        patch.setattr(fcntl, "ioctl", ioctl)
+        for function in "serial.tools.list_ports.comports", "esp_pylib.serial_ports._comports":
+            patch.setattr(function, lambda: [device.info for device in self.devices])
+
+    def attach(self, board, delay_s: float) -> Device:
+        """Give `board` the lowest free name. A vanished port keeps its name while it is open."""
+        taken = {device.info.device for device in self.devices}
+        taken |= {port.port for port in self.open_ports}
+        names = (f"{_PREFIX}{number}" for number in itertools.count())
+        name = next(name for name in names if name not in taken)
+        self.devices.append(Device(board, name, self._clock.now_us / 1e6 + delay_s))
+        return self.devices[-1]
+
+    def after(self, seconds: float, call: Callable[[], object]) -> None:
+        due_us = self._clock.now_us + round(1e6 * seconds)
+        heapq.heappush(self._events, (due_us, next(self._order), call))
+
+    def waits_for(self):
+        return self._events[0][0] if self._events else NEVER, []
+
+    def run(self) -> None:
+        while self._events and self._events[0][0] <= self._clock.now_us:
+            heapq.heappop(self._events)[2]()
+
+
+class BusSerial(serial.SerialBase):
+    """A port on the bus. Once it has vanished, each call fails as in pyserial's serialposix.py."""
+
+    def __init__(self, bus: Bus, name: str, descriptor: int, **options) -> None:
+        self._bus = bus
+        self._descriptor = descriptor
+        super().__init__(None, **options)
+        self.port = name
+
+    def open(self) -> None:
+        device = next((one for one in self._bus.devices if one.info.device == self.port), None)
+        if device is None:
+            raise serial.SerialException(errno.ENOENT, "could not open port")
+        if time.monotonic() < device.usable_s:
+            raise serial.SerialException(errno.EACCES, "could not open port")
+        if device.is_open:
+            raise serial.SerialException(errno.EAGAIN, "Could not exclusively lock port")
+        self.device = device
+        self._reconfigure_port()
+        self.is_open = device.is_open = True
+        self._bus.open_ports.append(self)
+        device.unread.clear()
+        device.board.set_lines(True, True)  # tty_port_block_til_ready in Linux
+
+    def close(self) -> None:
+        if self.is_open:
+            self.is_open = self.device.is_open = False
+            self._bus.open_ports.remove(self)
+            if self.device in self._bus.devices:
+                self.device.board.set_lines(False, False)  # HUPCL
+
+    def fileno(self) -> int:
+        return self._descriptor
+
+    def _board(self, error: type[Exception]):
+        """Return the board, or raise `error` if the port has vanished."""
+        self._bus.on_use(self.device.board)
+        if self.device not in self._bus.devices:
+            raise error(errno.EIO, "Input/output error")
+        return self.device.board
+
+    @property
+    def in_waiting(self) -> int:
+        self._board(OSError)
+        return len(self.device.unread)
+
+    def read(self, size: int = 1) -> bytes:
+        end_s = time.monotonic() + self.timeout
+        unread = self.device.unread
+        while self._board(serial.SerialException) and len(unread) < size:
+            if time.monotonic() >= end_s:
+                break
+            time.sleep(_POLL_S)
+        data = bytes(unread[:size])
+        del unread[:size]
+        return data
+
+    def write(self, data: bytes) -> int:
+        if not self._board(serial.SerialException).receive(bytes(data)):
+            time.sleep(self.write_timeout)
+            raise serial.SerialTimeoutException("Write timeout")
+        return len(data)
+
+    def reset_input_buffer(self) -> None:
+        self._board(termios.error)
+        self.device.unread.clear()
+
+    def reset_output_buffer(self) -> None:
+        self._board(termios.error)
+
+    def _reconfigure_port(self) -> None:
+        self._board(termios.error)
+
+    def _update_dtr_state(self) -> None:
+        board = self._board(OSError)
+        board.set_lines(self.dtr, board.rts)
+
+    def _update_rts_state(self) -> None:
+        board = self._board(OSError)
+        board.set_lines(board.dtr, self.rts)
+
+    def ioctl(self, request: int, argument: bytes) -> bytes:
+        board = self._board(OSError)
+        bits = (termios.TIOCM_DTR if board.dtr else 0) | (termios.TIOCM_RTS if board.rts else 0)
+        (given,) = struct.unpack("I", argument)
+        bits = {termios.TIOCMSET: given, termios.TIOCMBIC: bits & ~given}.get(request, bits)
+        board.set_lines(bool(bits & termios.TIOCM_DTR), bool(bits & termios.TIOCM_RTS))
+        return struct.pack("I", bits)
