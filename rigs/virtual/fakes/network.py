@@ -145,7 +145,8 @@ class WLAN:
         if not self._active and name == "pm":
             raise OSError("Wifi Invalid Mode")
         if name == "channel":
-            if not 1 <= value <= 14:
+            # On the official image, an access point exists only on the channels 1 to 11.
+            if not 1 <= value <= (11 if driver.is_active(AP_IF) else 14):
                 raise RuntimeError("Wifi Unknown Error 0x0102")
             if self._number == STA_IF or value != driver.channel:
                 driver.station.config(channel=value)
