@@ -54,7 +54,7 @@ _PAUSE_MS = const(10_000)
 _ANSWER_MS = const(20)  # followers reply within this time, unless another node has replied
 _ANSWER_GAP_MS = const(40)  # between two replies, to limit the airtime cost of a replayed DISCOVER
 _LATE_MS = const(300)
-_LENT_MS = const(250)  # a visit is put off by this long while the radio is lent
+_LENT_MS = const(150)  # a visit is put off by this long while the radio is lent, and afterwards
 
 
 class Channels:
@@ -83,7 +83,7 @@ class Channels:
         self._radio = radio
         self._keep = keep
         self._peers = Peers(codec, _LATE_MS, raft.random_below)
-        self.recall_radio: Callable[[], object] | None = None  # see `lend_radio`
+        self._recall: Callable[[], object] | None = None  # see `lend_radio`
         self.home = radio.channel  # the cluster's channel, as far as this node knows
         self._index = 0  # commit index at which `home` was current
         self._next = 0  # the channel to switch to at `_move_ms`, or 0
@@ -158,13 +158,13 @@ class Channels:
         self._next = self._requested_channel = self._visits = 0
         self._moved_ms = self._leader_seen_ms = now_ms
         self._visit_ms = now_ms + _LOST_MS
-        if self.recall_radio is not None:
-            self.recall_radio()
+        if self._recall is not None:
+            self._recall()
         self._radio.tune(channel)
         self._keep(channel)
 
     def lend_radio(self, recall: "Callable[[], object]") -> bool:
-        """Leave the radio to the caller, until that sets `recall_radio` to None.
+        """Leave the radio to the caller, until that calls `return_radio`.
 
         If the cluster moves meanwhile, `recall()` must give the radio back at once.
 
@@ -173,15 +173,20 @@ class Channels:
         """
         if self._visits or self._next:
             return False
-        self.recall_radio = recall
+        self._recall = recall
         return True
+
+    def return_radio(self) -> None:
+        """Take the radio back. The next visit waits, or its gap would add to that of a probe."""
+        self._recall = None
+        self._visit_ms = max(self._visit_ms, self._replica.now_ms() + _LENT_MS)
 
     # Scanning.
 
     def _next_visit(self, raft: "RaftView", now_ms: int) -> None:
         """Visit the next channel, return to the home channel, or schedule the next scan."""
         settings = raft.settings
-        if self.recall_radio is not None:
+        if self._recall is not None:
             self._visit_ms = now_ms + _LENT_MS
             return
         if self._visits:

@@ -131,10 +131,10 @@ class Station:
         if self.state != PROBING:
             self._alone_ms = replica.now_ms()
         self.state = SEARCHING
-        self.channels.recall_radio = None
         if self.router.leave(self.channels.home):
             replica.postpone_election(replica.now_ms())
             replica.reads.resend()  # a lock's renewal cannot wait for its timeout
+        self.channels.return_radio()
         self._await_slot(0)
 
     def tick(self, now_ms: int) -> int:
@@ -216,7 +216,7 @@ class Station:
         if raft.role == codes.LEADER:
             return leads_alone and raft.configuration.majority == 1
         silence_ms = now_ms - raft.leader_contact_ms
-        return raft.leader == codes.NOBODY or silence_ms < 2 * raft.settings.heartbeat_ms
+        return raft.leader == codes.NOBODY or silence_ms < raft.settings.response_ms
 
     def _check_probe(self, now_ms: int) -> None:
         replica = self.replica

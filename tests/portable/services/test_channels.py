@@ -139,6 +139,17 @@ def test_node_with_a_pending_proposal_does_not_scan():
     assert DISCOVER in [kind for kind, _, _ in node.run(15_000)]
 
 
+def test_no_visit_begins_while_the_radio_is_lent_or_just_afterwards():
+    """Regression: a probe and a visit in a row made `has_quorum` false on a far node."""
+    for lent_ms in range(2000, 2250, 50):
+        node = ChannelNode()
+        assert node.channels.lend_radio(lambda: None)
+        assert node.run(lent_ms) == []
+        node.channels.return_radio()
+        assert node.run(140) == []
+        assert node.run(20)
+
+
 def test_node_connected_to_a_router_does_not_scan():
     node = ChannelNode()
     node.router = 1
