@@ -75,7 +75,7 @@ REJECTION_TEXTS = {
     TOO_FAST: "too many frames for the collector: slow down",
     BAD_LENGTH: "a frame must have 28 to 250 bytes",
     RADIO_FAILED: "the collector's radio could not send the frame",
-    FULL: "the collector serves %d clients already: close one of them" % SUBSCRIBERS_MAX,
+    FULL: "the link serves %d clients already: close one of them" % SUBSCRIBERS_MAX,
     WRONG_SECRET: "wrong secret: is this the newest file of the collector's cluster?",
 }
 

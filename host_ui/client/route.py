@@ -37,7 +37,8 @@ class Route:
     def __init__(self, hosts: Sequence[str], port: int, cluster: ClusterConfig | None) -> None:
         self.address: Address | None = None
         self.is_usb = False
-        self._candidates = [(host, port) for host in hosts]
+        self._hosts = hosts
+        self._port = port
         self._cluster = cluster if cluster and cluster.has_usb else None
         self._server: UsbServer | None = None
         self._usb_ms = 0  # when the USB link was started, or last had a node
@@ -99,7 +100,7 @@ class Route:
         if not (self.is_searching and self.may_have_collector) or now_ms < self._find_at_ms:
             return []
         self._find_at_ms = now_ms + _FIND_EVERY_MS
-        return self._candidates
+        return [(host, self._port) for host in self._hosts]
 
     def lacks_usb_node(self, now_ms: int) -> bool:
         """Return True if the USB link has had the time to find a node, and has none."""
@@ -115,10 +116,9 @@ class Route:
         if self.usb is not None:
             texts.append(f"no node answers on USB: {self.usb.problem or 'wait a moment'}")
         if self.may_have_collector:
-            _, port = self._candidates[0]
             network = f"the network {self._cluster.ssid!r}" if self._cluster else "its network"
             texts.append(
-                f"no collector of this cluster answers at port {port}:"
+                f"no collector of this cluster answers at port {self._port}:"
                 f" does it have power, and is this host in {network}?"
             )
         return ". And ".join(texts)

@@ -73,7 +73,7 @@ def test_with_one_cable_the_only_voter_does_not_become_the_collector(tmp_path):
 
         error = make_collector(desk, "--yes", code=1)
 
-    assert "Switch on node 1, node 2." in output
+    assert "node 1, node 2 cannot be heard. That is to be expected" in output
     assert "warning" not in output
     assert "the cluster's only voter" in error
 
@@ -96,6 +96,12 @@ def test_board_that_is_no_node_becomes_the_collector_and_is_preferred(desk):
         desk.unplug(1, 2, 3, keeps_power=True)
         timed_write(link, 2)
         assert link.via() == "the collector at 127.0.0.1"
+
+
+def test_silent_node_is_not_taken_for_a_spare_board(desk):
+    desk.boards.kill("3")
+
+    assert "Which board should become the collector?" in make_collector(desk, "--yes", code=1)
 
 
 def test_node_becomes_the_collector_after_a_warning_and_then_a_node_again(desk, monkeypatch):

@@ -120,7 +120,7 @@ def test_unplugged_cable_is_reported(boards):
 
 
 def test_port_is_opened_exclusively(boards):
-    with SerialBoard(boards.port("board")), pytest.raises(BoardError, match="another program"):
+    with SerialBoard(boards.port("board")), pytest.raises(BoardError, match="another raftnow"):
         SerialBoard(boards.port("board"))
     with pytest.raises(BoardError, match="there is no board"):
         SerialBoard("/dev/ttyNOSUCH0")

@@ -2,6 +2,7 @@
 
 import itertools
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -162,3 +163,14 @@ def test_watching_restarts_only_one_of_three_cams(bench, flash, file):
         idle(link, 3)
 
     assert sum(board.virtual.boots for board in boards) == boots + 1
+
+
+def test_cam_that_declines_the_link_is_restarted_only_once(bench, flash, file):
+    board = bench.add(Esp32Cam)
+    flash()
+    boots = board.virtual.boots
+
+    with Link.to(replace(ClusterConfig.load(file), name="another", path=None)) as link:
+        idle(link, 10)
+
+    assert board.virtual.boots == boots + 1

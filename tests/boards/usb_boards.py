@@ -334,7 +334,9 @@ class NativeS3(JtagC3):
     def _description(self) -> tuple[int, int, str | None, str]:
         if self.mode != Mode.MICROPYTHON:
             return super()._description()
-        return _ESPRESSIF, 0x4001, self.virtual.mac.hex() + "0000", self.location
+        # The last two bytes are uninitialized (mp_usbd_port_get_serial_number in esp32/usb.c).
+        serial_number = self.virtual.mac + self._bus.random.randbytes(2)
+        return _ESPRESSIF, 0x4001, serial_number.hex(), self.location
 
     def _on_lines(self, had_dtr: bool, had_rts: bool) -> None:
         if self.mode != Mode.MICROPYTHON:

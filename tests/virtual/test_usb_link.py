@@ -3,12 +3,14 @@
 import contextlib
 import os
 import time
+from dataclasses import replace
 from random import Random
 
 import pytest
 import serial
 
 from raftnow.firmware.store.kvstore import add_command
+from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.usb import cable, ports
 from tests.harness.waiting import WAIT_S
@@ -305,3 +307,30 @@ def test_node_that_may_sleep_is_the_last_choice(desk):
         desk.unplug(1, keeps_power=True)
         timed_write(link, 1)
         assert linked_node(link) == sleeper
+
+
+def test_viewer_of_a_destroyed_cluster_says_so_and_locks_nobody_out(tmp_path):
+    with desk_with(1, tmp_path) as desk:
+        desk.run("flash")
+        with desk.link() as viewer:
+            timed_write(viewer, 1)
+
+            desk.run("cluster", "destroy", "--yes")
+            desk.run("flash")
+            idle(viewer, 3)
+
+            assert "was recovered or replaced" in viewer.diagnosis()
+            assert "node 1 leads" in desk.run("status")
+
+
+def test_command_with_an_old_secret_does_not_serve_the_others(desk):
+    with Link.to(replace(desk.cluster, secret=bytes(32), path=None)) as outdated:
+        idle(outdated, 1)
+
+        assert " leads" in desk.run("status")
+
+
+def test_usb_is_used_if_the_collectors_name_cannot_be_resolved(desk):
+    desk.edit(host="::1")  # This has no IPv4 address.
+
+    assert " on USB" in desk.run("status")

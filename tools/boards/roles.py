@@ -10,7 +10,7 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.printing import node_label
 from raftnow.host_ui.client.usb import cable
-from raftnow.host_ui.client.usb.ports import Port
+from raftnow.host_ui.client.usb.ports import Port, locate
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError, Reporter
 
@@ -25,23 +25,26 @@ def port_for_collector(
     """Return the one of `ports` whose board is no node yet, or else the user's choice.
 
     Args:
-        ports: The boards on USB. None of them is stopped or restarted.
+        ports: The boards on USB. Only those that the cluster file has are asked who they are.
         path: The cluster file, which need not exist.
         choose: ConsoleReporter.choose.
     """
     if len(ports) == 1:
         return ports[0]
     nodes = {}
+    recorded = {}
     if path.exists():
         cluster = ClusterConfig.load(path)
-        for port in ports:
+        recorded = locate([board.usb for board in cluster.boards])
+        for port in [port for port in ports if port.name in recorded]:
             with contextlib.suppress(BoardError):
                 node = cable.identify(port.name, cluster)
                 nodes[port] = node_label(node, cluster.names.get(node))
     spare = [port for port in ports if port not in nodes]
-    if len(spare) == 1:
+    # A silent board at a node's port may be a node that sleeps.
+    if len(spare) == 1 and spare[0].name not in recorded:
         return spare[0]
-    options = {port.name: nodes.get(port, "no running node") for port in ports}
+    options = {port.name: nodes.get(port, "unknown") for port in ports}
     chosen = choose("Which board should become the collector?", options)
     return next(port for port in ports if port.name == chosen)
 

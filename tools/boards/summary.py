@@ -35,12 +35,15 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
         say("None of them may vote, so there is no leader yet: flash a board without --no-vote.")
         return True
     try:
-        found = _status(cluster, nodes - set(cluster.sleepers))
+        with Link.to(cluster) as link:
+            _wait_until_joined(link, nodes - set(cluster.sleepers))
+            heard = set(link.client.nodes)
+            found = status.collect(cluster) if link.leader() else None
     except LinkError as error:
         say(f"The boards have started, but this host cannot watch them: {error}")
         return True
-    if found["leader"] is None:
-        say(f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, found, nodes)}")
+    if found is None or found["leader"] is None:
+        say(f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, nodes)}")
         say("'raftnow status' looks again.")
         return nodes != cluster.node_ids
     say(f"The leader is {_labels(cluster, [found['leader']])}, as seen through {found['via']}.")
@@ -54,16 +57,14 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
     return True
 
 
-def _status(cluster: ClusterConfig, nodes: set[int]) -> dict:
-    """Return the result of status.collect, once `nodes` have had the time to join."""
-    with Link.to(cluster) as link:
+def _wait_until_joined(link: Link, nodes: set[int]) -> None:
+    """Give the cluster the time to elect a leader, and `nodes` the time to join."""
 
-        def has_formed() -> bool:
-            joined = {node for node, seen in link.client.nodes.items() if seen.reported}
-            return link.leader() is not None and nodes <= joined
+    def has_formed() -> bool:
+        joined = {node for node, seen in link.client.nodes.items() if seen.reported}
+        return link.leader() is not None and nodes <= joined
 
-        link.run(has_formed, _FORM_S)
-        return status.collect(cluster)
+    link.run(has_formed, _FORM_S)
 
 
 def _labels(cluster: ClusterConfig, nodes: Collection[int]) -> str:
@@ -78,19 +79,21 @@ def _tolerance(cluster: ClusterConfig, found: dict) -> str:
     return "No voter may fail at present."
 
 
-def _likely_reason(cluster: ClusterConfig, found: dict, flashed: set[int]) -> str:
+def _likely_reason(cluster: ClusterConfig, heard: set[int], flashed: set[int]) -> str:
     """Return why the cluster has no leader. `flashed` are the nodes that certainly have power."""
-    heard = {node["id"] for node in found["nodes"] if not node["silent"]}
     silent = cluster.node_ids - heard - set(cluster.sleepers)
     if silent - flashed:
-        return f"Switch on {_labels(cluster, silent - flashed)}."
+        return (
+            f"At present, {_labels(cluster, silent - flashed)} cannot be heard. That is to be"
+            " expected if you flash one board at a time: flash the rest, and then power them all."
+        )
     if silent:
         return (
             f"No frames of {_labels(cluster, silent)} arrive by radio. A board that transmits draws"
             " more than some USB hubs supply: use a powered hub, or set txpower = 8 under"
             f" [settings] in {cluster.path} and flash again. Keep the antennas clear of metal."
         )
-    return " ".join(f"{problem['what']}: {problem['do']}." for problem in found["problems"])
+    return "All nodes are heard, so they probably lose too many frames: move them closer together."
 
 
 def _how_to_join(cluster: ClusterConfig) -> str:

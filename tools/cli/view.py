@@ -237,6 +237,7 @@ def _play_tour(port: int, seed: int, bug: str) -> None:
     say(f"   {command} demo          on a desktop or in a terminal: play with the nodes")
     say(f"   {command} demo --plain  keeps them running, for 'set', 'get' and scripts")
     say(f"   {command} flash --all   makes a cluster of the real boards on USB")
+    say(f"   {command} viewer        then shows them, through a USB cable")
 
 
 class NoWindow(Exception):

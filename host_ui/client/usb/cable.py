@@ -79,7 +79,7 @@ class Cable:
         if now_ms() - self.line.heard_ms < SILENT_MS:
             return ""
         return (
-            f"the board at {self.port} does not answer: it may be asleep or no node,"
+            f"the board at {self.port} does not answer: it may be asleep or a collector,"
             " or its app hangs or reads the console"
         )
 

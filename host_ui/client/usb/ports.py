@@ -48,6 +48,7 @@ _MAKERS = {
 # On a Mac, these drivers give a board a second port. Apple's remains, but may not work.
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
 _SERIAL_NUMBER_MIN = 5  # A shorter one is not unique: every CP2102 has "0001".
+_MAC_DIGITS = 12
 _CLAIM_S = 3
 _RETRY_S = 0.02
 _RETURN_S = 10  # A port is back within this time after a reset.
@@ -86,17 +87,13 @@ class Port:
         if not self._is_on_usb():
             return True
         for port in map(_port_of, _adapters()):
-            if port.location == self.location if self.location else self._has_number_of(port):
+            if port.location == self.location if self.location else port.chip == self.chip:
                 self.name = port.name
                 return True
         return False
 
     def _is_on_usb(self) -> bool:
         return bool(self.location) or len(self.chip or "") >= _SERIAL_NUMBER_MIN
-
-    def _has_number_of(self, other: "Port") -> bool:
-        # MicroPython pads the MAC address, which the bootloader of the same chip does not.
-        return (other.chip or "").rstrip("0") == (self.chip or "").rstrip("0")
 
     @contextlib.contextmanager
     def opened(self, read_s: float, write_s: float) -> Iterator[SerialTransport]:
@@ -135,14 +132,22 @@ def find() -> list[Port]:
 
 def _port_of(adapter: ListPortInfo) -> Port:
     location = adapter.location
-    if location and adapter.vid == _ESPRESSIF:
+    serial_number = (adapter.serial_number or "").replace(":", "").lower()
+    if adapter.vid == _ESPRESSIF:
         # The bootloader and MicroPython are different devices, with different interfaces.
-        location = location.partition(":")[0]
-    return Port(adapter.device, location, (adapter.serial_number or "").replace(":", "").lower())
+        location = location and location.partition(":")[0]
+        # MicroPython 1.27 appends two uninitialized bytes to the MAC address.
+        serial_number = serial_number[:_MAC_DIGITS]
+    return Port(adapter.device, location, serial_number)
+
+
+def _device(name: str) -> str:
+    """Return the one name of a port that has several. On Windows, `realpath` would open it."""
+    return name.upper() if sys.platform == "win32" else os.path.realpath(name)
 
 
 def _adapter_at(name: str) -> ListPortInfo | None:
-    names = name, os.path.realpath(name)
+    names = name, _device(name)
     return next((adapter for adapter in _adapters() if adapter.device in names), None)
 
 
@@ -179,18 +184,19 @@ def locate(identities: Collection[str]) -> dict[str, str]:
 
 def _identity(adapter: ListPortInfo) -> str:
     model = f"{adapter.vid:04x}:{adapter.pid:04x}"
-    if len(adapter.serial_number or "") >= _SERIAL_NUMBER_MIN:
-        return f"{model} number {adapter.serial_number}"
+    serial_number = _port_of(adapter).chip or ""
+    if len(serial_number) >= _SERIAL_NUMBER_MIN:
+        return f"{model} number {serial_number}"
     return f"{model} at {adapter.location or adapter.device}"
 
 
 def try_claim(name: str) -> BinaryIO | None:
     """Claim the port `name` until the returned file is closed. Return None if it is claimed."""
-    return try_lock(shared_file(os.path.realpath(name), "claimed"))
+    return try_lock(shared_file(_device(name), "claimed"))
 
 
 def _try_want(name: str) -> BinaryIO | None:
-    return try_lock(shared_file(os.path.realpath(name), "wanted"))
+    return try_lock(shared_file(_device(name), "wanted"))
 
 
 def is_wanted(name: str) -> bool:
@@ -205,12 +211,17 @@ def is_wanted(name: str) -> bool:
 def claimed(name: str) -> Iterator[None]:
     """Take the port `name` from the USB link, and keep the link off it until the block ends.
 
-    The block also runs if that fails, because opening the port then gives the better message.
+    On a host that cannot create lock files, no link runs, and the block runs without a claim.
+
+    Raises:
+        BoardError: Another command keeps the port.
     """
     claim = None
     with contextlib.suppress(OSError), contextlib.ExitStack() as waiting:
         end_s = time.monotonic() + _CLAIM_S
-        while not (claim := try_claim(name)) and time.monotonic() < end_s:
+        while not (claim := try_claim(name)):
+            if time.monotonic() >= end_s:
+                raise BoardError(in_use(name))
             if wanted := _try_want(name):
                 waiting.enter_context(wanted)
             time.sleep(_RETRY_S)
@@ -272,6 +283,11 @@ def close_port(transport: SerialTransport) -> None:
         transport.close()
     with contextlib.suppress(*PORT_ERRORS):
         port.close()
+
+
+def in_use(name: str) -> str:
+    """Return the message for a port that another command has claimed."""
+    return f"another raftnow command uses {name}: let it finish, or end it if it is suspended"
 
 
 def gone(name: str) -> str:

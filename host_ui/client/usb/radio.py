@@ -41,6 +41,7 @@ class _Failure(NamedTuple):
     at_ms: int
     text: str
     was_open: bool  # Opening the port again costs its board some time.
+    was_reset: bool = False  # Opening the port again would restart its board again.
 
 
 class UsbRadio:
@@ -99,7 +100,7 @@ class UsbRadio:
         if now_ms >= self._claims_ms:
             self._claims_ms = now_ms + _CLAIMS_MS
             for cable in [cable for cable in self._open if ports.is_wanted(cable.port)]:
-                self._close(cable, _Failure(now_ms, _in_use(cable.port), False))
+                self._close(cable, _Failure(now_ms, ports.in_use(cable.port), False))
         self._choose(now_ms)
         if self.node is not None:
             self.channel = self.node.channel
@@ -165,12 +166,13 @@ class UsbRadio:
 
     def _close(self, cable: Cable, why: _Failure) -> None:
         self._open.pop(cable).close()
-        self._failures[cable.port] = why
+        self._failures[cable.port] = why._replace(was_reset=cable.line.was_reset)
 
     def _open_next(self, now_ms: int) -> None:
         """Open one more of the cluster's ports, if there is one to try."""
         boards = [board for board in self.cluster.boards if board.usb]
         present = ports.locate([board.usb for board in boards])
+        self._failures = {port: why for port, why in self._failures.items() if port in present}
         awake = {board.usb for board in boards if board.vote}
         self._present = sorted(present, key=lambda port: present[port] not in awake)
         if self.cable is None:
@@ -191,17 +193,15 @@ class UsbRadio:
         failure = self._failures.get(port)
         if failure is None or not failure.was_open:
             return True
+        if failure.was_reset and failure.text:
+            return False  # until the board is plugged in anew
         return now_ms - failure.at_ms >= (_BETTER_RETRY_MS if self.cable else _RETRY_MS)
 
     def _open_port(self, port: str) -> None:
         claim = None if ports.is_wanted(port) else ports.try_claim(port)
         if claim is None:
-            raise ports.BoardError(_in_use(port))
+            raise ports.BoardError(ports.in_use(port))
         with contextlib.ExitStack() as stack:
             stack.enter_context(claim)
             cable = stack.enter_context(contextlib.closing(Cable(port)))
             self._open[cable] = stack.pop_all()
-
-
-def _in_use(port: str) -> str:
-    return f"another raftnow command uses {port}: wait until it has finished"

@@ -69,9 +69,9 @@ class UsbServer:
 
     def _run(self) -> None:
         try:
-            lock_file = shared_file(self.cluster.name, "server")
-            report_file = lock_file.with_suffix(".json")
             while not self._is_closed:
+                lock_file = shared_file(self._subject(), "server")
+                report_file = lock_file.with_suffix(".json")
                 if lock := try_lock(lock_file):
                     with lock:
                         self._serve(report_file)
@@ -79,6 +79,10 @@ class UsbServer:
                     self._stand_by(report_file)
         except OSError as error:
             self.report = UsbReport(problem=f"this host cannot run the link: {error}")
+
+    def _subject(self) -> str:
+        """Return what two commands must have in common for one to serve the other."""
+        return f"{self.cluster.name} {self.cluster.secret.hex()}"
 
     def _stand_by(self, report_file: Path) -> None:
         # The file may be missing or incomplete while the serving command writes it.
@@ -88,24 +92,23 @@ class UsbServer:
         time.sleep(_STANDBY_S)
 
     def _serve(self, report_file: Path) -> None:
-        """Run the collector until `close`."""
+        """Run the collector until `close`, or until the file has another cluster or secret."""
+        subject = self._subject()
         with (
             socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp,
             contextlib.closing(UsbRadio(self.cluster)) as radio,
         ):
             udp.bind((_LOOPBACK, 0))
             udp.setblocking(False)
-            while not self._is_closed:
-                secret = self.cluster.secret
-                collector = Collector(radio, udp, self.cluster.discovery_key, (), os.urandom)
-                while not self._is_closed and self.cluster.secret == secret:
-                    radio.step(now_ms())
-                    collector.dropped = radio.cable.line.dropped if radio.cable else 0
-                    collector.step(now_ms())
-                    self._publish(report_file, radio, udp.getsockname()[1])
-                    self._reload()
-                    radio.cluster = self.cluster
-                    time.sleep(STEP_S)
+            collector = Collector(radio, udp, self.cluster.discovery_key, (), os.urandom)
+            while not self._is_closed and self._subject() == subject:
+                radio.cluster = self.cluster
+                radio.step(now_ms())
+                collector.dropped = radio.cable.line.dropped if radio.cable else 0
+                collector.step(now_ms())
+                self._publish(report_file, radio, udp.getsockname()[1])
+                self._reload()
+                time.sleep(STEP_S)
 
     def _publish(self, report_file: Path, radio: UsbRadio, udp_port: int) -> None:
         if radio.cable and radio.node:
