@@ -33,7 +33,7 @@ def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
 
 
 def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
-    testbed = GatewayTestbed(5)
+    testbed = GatewayTestbed(5, proposal_ms=10_000)  # the write must outlast the failover
     testbed.write_by_mqtt(1, "9")
     values = record_changes(testbed, 1)
     testbed.isolate(testbed.gateway_id())
@@ -127,7 +127,7 @@ def run_with_random_faults(seed: int) -> int:
             if broker.connection is not None and not rng.below(20):
                 broker.disconnect(0x8B)
             testbed.run(250)
-        if testbed.leader() is not None and testbed.gateway_id() != gateway:
+        if testbed.leader() is not None and testbed.gateway_id() not in (0, gateway):
             gateway = testbed.gateway_id()
             failovers += 1
     testbed.cut, testbed.drop = set(), None
