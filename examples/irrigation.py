@@ -10,7 +10,7 @@ from machine import Pin
 
 import raftnow
 
-VALVE = 5
+VALVE = 4
 HOUR = 6  # without a quorum or the time at its start, the boards keep trying until its end
 WATER_S = 60
 

@@ -11,7 +11,7 @@ from machine import Pin
 
 import raftnow
 
-OUTPUT = 5
+OUTPUT = 4
 
 
 async def main(cluster):

@@ -19,7 +19,7 @@ from tests.support.cli import run_cli
 
 PAGE = ROOT / "docs" / "tutorial" / "a-real-project.md"
 TEXT = PAGE.read_text()
-FAN = 5
+FAN = 4
 
 pytestmark = pytest.mark.needs("libraries")
 

@@ -136,7 +136,7 @@ def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
 
 
 def pumping(sim):
-    return [node for node in sim.nodes if node.pin(5)]
+    return [node for node in sim.nodes if node.pin(4)]
 
 
 def test_one_pump_runs_at_a_time():
@@ -190,10 +190,10 @@ async def hold(cluster):
     await cluster.lock("leaked", ttl=60).__aenter__()
     async with cluster.lock("pump", ttl=60):
         try:
-            Pin(5, Pin.OUT).on()
+            Pin(4, Pin.OUT).on()
             await asyncio.Event().wait()
         finally:
-            Pin(5, Pin.OUT).off()
+            Pin(4, Pin.OUT).off()
 
 async def main(cluster):
     if cluster.node.id == 1:
@@ -204,7 +204,7 @@ async def main(cluster):
         %s
     await asyncio.sleep(1.5)
     async with cluster.lock("pump"), cluster.lock("leaked"):
-        Pin(5, Pin.OUT).on()
+        Pin(4, Pin.OUT).on()
         await asyncio.Event().wait()
 """
 

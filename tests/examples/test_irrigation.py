@@ -8,7 +8,7 @@ import pytest
 from raftnow.testing import Simulation, SimulationFailure
 
 APP = Path(__file__).parents[2] / "examples" / "irrigation.py"
-VALVE = 5
+VALVE = 4
 CHECK_S = 5  # between two checks of the app
 
 

@@ -16,7 +16,7 @@ from raftnow.tools.sim.world import World
 from tests.harness.marks import slow_except
 
 FOUND_MS = 10_000
-PUMP_PIN = 5
+PUMP_PIN = 4
 
 
 def unchecked_world(seed: int, nodes: int, voters: int) -> World[AppNode]:
