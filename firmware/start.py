@@ -90,26 +90,34 @@ def start(collect: "Callable[[Config], object]") -> "Started":
             unload(name)
     for name in _BOOT_MODULES + _ASSEMBLED_MODULES:
         unload(name)
-    return lambda: _run(node), None
+    return _main_loop(node), None
 
 
-def _run(node: "MainLoop") -> None:
-    """Run the node forever, together with its current app if it has one."""
-    replica, apps = node.driver.replica, node.apps
-    is_start = True
-    try:
-        while True:
-            if apps.running_app or _has_local_app(node):
-                # Imported late, because it loads asyncio, which only apps need.
-                from raftnow.firmware.board.board_runner import BoardPlatform
+def _main_loop(node: "MainLoop") -> "Callable[[], None]":
+    """Return the function that runs the node forever, with its current app if it has one."""
 
-                BoardPlatform(node, replica, apps, is_start).run_until_replaced()
-            else:
-                apps.started("")
-                node.run(apps.running_app)
-            is_start = False
-    finally:
-        node.stop()
+    def run() -> None:
+        apps = node.apps
+        is_start = True
+        try:
+            while True:
+                if apps.running_app or _has_local_app(node):
+                    # Imported late, because it loads asyncio, which only apps need.
+                    from raftnow.firmware.board.board_runner import BoardPlatform
+
+                    platform = BoardPlatform(node, node.driver.replica, apps, is_start)
+                    while platform.start_run():
+                        platform.run_tasks()
+                        platform.finish_run()
+                    del platform  # the next app needs its heap
+                else:
+                    apps.started("")
+                    node.run(apps.running_app)
+                is_start = False
+        finally:
+            node.stop()
+
+    return run
 
 
 def _has_local_app(node: "MainLoop") -> bool:

@@ -487,6 +487,29 @@ class Simulation:
             raise ValueError("there is no channel %r: use 1 to %d" % (channel, CHANNELS))
         self._world.set_router(channel)
 
+    def internet_off(self) -> None:
+        """Cut the router off from the Internet, so that DNS and public addresses are silent.
+
+        Looking up a name then raises OSError after 7 s, as on a board.
+        """
+        self._world.network.has_internet = False
+
+    def internet_on(self) -> None:
+        """Undo `internet_off`. Servers refuse connections at once again, and `ntptime` works."""
+        self._world.network.has_internet = True
+
+    def server_off(self, host: str) -> None:
+        """Make a server silent, as if it had no power. Connecting to it lasts until the timeout.
+
+        Args:
+            host: Its name or IP address, as the app spells it.
+        """
+        self._world.network.silent_servers.add(host)
+
+    def server_on(self, host: str) -> None:
+        """Undo `server_off`. That server refuses new connections at once again."""
+        self._world.network.silent_servers.discard(host)
+
     def heal(self) -> None:
         """Undo every `partition`, `cut` and `row`."""
         self._world.heal()

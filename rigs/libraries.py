@@ -26,6 +26,11 @@ PINS = {
         "micropython-ssd1306==0.3",
         "d00cae1ff680e6ae504e258e700f002874b0d924b1a604253b6ea63144b58289",
     ),
+    # The ESP32's image has this, but the MicroPython of virtual boards does not.
+    "umqtt": (
+        "micropython-umqtt.simple==1.3.4",
+        "b6a2520239e3992c63a7de9370ee9b3d9d27819a90359c521f1c0f7ccab8d12f",
+    ),
     "microdot": (
         "microdot==2.7.0",
         "1e9b7b825372e1ba8ebd4c59b6180e15c71f4b5200ec4bcbf8c9f9b5652db379",
@@ -34,13 +39,13 @@ PINS = {
 
 
 def are_fetched() -> bool:
-    return all(_cached(name).exists() for name in PINS)
+    return all(cached(name).exists() for name in PINS)
 
 
 def install(app: Path) -> Path:
     """Copy all libraries into the `lib` of the folder `app`, and return `app`."""
     for name in PINS:
-        shutil.copytree(_cached(name).parent, app / "lib", dirs_exist_ok=True)
+        shutil.copytree(cached(name).parent, app / "lib", dirs_exist_ok=True)
     return app
 
 
@@ -49,7 +54,7 @@ def example(name: str, folder: Path) -> Path:
     return install(shutil.copytree(ROOT / "examples" / name, folder, dirs_exist_ok=True))
 
 
-def _cached(name: str) -> Path:
+def cached(name: str) -> Path:
     return FOLDER / PINS[name][1][:16] / name
 
 
@@ -66,14 +71,14 @@ def _fetch(name: str, folder: Path) -> None:
     found = next(folder.rglob(name), None)
     if found is None:
         raise SystemExit("%s%s could not be fetched" % (done.stderr, PINS[name][0]))
-    _cached(name).parent.mkdir(parents=True, exist_ok=True)
-    found.rename(_cached(name))
+    cached(name).parent.mkdir(parents=True, exist_ok=True)
+    found.rename(cached(name))
 
 
 def main() -> None:
     FOLDER.mkdir(parents=True, exist_ok=True)
     for name in PINS:
-        if not _cached(name).exists():
+        if not cached(name).exists():
             with tempfile.TemporaryDirectory(dir=FOLDER) as folder:
                 _fetch(name, Path(folder))
     for name in EXAMPLES:

@@ -8,7 +8,7 @@ from textwrap import indent
 
 OUTPUT = 5
 LEFT_ON = "was still on"  # what an app prints if it finds its output on when it starts
-BLOCK = "time.sleep_us(20_000_000)"  # like a wait on a socket, and unlike time.sleep, it blocks
+BLOCK = "time.sleep_us(20_000_000)"  # like a TLS handshake, and unlike time.sleep, it blocks
 
 _APP = """\
 import asyncio, machine, sys, time
@@ -91,6 +91,25 @@ BODIES = {
     "never leaves": "await lock.__aenter__()\npump.on()\nawait forever()",
 }
 
+SILENT_SERVER = "10.0.0.9"
+_CALLS = """\
+import network, requests
+network.WLAN().connect("home", "password")
+def call(depth):
+    return call(depth - 1) if depth else requests.get(%r, timeout=%r)
+while True:
+    try:
+        call(%d)
+    except OSError:
+        await asyncio.sleep(0.1)"""
+# These bodies need `app_wifi`, and a network in which DNS and SILENT_SERVER do not answer.
+CALLERS = {
+    "asks silent DNS": _inside(_CALLS % ("http://example.org/", 2, 0)),
+    "calls a silent server": _inside(_CALLS % (f"http://{SILENT_SERVER}/", 2, 0)),
+    "calls without a timeout": _inside(_CALLS % (f"http://{SILENT_SERVER}/", None, 0)),
+    "calls too deep in the stack": _inside(_CALLS % ("http://example.org/", 2, 10)),
+}
+
 
 def line_of(statement: str, name: str) -> int:
     """Return the number of the first line with `statement` in the app with the body `name`."""
@@ -100,4 +119,4 @@ def line_of(statement: str, name: str) -> int:
 
 def source(name: str, ttl: float | None = None) -> str:
     """Return the app with the body `name`, whose lock has this `ttl` in seconds."""
-    return _APP % (OUTPUT, LEFT_ON, ttl, indent(BODIES[name], 4 * " "))
+    return _APP % (OUTPUT, LEFT_ON, ttl, indent((BODIES | CALLERS)[name], 4 * " "))

@@ -3,7 +3,7 @@
 Like `firmware.interfaces`, this module exists for readers and type checkers, and is not on boards.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
 
@@ -26,7 +26,7 @@ class Platform(Protocol):
         """Create an empty event loop for `run`.
 
         From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
-        task exceptions to `run.fail`. The node runs during time.sleep and time.sleep_ms, and
+        task exceptions to `run.fail`. The node runs during sleeps and waits on sockets, and
         `network.WLAN` comes from `Runner.guard_wlan`.
         """
         ...
@@ -47,8 +47,19 @@ class Platform(Protocol):
         """Start a task in that event loop."""
         ...
 
-    def import_module(self, name: str) -> Any:
-        """Import and return a module of the app."""
+    def origin_of(self, coroutine: Any) -> str:
+        """Return words by which a user finds the task that is being started for `coroutine`."""
+        ...
+
+    def begin_import(self) -> Callable[[str], Any]:
+        """Return the function that imports a module of the app.
+
+        The caller calls it, which leaves the module's code 400 more bytes of an ESP32's stack.
+        """
+        ...
+
+    def end_import(self) -> None:
+        """Called when that import has succeeded."""
         ...
 
     def classify(self, error: BaseException) -> str | None:

@@ -25,6 +25,9 @@ LOCK_OVERDUE = (
     " look for a blocking call, a bare `except:` or a slow `finally`"
 )
 WATCH_MS = const(100)  # between two calls of `watch`; two fit into half of a lock's margin
+# While one task waits on a socket, no other can switch an output off. So a holder's wait must end.
+SOCKET_WAIT_MS = const(10_000)
+NEEDS_TIMEOUT = const("ETIMEDOUT: inside a lock, a socket waits 10 s unless you call settimeout")
 
 
 def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:

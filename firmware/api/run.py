@@ -5,6 +5,7 @@ firmware.api.runner decides when a run begins and when it must stop.
 
 import asyncio
 
+from raftnow.firmware import unload
 from raftnow.firmware.api.asyncio_internals import awaits
 from raftnow.firmware.api.cluster import (
     Cluster,
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.api.interfaces import Platform
     from raftnow.firmware.api.lock import Lock
+    from raftnow.firmware.api.stray_tasks import StrayTasks
     from raftnow.firmware.api.wlan import GuardedWlan
     from raftnow.firmware.node.replica import Replica
 
@@ -34,6 +36,11 @@ OUT_OF_MEMORY = "ran out of memory"
 
 BLOCKED_MS = const(8000)  # the longest time slice: a socket may have a timeout of 5 s
 SLOW_MS = const(100)  # two heartbeats: a time slice this long counts as blocking
+SERVING_MS = const(20)  # a shorter sleep usually does not step the node, so that it stays exact
+# A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
+# 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
+STACK_BYTES = const(6000)
+NO_ESPNOW = const("ESP-NOW belongs to the node: share data through the store instead")
 # The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
 POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
 
@@ -43,8 +50,7 @@ _CANCEL_BYTES = const(224)
 _COVERED_TASKS = const(10)
 _STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
 _BLOCKED_RATIO = const(3)  # in the long run, an app may block this much longer than its node runs
-_EXACT_MS = const(20)  # a shorter sleep does not step the node, so that it stays exact,
-_OVERDUE_MS = const(30)  # unless the node has already waited this long
+_OVERDUE_MS = const(30)  # once the node has waited this long, every sleep steps it
 _PATIENCE_MS = const(50)  # a task may finish sleeps this short before it is cancelled: it may await
 _GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
 _FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
@@ -74,10 +80,12 @@ class Run:
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
         cancel_ms: The current task is cancelled if it would sleep until then. None: never.
         is_out_of_memory: True once the node lacks memory until this run has ended.
-        wlan: The app's `network.WLAN`, once it has used that.
+        wlan: The app's station interface, once it has used `network.WLAN`.
+        strays: Watches the tasks that the app has started inside a lock, once there is one.
     """
 
     wlan: "GuardedWlan | None" = None
+    strays: "StrayTasks | None" = None
 
     def __init__(self, replica: "Replica", platform: "Platform") -> None:
         self.platform = platform
@@ -100,7 +108,10 @@ class Run:
     async def main(self, module: str) -> None:
         """Import the app and run its `main`. Its other tasks outlive this task."""
         try:
-            await self.platform.import_module(module).main(self.cluster)
+            import_module = self.platform.begin_import()
+            app = import_module(module)
+            self.platform.end_import()
+            await app.main(self.cluster)
         except Exception as error:
             self.fail(error)
 
@@ -111,8 +122,16 @@ class Run:
         if len(self._tasks) >= self._prune_at:
             self._prune()
         self._before_growing()
-        self._tasks.append(self.platform.create_task(self._guard(coroutine)))
-        return self._tasks[-1]
+        task = self.platform.create_task(self._guard(coroutine))
+        self._tasks.append(task)
+        if held_lock(self.cluster) is not None:
+            if self.strays is None:
+                from raftnow.firmware.api.stray_tasks import StrayTasks
+
+                unload("api.stray_tasks")
+                self.strays = StrayTasks(self.cluster, self.platform)
+            self.strays.add(task, coroutine)
+        return task
 
     def _prune(self) -> None:
         self._tasks = [task for task in self._tasks if not task.done()]
@@ -280,6 +299,7 @@ class Run:
         """Drop what is left of the app."""
         self._cancel()  # detach the tasks from events that the node's loop may still set
         self._tasks = []
+        self.strays = None
         end_leases(self.cluster)
         if self.wlan is not None:
             self.wlan.close()
@@ -288,7 +308,7 @@ class Run:
 
 def must_serve(sleep_ms: int, slice_ms: int) -> bool:
     """Return True if the node must run during a sleep that begins `slice_ms` into a time slice."""
-    return sleep_ms >= _EXACT_MS or slice_ms >= _OVERDUE_MS
+    return sleep_ms >= SERVING_MS or slice_ms >= _OVERDUE_MS
 
 
 def _reject_power_down(*arguments: object) -> None:

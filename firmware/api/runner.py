@@ -56,7 +56,6 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.api.deep_sleep import DeepSleep
     from raftnow.firmware.api.interfaces import CrashCounter, Platform
-    from raftnow.firmware.api.wlan import GuardedWlan
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 
@@ -221,6 +220,8 @@ class Runner:
         return self._state != _RUNNING and self._state != _STABLE
 
     def _note_progress(self, now_ms: int) -> None:
+        if self.run.strays is not None:
+            self.run.strays.check(now_ms)
         if self._warned_ms is not None and now_ms - self._warned_ms >= _STABLE_MS:
             self._warned_ms = None
             self._apps.started(self._policy.modules[0])  # clears the warning
@@ -244,15 +245,15 @@ class Runner:
             self._note_progress(now_ms)
         self.run.cancel_sleep_if_due(must_stop, now_ms, end_ms)
 
-    def guard_wlan(self, new_wlan: "Any", sleep_ms: "Callable[[int], object]") -> "GuardedWlan":
+    def guard_wlan(self, new_wlan: "Any", sleep_ms: "Callable[[int], object]") -> type:
         """Return what the app gets instead of the chip's class `new_wlan`."""
         assert self.run is not None
         if self.run.wlan is None:
-            from raftnow.firmware.api.wlan import GuardedWlan
+            from raftnow.firmware.api.wlan import guarded_station
 
             unload("api.wlan")
-            self.run.wlan = GuardedWlan(new_wlan, self._apps.station, sleep_ms)
-        return self.run.wlan
+            self.run.wlan = guarded_station(new_wlan, self._apps.station, sleep_ms)
+        return type(self.run.wlan)
 
     def note_blocking(self, began_ms: int, took_ms: int, frames: list[tuple[str, int]]) -> None:
         """Account for a time slice of at least SLOW_MS, and warn of it, at `frames` if known."""

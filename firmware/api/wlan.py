@@ -4,6 +4,7 @@ ESP-NOW shares the radio with Wi-Fi. So the app only says which network it wants
 joins that without leaving its cluster (firmware.services.station).
 """
 
+from raftnow.firmware.api.run import SERVING_MS
 from raftnow.firmware.services.wifi_reports import JOINED
 from raftnow.raft.message import const
 
@@ -27,38 +28,58 @@ _STAT_GOT_IP = const(1010)
 
 _SET_BY_THE_NODE = ("pm", "reconnects", "txpower")
 _ATTEMPT_MS = const(2400)  # as on the chip, no `connect` fails sooner
-_BUSY_LOOP_MS = const(20)  # the shortest sleep during which the node runs throughout
 
 
-class GuardedWlan:
-    """One interface. That of the station also stands for the class, with its constants.
+def guarded_station(
+    new_wlan: "Callable[[int], Any]", station: "Station | None", sleep_ms: "Callable[[int], object]"
+) -> "GuardedWlan":
+    """Return the station interface for one run of an app. Its type is the app's `network.WLAN`.
 
     Args:
         new_wlan: The chip's own class WLAN.
         station: The node's Station, or None if it has neither `app_wifi` nor a gateway.
         sleep_ms: The app's time.sleep_ms.
-        is_ap: True for the access point.
     """
+
+    class WLAN(GuardedWlan):
+        def __new__(cls, interface: int = _STA_IF) -> "GuardedWlan":
+            if interface not in (_STA_IF, _AP_IF):
+                raise ValueError("invalid WLAN interface identifier")
+            return ap if interface == _AP_IF else sta
+
+        def __init__(self, interface: int = _STA_IF) -> None:
+            pass  # as on the chip, each call returns the same object, with its state
+
+    sta = object.__new__(WLAN)
+    ap = object.__new__(WLAN)
+    GuardedWlan.__init__(sta, new_wlan(_STA_IF), ap, station, sleep_ms)
+    GuardedWlan.__init__(ap, new_wlan(_AP_IF), ap, station, sleep_ms)
+    for name in dir(sta._wlan):
+        if name.isupper():
+            setattr(WLAN, name, getattr(sta._wlan, name))
+    return sta
+
+
+class GuardedWlan:
+    """The guard of the chip's interface `wlan`. `ap` is the guard of the access point."""
 
     def __init__(
         self,
-        new_wlan: "Callable[[int], Any]",
+        wlan: "Any",
+        ap: "GuardedWlan",
         station: "Station | None",
         sleep_ms: "Callable[[int], object]",
-        is_ap: bool = False,
     ) -> None:
-        self._wlan = new_wlan(_AP_IF if is_ap else _STA_IF)
-        self._station, self._sleep_ms = station, sleep_ms
-        self._ap = self if is_ap else GuardedWlan(new_wlan, station, sleep_ms, True)
+        self._wlan = wlan
+        self._ap = ap
+        self._station = station
+        self._sleep_ms = sleep_ms
+        # Beside a running station, the driver refuses the settings of an access point that is off.
+        self._deferred: dict[str, Any] = {}
         self._is_active = False  # as on a board that has just started: some apps connect only then
         self._network: Network | None = None  # the arguments of the last `connect`
         self._attempt_ms = 0  # when that was called
-        self._polled_ms = -_BUSY_LOOP_MS
-
-    def __call__(self, interface: int = _STA_IF) -> "GuardedWlan":
-        if interface not in (_STA_IF, _AP_IF):
-            raise ValueError("invalid WLAN interface identifier")
-        return self._ap if interface == _AP_IF else self
+        self._polled_ms = -SERVING_MS
 
     def __getattr__(self, name: str) -> "Any":
         return getattr(self._wlan, name)
@@ -78,7 +99,13 @@ class GuardedWlan:
             else:
                 channel = self._needed_station().channels.home
                 self._wlan.active(True)
-                self._wlan.config(channel=channel)
+                try:
+                    self._wlan.config(channel=channel, **self._deferred)
+                except Exception:
+                    self._wlan.active(False)  # it must not stay on without its password
+                    raise
+                finally:
+                    self._deferred = {}
             self._is_active = not self._is_active
         return self._is_active
 
@@ -111,7 +138,7 @@ class GuardedWlan:
         if station is not None and not station.is_connected():
             now_ms, polled_ms = station.replica.now_ms(), self._polled_ms
             self._polled_ms = now_ms
-            ms = _BUSY_LOOP_MS * (now_ms - polled_ms <= 1)
+            ms = SERVING_MS if now_ms - polled_ms <= 1 else 0
         self._sleep_ms(ms)
         if station is None or not station.wanted:
             return _STAT_IDLE
@@ -123,6 +150,8 @@ class GuardedWlan:
 
     def config(self, *names: str, **values: "Any") -> "Any":
         """Get a parameter, or set those that do not concern the cluster."""
+        if names and names[0] in self._deferred:
+            return self._deferred[names[0]]
         if names:
             return self._wlan.config(*names, **values)
         station = self._station
@@ -133,6 +162,8 @@ class GuardedWlan:
             raise OSError("the cluster needs this node's `mac` and `protocol` as they are")
         for name in _SET_BY_THE_NODE:
             values.pop(name, None)
+        if self is self._ap and not self._is_active:
+            return self._deferred.update(values)
         if values and self is self._ap:
             values["channel"] = channel  # the driver would return to the one that it has saved
         if values and station and station.state != JOINED:

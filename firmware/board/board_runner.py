@@ -11,15 +11,24 @@ import os
 import sys
 import time
 
+import espnow
 import machine
 import micropython
 
 from raftnow.firmware import unload
 from raftnow.firmware.api import asyncio_internals
 from raftnow.firmware.api.cluster import wake_tasks
-from raftnow.firmware.api.run import OUT_OF_MEMORY, POWER_FUNCTIONS, must_serve
+from raftnow.firmware.api.run import OUT_OF_MEMORY, POWER_FUNCTIONS, STACK_BYTES, must_serve
 from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
-from raftnow.firmware.board import app_network, app_time, stopper, supervisor
+from raftnow.firmware.board import (
+    app_espnow,
+    app_network,
+    app_socket,
+    app_time,
+    app_tls,
+    stopper,
+    supervisor,
+)
 from raftnow.firmware.board.housekeeping import RESERVE_BYTES
 from raftnow.firmware.board.loop import TICK_MS, WAIT_MAX_MS
 from raftnow.raft.message import const
@@ -36,17 +45,22 @@ if TYPE_CHECKING:
 
 _MEASURE_MS = const(1000)  # between two measurements of the heap
 _MEASURE_LOW_MS = const(250)  # the same while little of it is free
-# A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
-# 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
-STACK_BYTES = const(6000)
 _FIRMWARE_MODULES = ("asyncio", "raftnow")  # modules that stay loaded
 
 # The originals of the functions that are replaced while an app runs.
 _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_FUNCTIONS}
 
+# These get other names in `sys.modules`. Their old slots spare that table from growing.
+unload("board.app_espnow")
+unload("board.app_socket")
+unload("board.app_tls")
+
 
 class BoardPlatform:
     """The platform that runs the current app alongside the node on a board.
+
+    Call `run_tasks` and then `finish_run`, for as long as `start_run` returns True. That loop is
+    the caller's, because each call above the app takes 400 bytes of the stack for its sleeps.
 
     Args:
         node: The firmware.board.loop.MainLoop.
@@ -70,34 +84,42 @@ class BoardPlatform:
         self._measure_ms = time.ticks_ms()  # when the next measurement is due
         node.garbage.forget_lowest()
         self._runner = Runner(replica, apps, self, supervisor.get_crashes(), is_boot)
-
-    def run_until_replaced(self) -> None:
-        """Run the node and the app until the app is replaced."""
-        runner = self._runner
         self._keep_reserve()
-        while not runner.is_replaced():
-            if runner.start_if_due() is not None:
+
+    def start_run(self) -> bool:
+        """Step the node until the app starts. Return False if it has been replaced instead."""
+        while not self._runner.is_replaced():
+            if self._runner.start_if_due() is not None:
                 self._node.has_run_app = True
                 self._node.driver.send_heartbeat()  # importing the app blocks
-                self._run_tasks()
-                if not stopper.is_wifi_short():
-                    self._node.driver.send_heartbeat()  # so do unloading it and logging its error
-                runner.finish()
-                self._return_memory_to_wifi()
-            else:
-                self._node.step()
+                return True
+            self._node.step()
         from raftnow.firmware.board.app_mount import unmount
 
         unload("board.app_mount")
         unmount(self._path)
+        return False
 
-    def _run_tasks(self) -> None:
+    def finish_run(self) -> None:
+        """Unload the app, which has terminated."""
+        if not stopper.has_heap_grown():
+            self._node.driver.send_heartbeat()  # unloading it and logging its error block
+        self._runner.finish()
+        self._return_memory_to_wifi()
+
+    def run_tasks(self) -> None:
         """Run the app until it terminates. If the firmware ends first, stop the app."""
         run = self._runner.run  # no caller may hold it: see `_return_memory_to_wifi`
         assert run is not None
         watch = self._stopper = stopper.Stopper(self._runner, self._node.watchdog.feed)
         try:
-            self._run_loop(run, watch)
+            # This is the first round of `_run_loop`, without the 400 bytes of stack for its call.
+            main_task = self._alternate(run, watch)
+            try:
+                asyncio_internals.run_until_complete(asyncio_internals.create_task(main_task))
+            except BaseException as error:
+                self._recover(main_task, error)
+                self._run_loop(run, watch)
         except BaseException as error:
             micropython.kbd_intr(-1)  # a second Ctrl-C would cut a `finally` block short
             self._is_halting, self._ending = True, None
@@ -109,6 +131,7 @@ class BoardPlatform:
             watch.close()
             asyncio_internals.replace_functions()
             _replace(_power_functions, time, app_network._network)
+            _restore_networking()
             if self._is_halting:
                 micropython.kbd_intr(3)
 
@@ -120,12 +143,16 @@ class BoardPlatform:
                 asyncio_internals.run_until_complete(asyncio_internals.create_task(main_task))
                 return
             except BaseException as error:
-                main_task.close()
-                asyncio_internals.requeue_current_task()
-                if not (watch.is_running or watch.is_interrupting):
-                    raise  # an error in the node, a restart, or the user's Ctrl-C
-                run.fail(error, self.classify(error))  # an interrupt between tasks
-                watch.end_slice()
+                self._recover(main_task, error)
+
+    def _recover(self, main_task: "Any", error: BaseException) -> None:
+        """Repair the event loop, which `error` has ended. Raise that unless it is for the app."""
+        main_task.close()
+        asyncio_internals.requeue_current_task()
+        if not (self._stopper.is_running or self._stopper.is_interrupting):
+            raise error  # an error in the node, a restart, or the user's Ctrl-C
+        self._runner.run.fail(error, self.classify(error))  # an interrupt between tasks
+        self._stopper.end_slice()
 
     async def _alternate(self, run: "Run", watch: stopper.Stopper) -> None:
         """Alternate between the node and the app. This task does not belong to the app."""
@@ -234,7 +261,7 @@ class BoardPlatform:
 
         MicroPython frees only an area in which no object is left. Until then, the node cannot send.
         """
-        if not stopper.is_wifi_short():
+        if not stopper.has_heap_grown():
             return
         asyncio.new_event_loop()  # the last one was made while the heap was full
         self._node.garbage.forget_lowest()  # so was this record
@@ -244,7 +271,7 @@ class BoardPlatform:
         MemoryError()  # this resets it
         micropython.heap_unlock()
         gc.collect()
-        if stopper.is_wifi_short():
+        if stopper.has_heap_grown():
             self._runner.stop_by_force(OUT_OF_MEMORY)
 
     def _keep_reserve(self) -> None:
@@ -272,6 +299,7 @@ class BoardPlatform:
         app_network._guarded = lambda wlan: self._runner.guard_wlan(wlan, app_time.sleep_ms)
         asyncio_internals.replace_functions(run.create_task, _reject_nested_loop)
         _replace(run.power_functions(), app_time, app_network)
+        _replace_networking(run)
 
     def close(self) -> None:
         asyncio.new_event_loop().set_exception_handler(None)  # the handler keeps the run alive
@@ -285,7 +313,7 @@ class BoardPlatform:
         free_bytes = self._node.measure_heap()
         pause_ms = _MEASURE_MS if free_bytes > RESERVE_BYTES else _MEASURE_LOW_MS
         self._measure_ms = time.ticks_add(time.ticks_ms(), pause_ms)
-        return -1 if stopper.is_wifi_short() else free_bytes  # a new area does not count
+        return -1 if stopper.has_heap_grown() else free_bytes  # a new area does not count
 
     def is_heap_full(self) -> bool:
         return self._stopper is not None and self._stopper.is_heap_full()
@@ -293,13 +321,19 @@ class BoardPlatform:
     def create_task(self, coroutine: "Any") -> "asyncio.Task":
         return asyncio_internals.create_task(coroutine)
 
-    def import_module(self, name: str) -> "Any":
+    def origin_of(self, coroutine: "Any") -> str:
+        # Only an exception could tell the line, and that would end the task.
+        words = repr(coroutine).split("'")  # as in <generator object 'heat' at 3ffe5a10>
+        return words[1] + "()" if len(words) == 3 else words[0]
+
+    def begin_import(self) -> "Callable[[str], Any]":
         self._stopper.begin_slice()
-        module = __import__(name)
+        return __import__
+
+    def end_import(self) -> None:
         if self._stopper.is_heap_full():
             self._runner.run.check_memory()
         self._stopper.begin_slice()  # compiling takes long, but deserves no warning
-        return module
 
     def classify(self, error: BaseException) -> str | None:
         if not isinstance(error, KeyboardInterrupt):
@@ -392,6 +426,34 @@ def _replace(power_functions: "dict[str, Callable]", clock: "Any", network: "Any
     sys.modules["umachine"] = machine  # this legacy name would bypass the wrapper
     sys.modules["time"] = sys.modules["utime"] = clock
     sys.modules["network"] = network
+
+
+def _replace_networking(run: "Run") -> None:
+    """Give the app of `run` sockets during whose waits the node runs, and no ESP-NOW."""
+    del sys.modules["espnow"]
+    sys.modules["_espnow"] = app_espnow
+    sys.modules["socket"] = sys.modules["usocket"] = app_socket
+    sys.modules["tls"] = app_tls
+    app_socket._cluster = run.cluster
+    app_socket._loaded = None  # a timer of the previous app may have loaded it again
+    asyncio.start_server = _start_server
+
+
+def _start_server(*arguments: "Any", **options: "Any") -> "Any":
+    from raftnow.firmware.board.app_server import start_server
+
+    unload("board.app_server")
+    return start_server(*arguments, **options)
+
+
+def _restore_networking() -> None:
+    """Undo `_replace_networking`. That frees the sockets' code, and suits the REPL."""
+    for name in "_espnow", "usocket", "tls":
+        sys.modules.pop(name, None)
+    sys.modules["espnow"] = espnow
+    sys.modules["socket"] = app_socket._original
+    app_socket._cluster = app_socket._loaded = None
+    del asyncio.start_server  # asyncio loads its own on first use
 
 
 def _app_modules() -> set[str]:

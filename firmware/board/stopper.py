@@ -32,6 +32,8 @@ _WAITS_MAX = const(7)  # consecutive checks during which the node does not let t
 # In bytes. An allocation that does not fit into the heap makes MicroPython add an area, which takes
 # almost all that `hardware.grow_heap` has left. Queued frames need 10 KB, an active gateway 13.
 _WIFI_NEEDS = const(12_000)
+_AREA_MIN = const(50_000)  # where ESP-IDF has plenty, as with PSRAM, a new area is larger
+_SIZE_ERROR = const(2048)  # of `_heap_size`, whose measurements allocate
 _SCHEDULER_DEPTH = const(8)
 _COLLECTS_MS = const(2)  # the heap only grows after a garbage collection, which takes longer
 _FILLS_MS = const(5)  # filling the heap at once takes longer, as it causes a collection
@@ -151,7 +153,7 @@ class Stopper:
             return False
         spare_bytes = unused_heap() - min(RESERVE_BYTES, gc.threshold())
         self._look = time.ticks_add(now, spare_bytes // _GROWTH_PER_MS)
-        return spare_bytes < 0 or is_wifi_short()
+        return spare_bytes < 0 or has_heap_grown()
 
     def _check(self, timer: object) -> None:
         """Check the app. This timer callback may run between any two bytecode instructions."""
@@ -185,9 +187,9 @@ class Stopper:
 
     def _check_memory(self) -> None:
         # Memory is freed only after the app terminates, so an app being stopped may still hold it.
-        if self._earlier_why is None and is_wifi_short():
+        if self._earlier_why is None and has_heap_grown():
             gc.collect()  # the new area may have been needed for a moment only
-            if is_wifi_short():
+            if has_heap_grown():
                 self._why = OUT_OF_MEMORY
 
 
@@ -207,18 +209,34 @@ def is_in_handler() -> bool:
     return True
 
 
-def is_wifi_short() -> bool:
-    """Return True if MicroPython's heap has grown into memory that Wi-Fi needs.
+def has_heap_grown() -> bool:
+    """Return True if MicroPython's heap has taken more of ESP-IDF's memory since the first app.
 
-    ESP-NOW may then stop receiving without an error (micropython #18224).
+    ESP-NOW may then stop receiving without an error (micropython #18224). With PSRAM, collecting
+    the larger heap would cause elections instead.
     """
     try:
-        left = 0
-        for region in esp32.idf_heap_info(esp32.HEAP_DATA):
-            left += region[1]
-        return left < _WIFI_NEEDS
+        if _idf_free() >= _IDF_LOW:  # this spares the 4 ms of `_heap_size`
+            return False
+        return _heap_size() > _HEAP_MAX  # or else packets hold the memory, for a moment
     except MemoryError:
         return True
+
+
+def _idf_free() -> int:
+    free_bytes = 0
+    for region in esp32.idf_heap_info(esp32.HEAP_DATA):
+        free_bytes += region[1]
+    return free_bytes
+
+
+def _heap_size() -> int:
+    """Return the bytes in all areas of the heap. A packet that arrives can inflate one reading."""
+    return min(unused_heap() + gc.mem_alloc(), unused_heap() + gc.mem_alloc())
+
+
+_IDF_LOW = max(_WIFI_NEEDS, _idf_free() - _AREA_MIN)
+_HEAP_MAX = _heap_size() + _SIZE_ERROR
 
 
 def _last_timer() -> machine.Timer:

@@ -1,4 +1,4 @@
-"""The active gateway's sockets: TCP to the broker, and UDP for the time."""
+"""The firmware's own sockets: TCP to the gateway's broker, and UDP for names and the time."""
 
 import select
 import socket
@@ -8,20 +8,31 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from typing import Any
+
     from raftnow.raft.interfaces import Buffer
 
 _READ = const(512)
 
+# While an app runs, the import finds a stand-in (firmware.board.app_socket).
+socket = getattr(socket, "_original", socket)
+
 
 class Stream:
     """A non-blocking connection to the IP address `host`. Methods raise OSError if it fails."""
+
+    _group: "Any" = None  # the address, if it is that of a multicast group
 
     def __init__(self, host: str, port: int, is_udp: bool = False) -> None:
         kind = socket.SOCK_DGRAM if is_udp else socket.SOCK_STREAM
         self._socket = socket.socket(socket.AF_INET, kind)
         self._socket.setblocking(False)
         try:
-            self._socket.connect(socket.getaddrinfo(host, port)[0][-1])
+            address = socket.getaddrinfo(host, port)[0][-1]
+            if host.startswith("224."):  # a connected socket would drop the members' responses
+                self._group = address
+            else:
+                self._socket.connect(address)
         except OSError as error:
             if error.errno != EINPROGRESS:
                 self._socket.close()
@@ -48,6 +59,8 @@ class Stream:
     def write(self, data: "Buffer") -> int:
         """Send as much of `data` as possible, and return the number of bytes sent."""
         try:
+            if self._group is not None:
+                return self._socket.sendto(data, self._group)  # type: ignore[wrong in the stubs]
             return self._socket.send(data)
         except OSError as error:
             if error.errno != EAGAIN:

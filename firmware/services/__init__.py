@@ -33,3 +33,8 @@ def check_seconds(name: str, seconds: object) -> None:
     """Raise TypeError unless `seconds`, an app's argument `name`, is an int or a float."""
     if type(seconds) is not int and type(seconds) is not float:
         raise TypeError("%s must be a number of seconds, not %s" % (name, type(seconds).__name__))
+
+
+def is_ip_address(host: str) -> bool:
+    """Return True if `host` is meant as an IPv4 or IPv6 address, and so needs no lookup."""
+    return host.replace(".", "").isdigit() or host.count(":") > 1

@@ -112,6 +112,7 @@ def put_modules(mac, journal, espnow_class, ipoll, idf_bytes=0):
             ESPNow=espnow_class, MAX_DATA_LEN=FRAME, RATE_1M=0, RATE_6M=11, RATE_LORA_250K=41
         ),
         select=Fake(poll=new_poller, POLLIN=1),
+        socket=Fake(),
     )
 
 

@@ -131,6 +131,11 @@ def app_environment_parts():
         f" {tap.TAP_BYTES / 1024:g} KB, which still count as free.\n"
         f"It opens only on a node with {tap.NEEDS_BYTES // 1024} KB free.\n"
     )
+    sockets = _ram_results()["sockets"]
+    tasks += (
+        f"[Sockets](#sockets) take {sockets['code_bytes'] / 1024:.1f} KB if an app uses them,"
+        f" and its first lookup of a name another {sockets['resolver_bytes'] / 1024:.1f} KB.\n"
+    )
     task_bytes = [_ram_results()["basics"][name] for name in ("task_bytes", "waiting_task_bytes")]
     return {
         "size": table(head, rows),

@@ -1,7 +1,8 @@
 """The fuzz runs in which careful and careless apps (rigs.lock_apps) switch an output inside a lock.
 
 The faults are those that an app must tolerate. Meanwhile, apps are replaced, and nodes restart and
-crash, most often the holder. Only the pins are checked:
+crash, most often the holder. With an even seed, some apps call silent servers inside the lock.
+Only the pins are checked:
 
     one output   No two nodes have their output on at the same time. Nor does an app find its output
                  on when it starts: a board can take longer to boot than a lease lasts.
@@ -26,7 +27,7 @@ _TROUBLE_S = 3  # and between two of the holder's troubles
 _CUT_OFF_MS = 3000
 _STARTS_MS = 1500  # from a push until that app usually has a holder
 _CALM_APPS = 3
-# Half of the apps are these, for which it matters how soon they are ended by force.
+# Many of the apps are these, for which it matters how soon they are ended by force.
 _STAYING = ("bare except", "bare except in a child", "slow finally", "blocking finally")
 _STAYING += ("sleeping finally", "sleeps in a bare except", "another task sleeps")
 
@@ -38,7 +39,13 @@ class OutputRun(Observer[AppNode]):
 
     def __init__(self, seed: int, **options) -> None:
         self._draws = Random("%d/outputs" % seed)
+        self._kinds = [_STAYING, list(lock_apps.BODIES)]  # of apps; each is drawn equally often
+        if seed % 2 == 0:
+            options["settings"] = (options.get("settings") or {}) | {"app_wifi": True}
+            self._kinds.append(list(lock_apps.CALLERS))
         self.world = World(seed, kind=AppNode, observers=[self], **options)
+        self.world.network.has_internet = False
+        self.world.network.silent_servers.add(lock_apps.SILENT_SERVER)
         self.world.own_app = {"app": self._random_app()}
 
     def on(self) -> list[int]:
@@ -86,7 +93,7 @@ class OutputRun(Observer[AppNode]):
         settle(self.world)
 
     def _random_app(self) -> bytes:
-        name = self._draws.choice(self._draws.choice((_STAYING, list(lock_apps.BODIES))))
+        name = self._draws.choice(self._draws.choice(self._kinds))
         return lock_apps.source(name, self._draws.choice(TTLS_MS) / 1000).encode()
 
     def _push(self, source: bytes) -> None:

@@ -14,7 +14,7 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.timing import MHZ
-from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
+from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, ProgramError, with_firmware
 from rigs.chip.uart import FIFO_BYTES
 from rigs.costs.store_times import store_times
 from rigs.ram.life import BusyLife, Case, DeepSleeper, IdleLife, Overload
@@ -23,6 +23,7 @@ from rigs.workers import workers
 
 RESULTS = pathlib.Path(__file__).with_name("results.json")  # the docs quote it
 _WAITING_TASKS = RESULTS.with_name("waiting_tasks.py")
+_SOCKETS = RESULTS.with_name("sockets.py")
 _STATION = ROOT / "examples" / "weather" / "station.py"
 _ENTITIES = {
     "heating": {"component": "climate", "temperature": "goal", "mode": "mode"}
@@ -72,7 +73,8 @@ _OVERLOADS = {
 _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
 # For what this emulator lacks: a handler that interrupts the deepest step, and an ESP32's frames.
 _SPARE_STACK_BYTES = 1500
-NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link")  # each can be measured alone
+# Each of these can be measured alone.
+NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link", "sockets")
 
 # Upper limits. An idle heartbeat's garbage is mostly that of encrypting its frames.
 LIMITS = {"heartbeat_garbage_bytes": 2500, "waiting_task_bytes": 608}
@@ -143,6 +145,8 @@ def _measure_one(name: str) -> tuple[dict, list[str]]:
     try:
         if name == "basics":
             return measure_basics(lines.append), lines
+        if name == "sockets":
+            return socket_memory(), lines
         if name == "entities":
             return entity_memory(), lines
         if name == "link":
@@ -202,3 +206,10 @@ def task_memory() -> dict[str, int]:
     application = with_firmware({_WAITING_TASKS.name: _WAITING_TASKS.read_bytes()})
     with OfficialInterpreter(application) as chip:
         return json.loads(chip.run(_WAITING_TASKS.stem))
+
+
+def socket_memory() -> dict[str, int]:
+    """Return the heap of the code that an app's first socket loads, and its first lookup."""
+    sources = {path.name: path.read_bytes() for path in (_SOCKETS, STUB_HARDWARE)}
+    with OfficialInterpreter(with_firmware(sources)) as chip:
+        return json.loads(chip.run(_SOCKETS.stem))

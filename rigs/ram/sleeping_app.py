@@ -6,7 +6,7 @@ import time
 
 import micropython
 
-from raftnow.firmware.board.board_runner import STACK_BYTES
+from raftnow.firmware.api.run import STACK_BYTES
 from raftnow.firmware.services.apps import AppManager
 
 

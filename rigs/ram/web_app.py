@@ -20,5 +20,7 @@ async def main(cluster):
     async def show(request):
         display.text(request.body, 0, 0)
 
-    assert asyncio.start_server  # this loads its module; the emulated board has no network
+    # The call loads a server's modules. It is awaited too late, as the board has no network.
+    starting = asyncio.start_server(server.handle_request, "0.0.0.0", 80)
     await asyncio.sleep(3600)
+    await starting

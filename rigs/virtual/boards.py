@@ -33,7 +33,7 @@ from rigs.virtual.process import VirtualBoard
 PROMPT = process.PROMPT.decode()
 WAIT_S = 30  # for console output
 OPTIONS = {"program_us", "erase_us", "ticks_offset_ms", "wifi", "espnow_v2"}
-OPTIONS |= {"leak_after", "torn_every", "has_eui64", "applied_log"}
+OPTIONS |= {"leak_after", "torn_every", "has_eui64", "applied_log", "dns_port"}
 
 
 class VirtualBoards:
@@ -104,6 +104,8 @@ class VirtualBoards:
             program_us: The time to program a flash page. Default: 0.
             erase_us: The time to erase a flash sector. Default: 0.
             wifi: A router in range, as {"ssid", "key", "channel"}.
+            dns_port: Gives it the sockets of an ESP32 (fakes/lwip.py) instead of the host's. Its
+                DNS and mDNS queries go to this UDP port on the loopback interface.
             ticks_offset_ms: time.ticks_ms() at boot. Default: 0. With 2**30 - 5000, it wraps after
                 5 s.
             espnow_v2: Whether its MicroPython accepts long frames.

@@ -35,6 +35,7 @@ class VirtualCluster:
             then run in real time, because the broker does.
         voters: The planned number of voters, or None for the default. The other nodes join.
         groups: The names of the boards that are in range of each other, or None for all of them.
+        app_files: Further files for the nodes, as {path on the board: contents or Path}.
         **options: Options for the nodes' boards; see VirtualBoards.add.
 
     Raises:
@@ -52,6 +53,7 @@ class VirtualCluster:
         gateway: dict | None = None,
         voters: int | None = None,
         groups: list[list[str]] | None = None,
+        app_files: dict | None = None,
         **options,
     ):
         directory = BUILD / name
@@ -75,7 +77,7 @@ class VirtualCluster:
             config = self.cluster.collector_config()
             collector = self.boards.add(COLLECTOR, config, files=files, modules=firmware)
             if app is not None:
-                files = files | {"/app.py": app}
+                files = files | {"/app.py": app} | (app_files or {})
             for node in self.cluster.nodes:
                 config = self.cluster.node_config(node) | (settings or {})
                 board = self.boards.add(

@@ -300,6 +300,8 @@ class VirtualBoard:
                 self._is_booting = False
             elif "ctrl_c" in message:
                 self._interrupts_at = min(self._interrupts_at, self._clock.now_us + _SCHEDULED_US)
+            elif "stall_ms" in message:
+                self.stall(1000 * message["stall_ms"])
             elif "timer" in message:
                 period_us = 1000 * max(1, message["ms"])
                 self._timers[message["timer"]] = _Timer(

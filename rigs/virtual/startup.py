@@ -22,6 +22,8 @@ import utime
 import vfs
 
 _BLOCK = 4096
+# A call takes 400 bytes of stack, as on an ESP32. But the same `main` began this much deeper here.
+_HOST_STACK = 5808 - 3536
 _BALLAST_PIECE = 1024
 _NAMES = 5120  # they open a pool that has room for over 4,000 more; a node has about 1,900
 _BOOT = """\
@@ -36,10 +38,11 @@ _PARTS = ("neopixel", "dht", "onewire", "ds18x20", "_buses")  # built into Micro
 
 
 class ScaledGc:
-    """A proxy for the `gc` module, whose mem_free() counts in a chip's bytes."""
+    """A proxy for the `gc` module, whose mem_free() and mem_alloc() count in a chip's bytes."""
 
     def __init__(self, chip):
         self.mem_free = chip.heap_free
+        self.mem_alloc = chip.heap_in_use
 
     def __getattr__(self, name):
         return getattr(gc, name)
@@ -48,7 +51,7 @@ class ScaledGc:
 class Interruptible:
     """A proxy for the `micropython` module that forwards kbd_intr() to the supervisor.
 
-    Its stack_use() counts in a chip's bytes.
+    Its stack_use() is that of an ESP32, except that an import takes far more here.
     """
 
     def __init__(self, chip):
@@ -58,7 +61,7 @@ class Interruptible:
         return getattr(micropython, name)
 
     def stack_use(self):
-        return micropython.stack_use() * 2 // 3  # a call takes 272 bytes on a chip, and 400 here
+        return micropython.stack_use() - _HOST_STACK
 
     def kbd_intr(self, character):
         self._chip.tell({"interrupts": character == 3})
@@ -100,6 +103,8 @@ def install(settings):
 
     for name in _PARTS:
         __import__(name)
+    if "dns_port" in settings:
+        sys.modules["socket"] = __import__("lwip")
     # A soft reset leaves the interfaces up.
     wlan = settings.get("wlan")
     if wlan:

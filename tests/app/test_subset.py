@@ -238,6 +238,7 @@ def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
 
 def test_every_module_of_a_board_can_be_imported(tmp_path):
     names = re.findall(r"(?m)^(?:module|alias) ([a-z]\S*):", subset.TABLE.read_text())
+    names = [name for name in names if name not in subset.RADIO_MODULES]
     lines = ["import %s\n%s\n" % (name, name) for name in names]
     lines += [
         "from %s import %s\n" % (m, n) for m in names for n in subset.names_in(m) if n[0] != "_"

@@ -9,6 +9,7 @@ import re
 
 import pytest
 
+from raftnow.firmware.api.run import NO_ESPNOW
 from raftnow.tools.image.firmware import BLANK
 from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
 from tests.firmware.test_micropython import MODULES, PORTABLE, ROOT
@@ -126,9 +127,14 @@ def run_source(source: str) -> list[str]:
         return python.run("start").splitlines()
 
 
-POWERS_DOWN = """
+OPENS_A_RUN = """
 import machine, sys
-sys.modules["network"] = sys  # importing the real one needs a chip
+class esp32:
+    HEAP_DATA = 4
+    idf_heap_info = lambda kind: [(0, 100_000, 0, 0)]
+class network:
+    STA_IF = 0
+sys.modules.update(esp32=esp32, network=network, socket=sys)  # the real ones need a chip
 from raftnow.firmware.board.board_runner import BoardPlatform
 from raftnow.firmware.api.run import Run
 
@@ -140,6 +146,8 @@ class Platform:
     _sleep_ms = None
 
 BoardPlatform.open(Platform, Run(Driver, None))
+"""
+POWERS_DOWN = """
 for module in ("machine", "umachine"):
     for name in ("deepsleep", "lightsleep", "sleep", "bootloader"):
         try:
@@ -152,7 +160,47 @@ for module in ("machine", "umachine"):
 def test_an_app_cannot_reach_the_functions_that_power_down_the_chip():
     """The runner replaces them, which only works while `machine` is a Python module."""
     rejected = [name + " RuntimeError" for name in ("lightsleep", "sleep", "bootloader")]
-    assert run_source(POWERS_DOWN) == 2 * ["deepsleep SleepRequest", *rejected]
+    assert run_source(OPENS_A_RUN + POWERS_DOWN) == 2 * ["deepsleep SleepRequest", *rejected]
+
+
+def test_an_app_cannot_reach_espnow():
+    source = """
+for line in "import espnow", "import aioespnow", "import _espnow; _espnow.ESPNowBase":
+    try:
+        exec(line)
+    except ImportError as error:
+        print(error)
+"""
+    assert run_source(OPENS_A_RUN + source) == 3 * [NO_ESPNOW]
+
+
+def test_replaced_modules_work_with_a_star_import_and_in_the_libraries_of_the_image():
+    source = """
+from network import *
+import ssl, requests, umqtt.simple, usocket
+print(STA_IF, ssl.CERT_REQUIRED, requests.socket is umqtt.simple.socket is usocket)
+print(usocket.socket.__module__)
+"""
+    assert run_source(OPENS_A_RUN + source) == ["0 2 True", "raftnow.firmware.board.waiting_socket"]
+
+
+def test_heap_that_grows_into_psram_is_noticed_but_packets_are_not():
+    source = b"""
+import sys
+region = [0, 2_000_000, 150_000, 0]
+class esp32:
+    HEAP_DATA = 4
+    idf_heap_info = lambda kind: [region]
+sys.modules["esp32"] = esp32
+from raftnow.firmware.board.stopper import has_heap_grown
+region[1] -= 110_000
+print(has_heap_grown())
+hoard = bytearray(100_000)
+print(has_heap_grown())
+"""
+    with OfficialInterpreter(with_firmware({"start.py": source}), 100_000) as python:
+        python.offer_memory(lambda: 150_000, lambda size: None)
+        assert python.run("start").split() == ["False", "True"]
 
 
 def test_asyncio_without_a_private_name_is_rejected_with_a_clear_error():

@@ -11,7 +11,7 @@ from raftnow.tools.build import FOLDERS, HOST_ONLY, ROOT, firmware_files
 # CPython has them, too, except for `cryptolib`, for which raftnow has a replacement.
 BUILT_INS = {"micropython", "struct", "hashlib", "cryptolib", "binascii", "array", "errno"}
 CHIP = {"asyncio", "esp32", "espnow", "gc", "json", "machine", "network", "os", "random", "select"}
-CHIP |= {"socket", "struct", "sys", "time", "binascii", "io", "vfs"} | BUILT_INS
+CHIP |= {"socket", "struct", "sys", "time", "binascii", "io", "vfs", "tls", "uctypes"} | BUILT_INS
 CHIP |= {"collections", "typing"}  # only for type checkers; boards do not import them
 BOARD_FILES = [ROOT / "boot.py"] + sorted(
     path

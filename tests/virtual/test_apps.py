@@ -211,7 +211,8 @@ async def main(cluster):
 
 
 SENDS = """
-import asyncio, espnow, gc, time
+import asyncio, gc, time
+from raftnow.firmware.board.espnow import espnow
 radio = espnow.ESPNow()
 async def main(cluster):
     hoard = [bytes(3000) for _ in range(30)]
@@ -229,6 +230,50 @@ def test_queued_frames_do_not_count_as_app_memory():
     """Queued frames take 13 of the 41 KB that are left for Wi-Fi."""
     with ClusterWithApp(SENDS) as running:
         assert "out of memory" not in running.wait_for(1, "WELL")
+
+
+def test_packets_that_take_most_of_the_memory_of_wifi_do_not_stop_the_app():
+    source = """
+import esp32, time
+async def main(cluster):
+    esp32._chip.in_frames += 32_000
+    time.sleep(1)
+    print("WELL")
+"""
+    with ClusterWithApp(source) as running:
+        assert "out of memory" not in running.wait_for(1, "WELL")
+
+
+def test_app_that_imports_espnow_fails_and_its_node_goes_on():
+    with ClusterWithApp("import espnow") as running:
+        running.wait_for(1, "app.py line 1: ImportError")
+        running.commits(1, 0, 1)
+
+
+def test_task_that_outlives_its_lock_is_named():
+    source = """
+import asyncio
+async def heat():
+    await asyncio.sleep(100)
+async def main(cluster):
+    async with cluster.lock("heater"):
+        asyncio.create_task(heat())
+"""
+    with ClusterWithApp(source) as running:
+        running.wait_for(1, "the task of heat() has outlived the lock 'heater'")
+
+
+def test_wlan_is_a_class_and_an_access_point_can_be_named_before_it_is_on():
+    source = """
+from network import WLAN
+async def main(cluster):
+    ap = WLAN(WLAN.IF_AP)
+    ap.config(ssid="setup")
+    ap.active(True)
+    print(isinstance(ap, WLAN), WLAN(1).active(), ap.config("ssid"), "DONE")
+"""
+    with ClusterWithApp(source, settings={"app_wifi": True}) as running:
+        assert "True True setup DONE" in running.wait_for(1, "DONE")
 
 
 def test_app_that_leaks_the_memory_of_wifi_restarts_its_node():

@@ -1,6 +1,7 @@
 """Static checks and compilation of a user's app, before it is sent to the nodes."""
 
 import ast
+import codecs
 import re
 import warnings
 from collections.abc import Iterator
@@ -26,14 +27,20 @@ _HINTS = {
 _NEVER_AWAITED = (ast.Expr, ast.If, ast.While, ast.Assert, ast.FormattedValue)
 _NEVER_AWAITED += (ast.Compare, ast.BinOp, ast.UnaryOp, ast.AugAssign)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+_F_STRING = re.compile(
+    rb"""(?ix) \b(f|fr|rf) (['"])
+    ( (?: \{\{ | \\. | \{ (?: [^{}] | \{[^{}]*\} )* \} | (?!\2)[^\\{] )++ ) \2"""
+)
 
 
 def read(path: Path) -> bytes:
     """Return the contents of a file. Raises UserError if it is unreadable."""
     try:
-        return path.read_bytes()
+        data = path.read_bytes()
     except OSError as error:
         raise UserError("cannot read %s: %s" % (path, error.strerror)) from None
+    # Some editors on Windows write a byte order mark, which MicroPython takes for part of a name.
+    return data.removeprefix(codecs.BOM_UTF8) if path.suffix == ".py" else data
 
 
 def check_api_use(path: Path) -> None:
@@ -67,11 +74,30 @@ def parsed(path: Path) -> ast.Module:
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            return ast.parse(source)
+            return parse(source)
     except SyntaxError as error:
         raise error_at(path, error.lineno, "%s: %s" % (type(error).__name__, error.msg)) from None
     except ValueError as error:  # a zero byte
         raise error_at(path, None, str(error)) from None
+
+
+def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
+    """Do what `ast.parse` does, but accept `f'{d['a']}'` on Python 3.11 too, as MicroPython does.
+
+    Raises:
+        SyntaxError, ValueError: As for `ast.parse`.
+    """
+    lines = source.splitlines(keepends=True)
+    requoted = set()
+    while True:
+        try:
+            return ast.parse(b"".join(lines), file)
+        except SyntaxError as error:
+            row = (error.lineno or 0) - 1
+            if row in requoted or not 0 <= row < len(lines):
+                raise
+            requoted.add(row)
+            lines[row] = _F_STRING.sub(rb"\1\2\2\2\3\2\2\2", lines[row])  # triple quotes
 
 
 def error_at(path: Path, line: int | None, what: str) -> UserError:

@@ -19,6 +19,10 @@ TABLE = Path(__file__).with_name("subset.txt")
 MODULE, TYPE, ALIAS, VERSION = "module", "type", "alias", "version"  # the kinds of its lines
 POSITIONAL, UNKNOWN = "/", "*"
 BUILTINS = "builtins"
+RADIO_MODULES = ("espnow", "_espnow", "aioespnow")  # boards have them, but not for apps
+# The libraries in the image that the firmware does not use, so an app may bring its own version.
+REPLACEABLE = ("requests", "urequests", "umqtt", "ntptime", "mip")
+REPLACEABLE += ("dht", "ds18x20", "onewire", "neopixel", "apa106")
 
 # {a class of CPython: its counterpart in the table}, the most common ones first
 HOST_TYPES: dict[type, str] = {

@@ -19,6 +19,8 @@ class MemoryNetwork(AccessPoint):
     Attributes:
         clock: Returns the time in ms.
         has_router: False while the router is off.
+        has_internet: False while an app gets no answer from DNS, or from a public address.
+        silent_servers: The names and addresses from which an app gets not even a refusal.
         repeaters: Further access points of the network, which are off while the router is.
     """
 
@@ -26,6 +28,8 @@ class MemoryNetwork(AccessPoint):
         super().__init__(channel)
         self.clock = clock
         self.has_router = True
+        self.has_internet = True
+        self.silent_servers: set[str] = set()
         self.repeaters: list[AccessPoint] = []
 
     def set_router(self, channel: int) -> None:

@@ -6,6 +6,7 @@ from textwrap import indent
 LOCKS = {"pump": 5, "heater": 18}  # name -> the output that its holder switches on
 ON_BATTERY, IS_LOGGING, IS_BROKEN = 25, 26, 27  # inputs
 CRASH = "crashes its node"  # the node does that when an app prints it
+SERVER = "alerts.example.org"  # the holder of the pump keeps calling it
 WRONG_FILES = "has the files of another app"
 
 # {name: the statements with which `main` begins}. Add further apps here.
@@ -82,6 +83,8 @@ async def hold(cluster, name, output):
     async with cluster.lock(name):
         try:
             output.on()
+            if "wifi" in FEATURES and name == "pump":
+                await repeat(3, call_server)
             await asyncio.Event().wait()
         finally:
             output.off()
@@ -91,6 +94,14 @@ async def log(cluster):
         count = len(await cluster.items("log/", stale=True))
         await cluster.set("log/%%d" %% count, "x" * (60 if count < 3 else 1))
 """
+_CALL_SERVER = f"""
+async def call_server():
+    import requests
+    try:
+        requests.post("http://{SERVER}/alert", timeout=2)
+    except OSError:
+        pass
+"""
 
 
 def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes]:
@@ -99,4 +110,5 @@ def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes
     values = {"version": version, "features": features, "statements": statements}
     values["network"] = ", network" * ("wifi" in features)  # it makes steps slower
     files = dict.fromkeys(("/version", "/data/starts"), b"%d" % version)
-    return {"app": (_APP % (globals() | values)).encode()} | (files if "files" in features else {})
+    source = _APP % (globals() | values) + (_CALL_SERVER if "wifi" in features else "")
+    return {"app": source.encode()} | (files if "files" in features else {})

@@ -275,6 +275,8 @@ class House(Observer[HouseNode]):
     def repaired(self) -> None:
         self._length_max, broker = FRAME_MAX, self.wifi.broker
         broker.reason = 0
+        broker.has_internet = True
+        broker.silent_servers.clear()
         if not broker.has_router:
             self.wifi.set_router(broker.channel)
         for node in self.world.nodes.values():
@@ -331,5 +333,10 @@ class House(Observer[HouseNode]):
         self.wifi.set_router(channel)
         if channel and random.random() < 0.3:
             broker.reason = 0x88  # the server is unavailable
+        # Afterwards either DNS is silent, or the server that the apps call.
+        if channel % 2:
+            broker.has_internet = False
+        else:
+            broker.silent_servers.add(apps.SERVER)
         text = "the router restarts on channel %d" % channel if channel else "the router is off"
         return text + (", and the broker is down" if broker.reason else "")

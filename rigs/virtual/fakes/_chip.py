@@ -112,10 +112,10 @@ def memory_left():
     call would take most of a node's time.
     """
     global _most_in_use
-    in_use = _heap_in_use()
+    in_use = heap_in_use()
     if in_use > _most_in_use:
         gc.collect()
-        in_use = _heap_in_use()
+        in_use = heap_in_use()
     for most, left in _GROWTH_STEPS:
         _most_in_use = most
         if in_use <= most:
@@ -125,12 +125,14 @@ def memory_left():
 
 def heap_free():
     """Return a chip's gc.mem_free() on a node: that of both areas, and what a third could have."""
-    most, _ = _GROWTH_STEPS[-1]
+    most, spare = _GROWTH_STEPS[-1]
     third_area = max(0, memory_left() - in_frames)
-    return max(0, most - _heap_in_use()) + third_area
+    if heap_in_use() > most:  # the heap has taken that area
+        most += spare - _LEFT_AT_LAST
+    return max(0, most - heap_in_use()) + third_area
 
 
-def _heap_in_use():
+def heap_in_use():
     """Return the heap usage in bytes, scaled to that of a chip."""
     return (gc.mem_alloc() - heap_of_fakes) // _HEAP_RATIO
 

@@ -136,20 +136,16 @@ def test_signal_inverts(output):
     assert output(app) == ["1 0", "0 1 0"]
 
 
-def test_rtc_is_set_by_the_app_and_by_ntptime(output):
+def test_rtc_is_set_by_the_app(output):
     app = """
-    import ntptime
     machine.RTC().datetime((2027, 3, 4, 0, 5, 6, 7, 0))
     print(time.gmtime()[:6])
     machine.RTC().init((2028, 3, 4, 5, 6, 7, 0, 0))
-    print(time.gmtime()[:6])
-    ntptime.settime()
     print(time.gmtime()[:6])
     """
     assert output(app) == [
         "(2027, 3, 4, 5, 6, 7)",
         "(2028, 3, 4, 5, 6, 7)",
-        "(2026, 1, 1, 0, 0, 0)",
     ]
 
 

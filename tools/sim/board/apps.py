@@ -16,12 +16,12 @@ from traceback import walk_tb
 from types import CoroutineType, ModuleType
 from typing import Any
 
-from raftnow.firmware.api.cluster import wake_tasks
+from raftnow.firmware.api.cluster import held_lock, wake_tasks
 from raftnow.firmware.api.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
 from raftnow.firmware.storage import app_files
 from raftnow.host_ui.client.apps import split_app
-from raftnow.tools.sim.board import stdlib
+from raftnow.tools.sim.board import stack, stdlib
 from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset
@@ -32,10 +32,10 @@ from raftnow.tools.sim.world import World
 
 STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
 _ROUNDS = 8  # maximum number of asyncio loop iterations per step
-_CALLS_MAX = 8  # below `main`: in a deeper sleep, a board may lack the stack to step its node
 _Coroutine = Coroutine | Generator[Any, None, Any]
 _OUTPUT_KINDS = ("lamp", "lights", "display")
-_MAY_SLEEP = re.compile(rb"\b(u?time|network)\b")  # no other app can
+# An app that has none of these names cannot sleep.
+_MAY_SLEEP = re.compile(rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection)\b")
 
 
 class Loop(asyncio.BaseEventLoop):
@@ -104,6 +104,7 @@ class SimulatedPlatform:
         self._handlers: dict[Callable, asyncio.TimerHandle] = {}  # of pins and timers, pending
         self._seen: tuple = ()  # the `_surroundings` that the app's tasks have seen
         self._idle_until_us = 0
+        self._has_warned_of_stack = False  # in this run
         self._wake_buttons: dict[int, dict] = {}  # the parts that stay after the app has ended
         self._loop: Loop  # set by open(), as is _modules
         self._modules: Modules
@@ -269,7 +270,7 @@ class SimulatedPlatform:
         finally:
             sys.settrace(before)
 
-    def _sleep_ms(self, ms: int) -> None:
+    def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does: the node runs meanwhile, if that is needed."""
         chip, runner = self._chip, self._runner
         assert runner is not None and runner.run is not None
@@ -277,7 +278,7 @@ class SimulatedPlatform:
         is_safe = not (chip.is_in_handler or chip.interrupts or chip.halted)
         tasks, run = self._tasks, runner.run
         is_needed = must_serve(ms, chip.slice_ms())
-        if tasks and is_safe and is_needed and len(chip.frames()) <= 1 + _CALLS_MAX:
+        if tasks and is_safe and is_needed and self._has_stack_for(ms, library_calls):
             run.cancel_if_late(chip.now_ms())
             while True:
                 runner.check_sleep(chip.now_ms() + (end_us - chip.ticks_us()) // 1000)
@@ -292,6 +293,19 @@ class SimulatedPlatform:
             chip.sleep_us(end_us - chip.ticks_us())
         finally:
             chip.is_sleeping_in_handler = False
+
+    def _has_stack_for(self, ms: int, library_calls: int) -> bool:
+        """Return True if the node can run in this sleep. Otherwise say why, once that matters."""
+        if not stack.is_too_deep(self._modules.names, library_calls):
+            return True
+        if self._chip.slice_ms() + ms >= SLOW_MS and not self._has_warned_of_stack:
+            self._has_warned_of_stack = True
+            self.print_line(f"{self._current_line()} {stack.TOO_DEEP}")
+        return False
+
+    def _current_line(self) -> str:
+        frames = self._chip.frames()
+        return "%s line %d" % frames[-1] if frames else "the app"
 
     def _run_handlers(self, run: Run) -> None:
         """Run the handlers that are due. As in MicroPython, none interrupts another."""
@@ -365,12 +379,15 @@ class SimulatedPlatform:
         loop.set_exception_handler(on_error)
         self._can_pause = HAS_THREADS and any(map(_MAY_SLEEP.search, self._sources.values()))
         self._handlers = {}
+        self._has_warned_of_stack = False
         self.chip = FakeChip(node.mac, circuit, lambda: node.clock.began_us, self._later)
         self.chip.sleep_ms, self.chip.files = self._sleep_ms, node.files
         radio = node.radio
         self.chip.networking = Networking(
             node.mac, lambda: radio.channel, radio.router, self.chip.sleep_us
         )
+        self.chip.networking.sleep_ms = self._sleep_ms
+        self.chip.networking.holds_lock = lambda: held_lock(run.cluster) is not None
         self.chip.runner, self.chip.run_handlers = self._runner, lambda: self._run_handlers(run)
         self.chip.unix_offset_us = lambda: node.world.unix_offset_us
         self.chip.settings["uptime_us"] = node.clock.began_us - circuit.woke_us
@@ -406,10 +423,14 @@ class SimulatedPlatform:
     def create_task(self, coroutine: Coroutine) -> asyncio.Task:
         return asyncio.Task(coroutine, loop=self._loop)
 
-    def import_module(self, name: str) -> ModuleType:
-        module = self._modules.load(name)
+    def origin_of(self, coroutine: Coroutine) -> str:
+        return self._current_line()
+
+    def begin_import(self) -> Callable[[str], ModuleType]:
+        return self._modules.load
+
+    def end_import(self) -> None:
         self._chip.begin_slice()  # as on a board, a slow import causes no warning
-        return module
 
     def classify(self, error: BaseException) -> str | None:
         if isinstance(error, Reset):

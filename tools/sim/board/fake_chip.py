@@ -21,9 +21,10 @@ from types import CodeType, FrameType, ModuleType, SimpleNamespace
 from typing import Any
 
 from raftnow.firmware.api.lock_guard import LOCK_OVERDUE, WATCH_MS
-from raftnow.firmware.api.run import BLOCKED
+from raftnow.firmware.api.run import BLOCKED, NO_ESPNOW
 from raftnow.firmware.api.runner import INTERRUPTS_MAX, Runner
 from raftnow.tools.app import subset
+from raftnow.tools.app.source import parse
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.board import framebuf, stdlib
 from raftnow.tools.sim.board.circuit import Circuit
@@ -307,6 +308,8 @@ class Modules:
 
     def load(self, name: str) -> Any:
         """Import and return the module `name`. Exceptions from its code propagate."""
+        if name in subset.RADIO_MODULES:
+            raise ImportError(NO_ESPNOW)
         if name in self._supplied:
             return self._supplied[name]
         if name in self._loaded:
@@ -412,7 +415,7 @@ class Modules:
 @lru_cache(maxsize=64)
 def _compile_app(source: bytes, file: str) -> CodeType:
     """Compile a module of an app, with a checkpoint in each `except` and `finally` block."""
-    tree = stdlib.Checks().visit(ast.parse(source, file))
+    tree = stdlib.Checks().visit(parse(source, file))
     for node in ast.walk(tree):
         blocks = []
         if isinstance(node, ast.Try):

@@ -1,18 +1,28 @@
 """The network as an app on a simulated node sees it: a router, behind which no server answers.
 
-Connecting raises OSError, and a server gets no client. Waiting for one blocks, as on a board.
+A connection is refused at once, or gets no response at all if a test has made its server silent.
+An app's own server gets no client. Waits follow the rules of board/waiting_socket.py.
 """
 
 import asyncio
 import ipaddress
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NoReturn, Self
+from urllib.parse import urlsplit
 
+from raftnow.firmware.api.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
+from raftnow.firmware.services import is_ip_address
+from raftnow.firmware.services.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.sim.board.filesystem import errno, os_error
 from raftnow.tools.sim.memory_router import MemoryRouter
 
 _FOREVER_US = 1 << 40  # until the node stops its app
+_ROUND_TRIPS_MS = 50  # to a name server and to a time server
+# How many calls a board has on its stack during a wait, between the app and its time.sleep_ms.
+_SOCKET_CALLS = 2
+_LIBRARY_CALLS = _SOCKET_CALLS + 2
 _NO_SUCH_HOST = -202
 _NOWHERE = ("0.0.0.0",) * 4
 _NETWORK = {"STA_IF": 0, "AP_IF": 1, "AUTH_OPEN": 0, "AUTH_WEP": 1, "AUTH_WPA_PSK": 2}
@@ -38,6 +48,10 @@ class Networking:
         channel: Returns the channel of its radio.
         router: Its connection to the router, or None if it may not have one.
         block: `block(us)` blocks the node.
+
+    Attributes:
+        sleep_ms: `sleep_ms(ms, calls)` is the app's time.sleep_ms, that many calls below its code.
+        holds_lock: Returns True while the app is inside a lock.
     """
 
     def __init__(
@@ -48,6 +62,8 @@ class Networking:
         block: Callable[[int], object],
     ) -> None:
         self.mac, self.channel, self.router, self.block = mac, channel, router, block
+        self.sleep_ms: Callable[[int, int], object] = lambda ms, calls: block(1000 * ms)
+        self.holds_lock: Callable[[], bool] = lambda: False
 
     def is_connected(self) -> bool:
         return self.router is not None and self.router.has_address()
@@ -59,13 +75,15 @@ class Networking:
                 settings = {"hostname": "mpy-esp32", "country": "XX"}
                 return _NETWORK | {name: partial(_setting, settings, name) for name in settings}
             case "socket":
-                return _SOCKET | {"socket": self._bound(socket), "getaddrinfo": _getaddrinfo}
+                return _SOCKET | {"socket": self._bound(socket), "getaddrinfo": self._getaddrinfo}
             case "select":
                 return _SELECT | {"poll": self._bound(poll), "select": self._select}
             case "asyncio":
                 return {"open_connection": self._open_connection, "start_server": _start_server}
             case "requests":
-                return dict.fromkeys("request get head post put patch delete".split(), self.refuse)
+                methods = "get head post put patch delete".split()
+                shortcuts = {method: partial(self._request, method) for method in methods}
+                return shortcuts | {"request": self._request}
             case "webrepl":
                 return {"start": _nothing, "stop": _nothing}
             case "umqtt.simple" | "umqtt.robust":
@@ -84,7 +102,74 @@ class Networking:
         """Block for `seconds`. None, or a negative number, means for ever."""
         self.block(_FOREVER_US if seconds is None or seconds < 0 else int(seconds * 1_000_000))
 
-    async def _open_connection(self, *arguments: object, **options: object) -> NoReturn:
+    def is_silent(self, host: str) -> bool:
+        """Return True if the node can send to this name or address, but nothing comes back."""
+        if self.router is None or not self.is_connected():
+            return False
+        network = self.router.network
+        if host in network.silent_servers or not self.router.wlan.has_link():
+            return True
+        return not (network.has_internet or _is_local(host))
+
+    def time_out(self, seconds: float | None, calls: int, is_limited: bool = True) -> NoReturn:
+        """Wait in vain on a socket with this timeout. Inside a lock, a wait may be limited."""
+        error = os_error(errno.EAGAIN if seconds == 0 else errno.ETIMEDOUT)
+        if seconds is None and is_limited and self.holds_lock():
+            error.strerror = NEEDS_TIMEOUT
+            self.sleep_ms(SOCKET_WAIT_MS, calls)
+        elif seconds is None:
+            self.sleep_ms(_FOREVER_US // 1000, calls)
+        elif seconds:
+            self.sleep_ms(math.ceil(1000 * seconds), calls)
+        raise error
+
+    def look_up(self, host: str, calls: int) -> None:
+        """Wait and raise as a board does if `host` is a name, and DNS is silent."""
+        if self.router is None or is_ip_address(host) or not self.is_silent(host):
+            return
+        if host not in self.router.network.silent_servers:
+            self.sleep_ms(DNS_TRIES * TRY_MS, calls)
+            raise os_error(_NO_SUCH_HOST)
+
+    def connect(self, host: str, seconds: float | None, calls: int) -> NoReturn:
+        """Fail to connect to `host`, with a timeout of `seconds`."""
+        self.look_up(host, calls)
+        if not self.is_silent(host):
+            self.refuse()
+        if seconds == 0:
+            raise os_error(errno.EINPROGRESS)
+        self.time_out(seconds, calls)
+
+    def ask_time_server(self, host: str, seconds: float) -> None:
+        """Wait for the response of the only kind of server that works. Raises OSError."""
+        if not self.is_connected():
+            raise os_error(errno.EHOSTUNREACH if is_ip_address(host) else _NO_SUCH_HOST)
+        if self.is_silent(host):
+            self.connect(host, seconds, _LIBRARY_CALLS)
+        self.sleep_ms(_ROUND_TRIPS_MS, _LIBRARY_CALLS)
+
+    def _getaddrinfo(self, host: str | bytes, port: int, *others: object) -> list[tuple]:
+        """No name is known, except that of a silent server, which stands for its address."""
+        host = _text(host) or "0.0.0.0"
+        self.look_up(host, _SOCKET_CALLS)
+        if not (is_ip_address(host) or self.is_silent(host)):
+            raise os_error(_NO_SUCH_HOST)
+        return [(_SOCKET["AF_INET"], _SOCKET["SOCK_STREAM"], 0, host, (host, port))]
+
+    def _request(
+        self,
+        method: str,
+        url: str,
+        *others: object,
+        timeout: float | None = None,
+        **options: object,
+    ) -> NoReturn:
+        self.connect(urlsplit(url).hostname or "", timeout, _LIBRARY_CALLS)
+
+    async def _open_connection(self, host: str, *others: object, **options: object) -> NoReturn:
+        self.look_up(_text(host), _SOCKET_CALLS + 1)
+        while self.is_silent(_text(host)):
+            await asyncio.sleep(1)
         self.refuse()
 
     def _select(self, read: list, write: list, errors: list, seconds: float | None = None) -> tuple:
@@ -147,12 +232,16 @@ class WLAN:
         return {"rssi": -60, "stations": []}.get(name)
 
 
-def _getaddrinfo(host: str, port: int, *others: object) -> list[tuple]:
+def _text(host: str | bytes) -> str:
+    return host if isinstance(host, str) else host.decode()
+
+
+def _is_local(host: str) -> bool:
+    """Return True if this name or address needs no Internet."""
     try:
-        address = str(ipaddress.ip_address(host or "0.0.0.0"))
+        return not ipaddress.ip_address(host).is_global
     except ValueError:
-        raise os_error(_NO_SUCH_HOST) from None
-    return [(_SOCKET["AF_INET"], _SOCKET["SOCK_STREAM"], 0, address, (address, port))]
+        return host.endswith(".local")
 
 
 class socket:
@@ -173,19 +262,19 @@ class socket:
 
     def connect(self, address: tuple) -> None:
         if not (self._is_udp and self._network.is_connected()):
-            self._network.refuse()
+            self._network.connect(_text(address[0]), self._timeout_s, _SOCKET_CALLS)
 
     def sendto(self, data: Any, address: tuple = ()) -> int:
-        self.connect(address)
+        if not (self._is_udp and self._network.is_connected()):
+            self._network.refuse()
         return len(data)
 
-    def accept(self, *arguments: object) -> NoReturn:
-        self._network.wait(self._timeout_s)
-        raise os_error(errno.ETIMEDOUT if self._timeout_s else errno.EAGAIN)
+    def accept(self) -> NoReturn:
+        self._network.time_out(self._timeout_s, _SOCKET_CALLS, is_limited=False)
 
     def recv(self, *arguments: object) -> NoReturn:
         if self._is_udp:
-            self.accept()
+            self._network.time_out(self._timeout_s, _SOCKET_CALLS)
         raise os_error(errno.ENOTCONN)
 
     send = sendall = write = sendto
@@ -210,12 +299,19 @@ class MQTTClient:
 
     _network: Networking
     sock = None
-    __init__ = set_callback = set_last_will = _nothing
+    set_callback = set_last_will = _nothing
 
-    def connect(self, *arguments: object, **options: object) -> NoReturn:
+    def __init__(self, client_id: object, server: str, *others: object, **options: object) -> None:
+        self.server = server
+
+    def connect(self, clean_session: bool = True, timeout: float | None = None) -> NoReturn:
+        self._network.connect(_text(self.server), timeout, _SOCKET_CALLS + 1)
+
+    def publish(self, *arguments: object, **options: object) -> NoReturn:
         self._network.refuse()
 
-    disconnect = reconnect = ping = publish = subscribe = wait_msg = check_msg = connect
+    reconnect = connect
+    disconnect = ping = subscribe = wait_msg = check_msg = publish
 
 
 class _Server:

@@ -9,6 +9,8 @@ import inspect
 from collections.abc import Mapping
 from functools import lru_cache
 
+from raftnow.tools.app.source import parse
+
 
 def name_in_caller(sources: Mapping[str, bytes]) -> str:
     """Return the name in the innermost running call of the app that has one, or "".
@@ -30,7 +32,7 @@ def name_in_caller(sources: Mapping[str, bytes]) -> str:
 def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
     """Return {(line, column) at which a call ends: its name}."""
     names = {}
-    for node in ast.walk(ast.parse(source)):  # an assignment comes before the calls in it
+    for node in ast.walk(parse(source)):  # an assignment comes before the calls in it
         if isinstance(node, ast.Assign):
             target, value = node.targets[0], node.value
             pairs = [(target, value)]

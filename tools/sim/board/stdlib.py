@@ -191,6 +191,8 @@ def offered(owner: str, names: Mapping[str, Any]) -> dict[str, Any]:
 def _identity() -> dict[str, object]:
     """Return the names in `sys` by which a library chooses its code for a board."""
     implementation = SimpleNamespace(name="micropython", version=(*subset.version(), ""))
+    # These are the values in tests/golden/identity.txt.
+    vars(implementation).update(_machine=UNAME.machine, _mpy=11014, _build="ESP32_GENERIC")
     names = {"implementation": implementation, "platform": "esp32", "maxsize": (1 << 31) - 1}
     return names | {"version": "3.4.0; MicroPython " + UNAME.version, "version_info": (3, 4, 0)}
 

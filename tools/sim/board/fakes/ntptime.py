@@ -1,16 +1,15 @@
-"""Fake `ntptime`, whose server always answers. As on a board, a request blocks the node."""
+"""Fake `ntptime`, whose server answers if the node has Wi-Fi and the Internet works."""
 
 import _chip
 
 host = "pool.ntp.org"
 timeout = 1
 
-_ROUND_TRIPS_US = 50_000  # to the name server and to the time server
 _EPOCH_2000 = 946684800
 
 
 def time() -> int:
-    _chip.sleep_us(_ROUND_TRIPS_US)
+    _chip.networking.ask_time_server(host, timeout)
     return (_chip.ticks_us() + _chip.unix_offset_us()) // 1_000_000 - _EPOCH_2000
 
 

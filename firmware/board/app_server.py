@@ -1,0 +1,46 @@
+"""`asyncio.start_server` as an app sees it. Only an app that calls it loads this module."""
+
+import sys
+from asyncio.stream import start_server as _start_server  # type: ignore[not in the stubs]
+
+from raftnow.firmware.services import is_ip_address
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+
+def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any") -> "Any":
+    """Start a server whose handler `cb` may fail without ending the app: any client can cause that.
+
+    This is a generator, which MicroPython can await.
+    """
+
+    async def handle(reader: "Any", writer: "Any") -> None:
+        try:
+            await cb(reader, writer)
+        except MemoryError:
+            raise  # the node needs that memory back
+        except Exception as error:
+            # This goes to the console, because clients could wear out the crash log's flash.
+            print("raftnow: a connection is closed, because its handler has failed")
+            sys.print_exception(error)
+            await writer.wait_closed()
+
+    app_socket: Any = sys.modules["socket"]
+    if host and not is_ip_address(host):
+        host = app_socket.getaddrinfo(host, 0)[0][-1][0]
+    starting = _start_server(handle, host, *arguments, **options)
+    # A server's sockets never wait, so it gets the chip's own, which saves the app 1 KB of heap.
+    # It imports `socket` before its first `await`, so no other task sees that module.
+    sys.modules["socket"] = app_socket._original
+    try:
+        starting.send(None)
+    finally:
+        sys.modules["socket"] = app_socket
+    try:
+        yield
+    except BaseException as error:
+        starting.throw(error)
+    return (yield from starting)

@@ -1,0 +1,54 @@
+"""The module `socket` as an app and its libraries see it.
+
+What waits comes from firmware.board.waiting_socket, which takes heap only once an app uses it.
+"""
+
+# ruff: noqa: F822
+# pyright: reportUnsupportedDunderAll=false
+import socket as _original
+
+from raftnow.firmware import unload
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+# MicroPython 1.27 does not ask `__getattr__` for this. A constant tuple stays in flash.
+__all__ = (
+    "AF_INET",
+    "AF_INET6",
+    "IPPROTO_IP",
+    "IPPROTO_TCP",
+    "IPPROTO_UDP",
+    "IP_ADD_MEMBERSHIP",
+    "MSG_DONTWAIT",
+    "MSG_PEEK",
+    "SOCK_DGRAM",
+    "SOCK_RAW",
+    "SOCK_STREAM",
+    "SOL_SOCKET",
+    "SO_BINDTODEVICE",
+    "SO_BROADCAST",
+    "SO_REUSEADDR",
+    "TCP_NODELAY",
+    "getaddrinfo",
+    "socket",
+)
+
+# firmware.board.board_runner resets these for each run of an app.
+_cluster: "Any" = None
+_loaded: "Any" = None
+
+
+def __getattr__(name: str) -> "Any":
+    global _loaded
+    if name not in ("socket", "getaddrinfo"):
+        return getattr(_original, name)
+    if _loaded is None:
+        from raftnow.firmware.board import waiting_socket
+
+        unload("board.waiting_socket")
+        waiting_socket.chip = _original
+        waiting_socket.cluster = _cluster
+        _loaded = waiting_socket
+    return getattr(_loaded, name)

@@ -1,0 +1,31 @@
+"""The module `tls` as an app and `ssl` see it, with the class in firmware.board.tls_context."""
+
+# ruff: noqa: F822
+# pyright: reportUnsupportedDunderAll=false
+import tls as _original
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+# MicroPython 1.27 does not ask `__getattr__` for this. A constant tuple stays in flash.
+__all__ = (
+    "CERT_NONE",
+    "CERT_OPTIONAL",
+    "CERT_REQUIRED",
+    "MBEDTLS_VERSION",
+    "PROTOCOL_DTLS_CLIENT",
+    "PROTOCOL_DTLS_SERVER",
+    "PROTOCOL_TLS_CLIENT",
+    "PROTOCOL_TLS_SERVER",
+    "SSLContext",
+)
+
+
+def __getattr__(name: str) -> "Any":
+    if name != "SSLContext":
+        return getattr(_original, name)
+    from raftnow.firmware.board.tls_context import SSLContext
+
+    SSLContext._original = _original.SSLContext
+    return SSLContext

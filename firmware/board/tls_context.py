@@ -1,0 +1,29 @@
+"""`tls.SSLContext` as an app and the module `ssl` see it: it encrypts the chip's own socket.
+
+So TLS blocks the node. A step would not fit on the stack below mbedTLS, and a cancellation must not
+unwind that library.
+"""
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+
+class SSLContext:
+    """A proxy, because a subclass would keep `verify_mode` to itself, without any effect."""
+
+    _original: "Any" = None  # the chip's class, which firmware.board.app_tls sets
+
+    def __init__(self, protocol: int) -> None:
+        object.__setattr__(self, "_context", self._original(protocol))
+
+    def __getattr__(self, name: str) -> "Any":
+        return getattr(self._context, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._context, name, value)
+
+    def wrap_socket(self, sock: "Any", **options: object) -> "Any":
+        if hasattr(sock, "_hand_over"):
+            sock = sock._hand_over()
+        return self._context.wrap_socket(sock, **options)

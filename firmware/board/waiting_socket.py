@@ -1,0 +1,254 @@
+"""Sockets as an app and its libraries see them. The node runs while they wait.
+
+The chip's socket never blocks here. A wait is a series of the app's sleeps, and so follows their
+rules: it is cancelled with a lost lock, and where the node cannot run, the locks are still watched.
+Each call between a library and the sleep takes 400 bytes of an ESP32's stack, so they are few.
+"""
+
+import io
+import os
+import select
+from errno import EAGAIN, ECONNRESET, EINPROGRESS, EINVAL, ETIMEDOUT
+
+import uctypes
+
+from raftnow.firmware.api.cluster import held_lock
+from raftnow.firmware.api.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
+from raftnow.firmware.api.run import SERVING_MS
+from raftnow.firmware.board import app_network, app_time
+from raftnow.firmware.board.supervisor import clock
+from raftnow.firmware.services import is_ip_address
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+# The requests and events of MicroPython's streams (py/stream.h).
+_POLL = const(3)
+_CLOSE = const(4)
+_READABLE = const(1)
+_WRITABLE = const(4)
+_FAILED = const(16)
+
+_AI_NUMERICHOST = const(4)  # with this flag, lwIP does not ask DNS even about "10.0.0.256"
+_EAI_FAIL = const(-202)  # what an ESP32 raises for a name that it cannot resolve
+_ALL = const((1 << 30) - 1)
+
+# firmware.board.app_socket sets these: the chip's own module `socket`, and the app's Cluster.
+chip: "Any" = None
+cluster: "Any" = None
+
+
+def getaddrinfo(
+    host: "Any", port: int, family: int = 0, kind: int = 0, protocol: int = 0, flags: int = 0
+) -> list:
+    """Replace socket.getaddrinfo. The chip's function gets only addresses, so it never waits."""
+    if not isinstance(host, str):
+        host = str(host, "utf8")
+    if host == "localhost":
+        host = "127.0.0.1"
+    elif host and not is_ip_address(host):
+        host = _look_up(host)
+    flags |= _AI_NUMERICHOST
+    return chip.getaddrinfo(host, port, family, kind, protocol, flags)
+
+
+def _look_up(name: str) -> str:
+    from raftnow.firmware.services.apps import AppManager
+    from raftnow.firmware.services.dns import resolve
+
+    replica = cluster._replica
+    station = replica.find(AppManager).station
+    if station is not None:
+        router = station.router
+    else:  # the app may have Ethernet, and all interfaces share their DNS server
+        from raftnow.firmware.board.wifi import Router
+
+        router = Router(app_network._network.WLAN(0))
+    lookup = resolve(replica, router, name, os.urandom(2))
+    try:
+        while True:
+            next(lookup)
+            app_time.sleep_ms(SERVING_MS)
+    except StopIteration as result:
+        return result.value
+    except OSError:
+        raise OSError(_EAI_FAIL)
+    finally:
+        lookup.close()
+
+
+def _resolved(address: "Any") -> "Any":
+    """Return `address` without a name, which the chip's `connect` and `bind` would look up."""
+    if not isinstance(address, (tuple, list)):
+        return address
+    return getaddrinfo(*address)[0][-1] or address  # the chip returns None for IPv6
+
+
+class socket(io.IOBase):
+    """Replace socket.socket. The base class makes it a stream for `select`, asyncio and C code."""
+
+    def __init__(self, *arguments: int, _accepted: "Any" = None) -> None:
+        self._raw: Any = _accepted or chip.socket(*arguments)
+        self._raw.setblocking(False)
+        self._timeout_s: float | None = None
+        self._poller = select.poll()
+
+    def __getattr__(self, name: str) -> "Any":
+        return getattr(self._raw, name)  # the other methods never wait
+
+    def ioctl(self, request: int, events: int) -> int:
+        if request == _POLL:
+            self._poller.register(self._raw, events)
+            for _, ready in self._poller.ipoll(0):
+                return ready
+        elif request == _CLOSE:
+            self._raw.close()
+        else:
+            return -EINVAL
+        return 0
+
+    def settimeout(self, seconds: float | None) -> None:
+        self._timeout_s = seconds
+
+    def setblocking(self, blocks: bool) -> None:
+        self.settimeout(None if blocks else 0)
+
+    def makefile(self, *arguments: object) -> "socket":
+        return self
+
+    def bind(self, address: "Any") -> None:
+        self._raw.bind(_resolved(address))
+
+    def connect(self, address: "Any") -> None:
+        try:
+            self._raw.connect(_resolved(address))
+            return
+        except OSError as error:
+            if error.errno != EINPROGRESS or self._timeout_s == 0:
+                raise
+        events = _WRITABLE | _FAILED  # an ESP32 reports a failure only if it is asked for
+        ready = self._wait(clock.now_ms(), events, lambda: self.ioctl(_POLL, events) or None)
+        if ready != _WRITABLE:
+            raise OSError(ECONNRESET)
+
+    def accept(self) -> tuple:
+        accepted, address = self._wait(None, _READABLE, self._raw.accept)
+        return socket(_accepted=accepted), address
+
+    def recv(self, size: int, flags: int = 0) -> bytes:
+        if flags and flags & chip.MSG_DONTWAIT:
+            return self._raw.recv(size, flags)
+        return self._wait(clock.now_ms(), _READABLE, self._raw.recv, size, flags)
+
+    def recvfrom(self, size: int, flags: int = 0) -> tuple:
+        if flags and flags & chip.MSG_DONTWAIT:
+            return self._raw.recvfrom(size, flags)
+        return self._wait(clock.now_ms(), _READABLE, self._raw.recvfrom, size, flags)
+
+    def read(self, size: int | None = -1) -> bytes | None:
+        if self._timeout_s == 0:
+            return self._raw.read(size)
+        called_ms = clock.now_ms()
+        data = b""
+        while len(data) != size:
+            missing = -1 if size is None or size < 0 else size - len(data)
+            more = self._wait(called_ms, _READABLE, self._raw.read, missing)
+            if not more:
+                break
+            data += more
+        return data
+
+    def readline(self, size: int = -1) -> bytes | None:
+        if self._timeout_s == 0:
+            return self._raw.readline(size)
+        called_ms = clock.now_ms()
+        line = b""
+        while len(line) != size and not line.endswith(b"\n"):
+            missing = -1 if size < 0 else size - len(line)
+            more = self._wait(called_ms, _READABLE, self._raw.readline, missing)
+            if not more:
+                break
+            line += more
+        return line
+
+    def readinto(self, buffer: "Any", size: int = _ALL) -> int | None:
+        if self._timeout_s == 0:
+            return self._raw.readinto(buffer, size)
+        called_ms = clock.now_ms()
+        item_bytes = len(bytes(memoryview(buffer)[:1]))
+        size = min(size, item_bytes * len(buffer))
+        count = self._wait(called_ms, _READABLE, self._raw.readinto, buffer, size)
+        while 0 < count < size:
+            # Unlike a memoryview, this can begin in the middle of an array's item.
+            rest = uctypes.bytearray_at(uctypes.addressof(buffer) + count, size - count)
+            more = self._wait(called_ms, _READABLE, self._raw.readinto, rest)
+            if not more:
+                break
+            count += more
+        return count
+
+    def write(self, data: "Any", *part: int) -> int | None:
+        """Write `data`. As for any stream, `part` is a size, or an offset and a size."""
+        if self._timeout_s == 0:
+            return self._raw.write(data, *part)
+        called_ms = clock.now_ms()
+        at = part[0] if len(part) == 2 else 0
+        size = part[-1] if part else _ALL
+        count = 0
+        while True:
+            more = self._wait(called_ms, _WRITABLE, self._raw.write, data, at + count, size - count)
+            if not more:
+                return count
+            count += more
+
+    def send(self, data: "Any") -> int | None:
+        return self._raw.send(data) if self._timeout_s == 0 else self.write(data)
+
+    def sendall(self, data: "Any") -> None:
+        if self._timeout_s == 0:
+            self._raw.sendall(data)
+        else:
+            self.write(data)
+
+    def _wait(
+        self, called_ms: int | None, events: int, attempt: "Callable", *arguments: object
+    ) -> "Any":
+        """Return `attempt(*arguments)` as soon as that neither is None nor raises EAGAIN.
+
+        The first attempt comes before any poll, because lwIP signals the end of a stream only once.
+
+        Args:
+            called_ms: When the app's call began, or None if it may last for ever inside a lock.
+            events: The events after which another attempt is worthwhile.
+        """
+        if self._timeout_s == 0:
+            return attempt(*arguments)
+        app_time.sleep_ms(0)  # a peer that is always ready must not starve the node either
+        began_ms = clock.now_ms()
+        is_ready = True
+        while True:
+            try:
+                result = attempt(*arguments) if is_ready else None
+                if result is not None:
+                    return result
+            except OSError as error:
+                if error.errno != EAGAIN:
+                    raise
+            if self._timeout_s is not None:
+                if clock.now_ms() - began_ms >= 1000 * self._timeout_s:
+                    raise OSError(ETIMEDOUT)
+            elif called_ms is not None and clock.now_ms() - called_ms >= SOCKET_WAIT_MS:
+                if held_lock(cluster):
+                    raise OSError(ETIMEDOUT, NEEDS_TIMEOUT)
+            app_time.sleep_ms(SERVING_MS)
+            is_ready = self.ioctl(_POLL, events)
+
+    def _hand_over(self) -> "Any":
+        """Return the chip's socket, with the app's timeout. All later calls go straight to it."""
+        self.settimeout = self._raw.settimeout
+        self.settimeout(self._timeout_s)
+        self._timeout_s = 0
+        return self._raw

@@ -1,0 +1,27 @@
+"""Measure the heap that sockets cost an app, on the official image."""
+
+import gc
+import json
+
+from stub_hardware import put_modules
+
+put_modules(b"", None, None, None)
+from raftnow.firmware.board.board_runner import app_socket  # noqa: E402
+
+
+def used():
+    gc.collect()
+    return gc.mem_alloc()
+
+
+def main():
+    before = used()
+    assert app_socket.socket
+    with_sockets = used()
+    __import__("raftnow.firmware.services.dns")
+    __import__("raftnow.firmware.board.stream")
+    resolver_bytes = used() - with_sockets
+    print(json.dumps({"code_bytes": with_sockets - before, "resolver_bytes": resolver_bytes}))
+
+
+main()

@@ -1,0 +1,74 @@
+"""Fake `socket` module of the ESP32 (ports/esp32/modsocket.c), on the host's loopback interface.
+
+Addresses are tuples. The chip's own resolver gets no answer: as measured on the official image, it
+then waits for 7 s, in which no timer runs. Nothing is ever sent to another host.
+"""
+
+import errno
+import io
+import select
+
+import _chip
+import usocket as _host
+import utime
+
+_LOOKUP_MS = 7000
+_AI_NUMERICHOST = 4
+_EAI_NONAME = -200
+_EAI_FAIL = -202
+_NAME_SERVERS = (("127.0.0.1", 53), ("224.0.0.251", 5353))
+# The requests of a stream (py/stream.h).
+_POLL = 3
+_CLOSE = 4
+_GET_FILENO = 10
+
+
+def __getattr__(name):
+    return getattr(_host, name)
+
+
+def getaddrinfo(host, port, family=0, kind=0, protocol=0, flags=0):
+    host = host or "0.0.0.0"
+    if all(part.isdigit() and int(part) < 256 for part in host.split(".")):
+        return [(_host.AF_INET, kind or _host.SOCK_STREAM, protocol, host, (host, port))]
+    if flags & _AI_NUMERICHOST:
+        raise OSError(_EAI_NONAME)
+    _chip.tell({"stall_ms": _LOOKUP_MS})
+    utime.sleep_ms(_LOOKUP_MS)
+    raise OSError(_EAI_FAIL)
+
+
+def _on_loopback(address):
+    host, port = getaddrinfo(*address)[0][-1]
+    if (host, port) in _NAME_SERVERS:
+        port = _chip.settings["dns_port"]
+    elif host not in ("127.0.0.1", "0.0.0.0"):
+        raise OSError(errno.EHOSTUNREACH)
+    return _host.getaddrinfo("127.0.0.1", port)[0][-1]
+
+
+class socket(io.IOBase):
+    def __init__(self, *arguments):
+        self._socket = _host.socket(*arguments)
+
+    def __getattr__(self, name):
+        return getattr(self._socket, name)
+
+    def ioctl(self, request, argument):
+        if request == _POLL:
+            poller = select.poll()
+            poller.register(self._socket, argument)
+            return sum([events for _, events in poller.poll(0)])
+        if request == _CLOSE:
+            self._socket.close()
+            return 0
+        return self._socket.fileno() if request == _GET_FILENO else -errno.EINVAL
+
+    def bind(self, address):
+        self._socket.bind(_on_loopback(address))
+
+    def connect(self, address):
+        self._socket.connect(_on_loopback(address))
+
+    def sendto(self, data, address):
+        return self._socket.sendto(data, _on_loopback(address))

@@ -1,0 +1,102 @@
+"""Simulated nodes in a silent network. tests/virtual/test_sockets.py has the boards."""
+
+import pytest
+
+from raftnow.testing import Simulation
+from raftnow.tools.sim.board.stack import TOO_DEEP
+from rigs import lock_apps
+from rigs.lock_apps import OUTPUT, SILENT_SERVER
+from tests.support.app_folder import write
+
+CALLS = """
+import asyncio, network, ntptime, requests, socket, time
+from umqtt.simple import MQTTClient
+def below(calls):
+    return below(calls - 1) if calls > 1 else {call}
+async def main(cluster):
+    network.WLAN().connect("home", "password")
+    await asyncio.sleep(3)
+    async with cluster.lock("pump"):
+        began = time.ticks_ms()
+        try:
+            result = below({calls})
+        except OSError as error:
+            result = error
+    print(result, "after", time.ticks_diff(time.ticks_ms(), began) // 1000)
+"""
+
+
+def silence(sim):
+    sim.internet_off()
+    sim.server_off(SILENT_SERVER)
+
+
+def output_of(folder, call, prepare=silence, calls=1):
+    with Simulation(write(folder, {"a.py": CALLS.format(call=call, calls=calls)}), nodes=1) as sim:
+        prepare(sim)
+        sim.run_until(lambda: "after" in str(sim.nodes[0].output), timeout=20)
+    return sim.nodes[0].output
+
+
+@pytest.mark.parametrize(
+    "call, error, seconds",
+    [
+        ("requests.get('http://example.org/', timeout=1)", "-202", 7),
+        ("requests.get('http://8.8.8.8/', timeout=1)", "ETIMEDOUT", 1),
+        ("requests.get('http://10.0.0.5/')", "ECONNRESET", 0),
+        (f"MQTTClient('a', '{SILENT_SERVER}').connect()", "settimeout", 10),
+        (f"MQTTClient('a', '{SILENT_SERVER}').connect(timeout=12)", "ETIMEDOUT", 12),
+        ("ntptime.settime()", "-202", 7),
+    ],
+)
+def test_call_fails_as_late_as_on_a_board_and_keeps_the_lock(tmp_path, call, error, seconds):
+    [line] = output_of(tmp_path, call)
+    assert error in line
+    assert line.endswith(f"after {seconds}")
+
+
+def test_ntptime_needs_wifi(tmp_path):
+    call = "ntptime.settime() or time.gmtime()[:3]"
+    assert output_of(tmp_path, call, Simulation.internet_on) == ["(2026, 1, 1) after 0"]
+    assert "-202" in output_of(tmp_path, call, Simulation.router_off)[0]
+
+
+@pytest.mark.parametrize(
+    "call, calls",
+    [
+        ("time.sleep_ms(200)", 7),
+        ("time.sleep(0.2)", 6),
+        (f"(s := socket.socket()).settimeout(0.2) or s.connect(('{SILENT_SERVER}', 80))", 5),
+        (f"requests.get('http://{SILENT_SERVER}/', timeout=0.2)", 3),
+    ],
+)
+def test_node_runs_down_to_the_documented_depth_and_then_says_why_not(tmp_path, call, calls):
+    assert len(output_of(tmp_path, call, calls=calls)) == 1
+    assert output_of(tmp_path, call, calls=calls + 1)[0] == f"a.py line 5 {TOO_DEEP}"
+
+
+def test_sleep_in_a_nested_import_is_too_deep(tmp_path):
+    files = {"a.py": "import b\nasync def main(cluster): pass"}
+    files["b.py"] = "import time\ntime.sleep(0.2)\nimport c"
+    files["c.py"] = "import time\ntime.sleep(0.2)"
+    with Simulation(write(tmp_path, files), nodes=1) as sim:
+        sim.run(1)
+    assert sim.nodes[0].output == [f"c.py line 2 {TOO_DEEP}"]
+
+
+@pytest.mark.parametrize("body", lock_apps.CALLERS)
+@pytest.mark.costly(fast_cases=1)
+def test_output_of_a_waiting_holder_is_off_before_the_next_enters(tmp_path, body):
+    allow = BaseException if "too deep" in body else ()  # that one is ended by force
+    with Simulation(write(tmp_path, {"a.py": lock_apps.source(body)}), allow=allow) as sim:
+
+        def on():
+            return [node for node in sim.nodes if node.pin(OUTPUT)]
+
+        silence(sim)
+        sim.always(lambda: len(on()) <= 1)
+        sim.run(5)
+        sim.run_until(on)
+        [holder] = on()
+        sim.partition([holder], [node for node in sim.nodes if node != holder])
+        sim.run_until(lambda: on() not in ([], [holder]))

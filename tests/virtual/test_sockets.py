@@ -1,0 +1,290 @@
+"""Apps that wait on sockets, on virtual boards. Their servers are on the loopback interface."""
+
+import os
+import shutil
+import socket
+import time
+from contextlib import ExitStack, suppress
+from textwrap import dedent, indent
+
+import pytest
+
+from raftnow.tools.build import FOLDERS, ROOT
+from raftnow.tools.sim.mutants import Mutant
+from rigs import libraries
+from rigs.virtual.cluster import VirtualCluster
+from tests.harness.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards", "libraries")]
+
+OUTPUT = 4
+ROUTER = {"ssid": "home", "key": "eight letters", "channel": 1}
+APP = """
+import array, asyncio, machine, network, raftnow, requests, select, socket, time
+PORT, DEAD_PORT, FREE_PORT = {ports}
+pump = machine.Pin({output}, machine.Pin.OUT, value=0)
+def get(calls, url):
+    return get(calls - 1, url) if calls > 1 else requests.get(url, timeout=3)
+async def main(cluster):
+    wlan = network.WLAN()
+    wlan.connect("home", "eight letters")
+    while not wlan.isconnected():
+        await asyncio.sleep(0.1)
+{body}
+    print("DONE")
+"""
+KEEPS_CALLING = """
+from umqtt.simple import MQTTClient
+await asyncio.sleep(2)  # until all nodes have joined
+async with cluster.lock("pump"):
+    try:
+        pump.on()
+        while True:
+{attempts}
+    finally:
+        pump.off()
+        print("LEFT")
+"""
+ATTEMPT = "try:\n    {}\nexcept OSError as error:\n    print('FAILED', error)\n"
+LOOKUP = "get(3, 'http://example.org/')"
+READ = "get(3, 'http://127.0.0.1:%d/' % PORT)"
+CONNECT = "MQTTClient('a', '127.0.0.1', DEAD_PORT).connect()"
+
+
+def keeps_calling(*calls: str) -> str:
+    attempts = "".join(map(ATTEMPT.format, calls))
+    return KEEPS_CALLING.format(attempts=indent(attempts, 12 * " "))
+
+
+class Network:
+    """A DNS server and a TCP server, which are silent unless a test answers, and boards."""
+
+    def __init__(self, stack: ExitStack):
+        self._stack = stack
+        self.dns = self._bound(socket.SOCK_DGRAM)
+        self.server = self._bound()
+        self.server.listen(100)
+        # Linux ignores attempts to connect to a server whose backlog is full.
+        self._dead = self._bound()
+        self._dead.listen(0)
+        self.connect(self._dead.getsockname()[1])
+        with self._bound() as unused:
+            self.free_port = unused.getsockname()[1]
+
+    def _bound(self, kind=socket.SOCK_STREAM) -> socket.socket:
+        bound = self._stack.enter_context(socket.socket(type=kind))
+        bound.bind(("127.0.0.1", 0))
+        bound.setblocking(False)
+        return bound
+
+    def connect(self, port: int) -> socket.socket:
+        client = self._stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+        client.setblocking(False)
+        return client
+
+    def accept(self) -> socket.socket:
+        peer, _ = when_ready(self.server.accept)
+        peer.setblocking(False)
+        peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return self._stack.enter_context(peer)
+
+    def start(self, body: str, nodes: int = 1, root=ROOT) -> None:
+        """Start boards whose `main` joins the network, and then runs `body`."""
+        ports = self.server.getsockname()[1], self._dead.getsockname()[1], self.free_port
+        cluster = VirtualCluster(
+            "test-sockets" + os.environ.get("PYTEST_XDIST_WORKER", ""),
+            nodes,
+            root,
+            app=APP.format(ports=ports, output=OUTPUT, body=indent(dedent(body), 4 * " ")),
+            app_files={"/lib/umqtt/simple.py": libraries.cached("umqtt") / "simple.py"},
+            settings={"app_wifi": True},
+            wifi=ROUTER,
+            dns_port=self.dns.getsockname()[1],
+        )
+        self.boards = self._stack.enter_context(cluster).boards
+
+    def console(self, until: str = "DONE") -> str:
+        return self.boards.wait_for("node1", until)
+
+    def on(self) -> list[str]:
+        return [name for name in self.boards.names if self.boards.level(name, OUTPUT)]
+
+    def holder(self) -> str:
+        wait_until(self.on)
+        return self.on()[0]
+
+    def overlaps_after_cutting_off(self, holder: str) -> bool:
+        self.boards.air.partition([[name for name in self.boards.names if name != holder]])
+        wait_until(lambda: set(self.on()) - {holder})
+        return holder in self.on()
+
+
+def when_ready(call):
+    """Return the result of a non-blocking `call`, and let the boards run until it has one."""
+    results = []
+
+    def has_result():
+        with suppress(BlockingIOError):
+            results.append(call())
+        return results
+
+    wait_until(has_result)
+    return results[0]
+
+
+@pytest.fixture
+def network():
+    with ExitStack() as stack:
+        yield Network(stack)
+
+
+@pytest.mark.parametrize(
+    "calls, errors",
+    [
+        ([LOOKUP, "MQTTClient('a', 'broker.local').connect()"], ["-202"]),
+        ([READ, CONNECT, CONNECT.replace("DEAD_", "")], ["] ETIMEDOUT", "settimeout"]),
+    ],
+    ids=["DNS", "server"],
+)
+def test_holder_keeps_its_lock_through_a_minute_of_silence_and_leaves_if_cut_off(
+    network, calls, errors
+):
+    network.start(keeps_calling(*calls), nodes=3)
+    holder = network.holder()
+    time.sleep(60)
+    console = network.boards.log(holder).read_text()
+    assert "LEFT" not in console
+    assert "blocked" not in console
+    assert 6 <= console.count("FAILED") <= 8
+    assert all(error in console for error in errors)
+    assert not network.overlaps_after_cutting_off(holder)
+    assert network.boards.boots(holder) == 1
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "get(12, 'http://example.org/')",
+        f"machine.Timer(0).init(period=9, callback=lambda _: {LOOKUP}); await asyncio.sleep(99)",
+        "socket.socket().connect(('example.org', 80))",
+        "await asyncio.open_connection('example.org', 80)",
+    ],
+    ids=["too deep", "in a handler", "connect", "asyncio"],
+)
+def test_output_is_off_in_time_wherever_a_name_is_looked_up(network, call):
+    network.start(keeps_calling(call), nodes=3)
+    assert not network.overlaps_after_cutting_off(network.holder())
+
+
+def test_mutant_that_uses_the_resolver_of_the_chip_runs_two_pumps(network, tmp_path):
+    change = "getaddrinfo", "_look_up(host)", "chip.getaddrinfo(host, port)[0][-1][0]"
+    mutant = Mutant("the chip resolves names", __file__, "emulated ESP32s", [], [change])
+    shutil.copy(ROOT / "boot.py", tmp_path)
+    for folder in FOLDERS:
+        shutil.copytree(ROOT / folder, tmp_path / folder)
+    for file, text in mutant.texts().items():
+        (tmp_path / file).write_text(text)
+    network.start(keeps_calling(LOOKUP), nodes=3, root=tmp_path)
+    assert network.overlaps_after_cutting_off(network.holder())
+
+
+@pytest.mark.parametrize("name, wants_recursion", [("example.org", 1), ("pi.local", 0)])
+def test_request_survives_a_lost_query_and_a_response_in_pieces(network, name, wants_recursion):
+    network.start(f"print(requests.post('http://{name}:%d/' % PORT, data='full').text)")
+    when_ready(lambda: network.dns.recv(512))
+    query, asker = when_ready(lambda: network.dns.recvfrom(512))
+    assert query[2] == wants_recursion
+    answer = b"\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x7f\0\0\1"
+    network.dns.sendto(query[:2] + b"\x81\x80\0\1\0\1" + query[8:] + answer, asker)
+    peer = network.accept()
+    wait_until(lambda: when_ready(lambda: peer.recv(1000, socket.MSG_PEEK)).endswith(b"\r\nfull"))
+    for piece in b"HTTP/1.0 2", b"00 OK\r\n\r", b"\nthank ", b"you":
+        peer.send(piece)
+        time.sleep(0.3)
+    peer.shutdown(socket.SHUT_WR)
+    assert "thank you" in network.console()
+    assert "blocked" not in network.console()
+
+
+def test_socket_is_still_a_stream(network):
+    network.start("""
+        try:
+            socket.socket().connect(("localhost", FREE_PORT))
+        except OSError:
+            print("REFUSED")
+        server = socket.socket()
+        server.bind(("", FREE_PORT))
+        server.listen(1)
+        print("LISTENS")
+        peer, _ = server.accept()
+        poller = select.poll()
+        poller.register(peer, select.POLLIN)
+        numbers = array.array("H", [0, 0])
+        print(peer.readinto(numbers), bytes(numbers), peer.read(3), peer.makefile().readline(2))
+        print(poller.poll(0) == [(peer, select.POLLIN)], peer.recv(9), poller.poll(0))
+        print("wrote", peer.write("abcdef", 2), peer.write(b"abcdef", 3, 2), peer.send(numbers))
+        peer.setblocking(False)
+        print("nothing is", peer.read(1))
+        peer.settimeout(1)
+        block = bytes(10_000)
+        try:
+            while True:
+                assert peer.write(block) == len(block)
+        except OSError as error:
+            print(error)
+    """)
+    assert "REFUSED" in network.console("LISTENS")
+    time.sleep(1)
+    client = network.connect(network.free_port)
+    for piece in b"123", b"45", b"6789!":
+        client.send(piece)
+        time.sleep(0.3)
+    console = network.console()
+    assert "4 b'1234' b'567' b'89'" in console
+    assert "True b'!' []" in console
+    assert "wrote 2 2 4" in console
+    assert "nothing is None" in console
+    assert "ETIMEDOUT" in console
+    assert "blocked" not in console
+    assert client.recv(8) == b"abde1234"
+
+
+def test_tls_gets_the_socket_of_the_chip_and_its_settings(network):
+    network.start("""
+        import ssl
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.verify_mode = ssl.CERT_REQUIRED
+        try:
+            context.wrap_socket(socket.socket())
+        except ValueError as error:
+            print(error)
+        socket.socket.write = None
+        _, writer = await asyncio.open_connection("127.0.0.1", PORT, ssl=context)
+        writer.write(b"secret")
+    """)
+    peer = network.accept()
+    assert "CERT_REQUIRED requires server_hostname" in network.console()
+    assert when_ready(lambda: peer.recv(2)) == b"\x16\3"  # a record of the handshake
+
+
+def test_error_in_a_handler_closes_only_its_connection(network):
+    network.start("""
+        async def fail():
+            1 / 0
+        async def handle(reader, writer):
+            method, path = (await reader.readline()).split()
+            await writer.awrite(path)
+            asyncio.create_task(fail())
+        await asyncio.start_server(handle, "0.0.0.0", port=FREE_PORT)
+    """)
+    network.console()
+    empty = network.connect(network.free_port)
+    empty.shutdown(socket.SHUT_WR)
+    assert when_ready(lambda: empty.recv(1)) == b""
+    time.sleep(0.5)
+    assert "restarts" not in network.console("ValueError")
+
+    client = network.connect(network.free_port)
+    client.send(b"GET /valve\n")
+    assert when_ready(lambda: client.recv(9)) == b"/valve"
+    assert "ZeroDivisionError" in network.console("restarts in 1 s")

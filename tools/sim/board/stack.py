@@ -1,0 +1,38 @@
+"""How deep an app may be in an ESP32's stack for its node to run during a wait.
+
+The figures were measured on the official image in an emulated ESP32. `main` then began at 3,536
+bytes. Three calls above it have been removed since, and one of those is kept as a margin.
+"""
+
+import sys
+from collections.abc import Collection
+from pathlib import Path
+from traceback import walk_stack
+
+from raftnow.firmware.api import wlan
+from raftnow.firmware.api.run import STACK_BYTES
+
+CALL_BYTES = 400
+MAIN_BYTES = 3536 - 2 * CALL_BYTES
+_IMPORT_CALLS = 3  # the top level of a module takes as much as this many calls
+# A board makes the calls in these files too.
+_ALSO_ON_BOARDS = (wlan.__file__, str(Path(__file__).parent / "fakes" / "time.py"))
+TOO_DEEP = (
+    "waits too deep in an ESP32's stack for its node to run:"
+    " wait fewer calls below `main`, and not during an import"
+)
+
+
+def is_too_deep(app_files: Collection[str], library_calls: int) -> bool:
+    """Return True if a board could not step its node in the time.sleep_ms that is being called.
+
+    Args:
+        app_files: The files of the app's code.
+        library_calls: The calls that only a board makes, because a fake replaces them here.
+    """
+    calls = library_calls  # counting `main` makes up for not counting `sleep_ms` itself
+    for frame, _ in walk_stack(sys._getframe()):
+        code = frame.f_code
+        if code.co_filename in app_files or code.co_filename in _ALSO_ON_BOARDS:
+            calls += _IMPORT_CALLS if code.co_name == "<module>" else 1
+    return MAIN_BYTES + calls * CALL_BYTES > STACK_BYTES
