@@ -12,7 +12,7 @@ from raftnow.firmware.api.wlan import NEEDS_APP_WIFI, NO_SCAN
 from raftnow.firmware.storage.app_files import loaded_bytes
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import node_names
-from raftnow.tools.app import chips, files, modules, mpy, packing
+from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
 
 WARNING = "warning: "  # starts each line about something that will probably not work
 # Frozen code stays in flash. Its function objects, classes and global variables do not.
@@ -78,11 +78,12 @@ class Footprint:
         if self._files.missed:
             text = "a single file is sent without %s: make the app a folder, and name that"
             self._suspicions.append(text % ", ".join(self._files.missed))
-        if where := modules.first_call(found, r"([\w.]*\.)?WDT\(.*"):
-            text = "%s, line %d: the chip has one watchdog, which the node feeds too. It does not"
-            text += " guard this app, and a short timeout can restart the node: remove the WDT"
-            self._suspicions.append(text % where)
-        self._tls_use = modules.first_import(found, _TLS) or _first_https(found)
+        self._suspicions += hazards.warnings(found)
+        self._tls_use = (
+            modules.first_import(found, _TLS)
+            or _first_https(found)
+            or modules.first_call(found, r".*\bssl=True\b.*")
+        )
         connects = modules.first_call(found, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")
         self.wifi_import = connects and modules.first_import(found, ["network"])
         if self.wifi_import and (where := modules.first_call(found, _WLAN_SCAN)):

@@ -13,9 +13,10 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnow.firmware.api.run import NO_ESPNOW
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
-from raftnow.tools.app import mpy, portability, source, subset
+from raftnow.tools.app import mpy, portability, source, subset, unused
 from raftnow.tools.app.portability import Reach
 
 _LIB = "lib"
@@ -27,7 +28,7 @@ _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # of the ESP32 chips
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
 _ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
-_NO_THREADS = "a thread would outlive the app, as it cannot be stopped: use asyncio.create_task"
+_IMPORTED_BY_THE_IMAGE = {"webrepl": "webrepl_cfg"}
 
 
 class AppModule(NamedTuple):
@@ -75,17 +76,18 @@ def checked(path: Path) -> tuple[list[AppModule], list[str]]:
     folder = path if path.is_dir() else None
     found = {main: True}  # module -> whether it is required
     pending = [main]
+    failing: dict[tuple[Path, int, str], bool] = {}  # (file, line, why) -> whether it is required
     while pending:
         module = pending.pop()
         for name, line, is_required in _imports(module, folder):
             is_required = is_required and found[module]
             files = _resolve(name, folder)
-            if is_required and files is None and not _is_on_board(name):
-                advice = ", or ".join(filter(None, [subset.replacement(name), _ADD_MODULE]))
-                text = "boards have no module %s: %s" % (name, advice)
-                raise source.error_at(module.file, line, text)
-            if name == "_thread" and (is_required or not module.is_library):
-                raise source.error_at(module.file, line, _NO_THREADS)
+            if name in subset.RADIO_MODULES:
+                failing[module.file, line, NO_ESPNOW] = is_required
+            elif is_required and files is None and (why := _why_missing(name, folder)):
+                failing[module.file, line, why] = True
+            if name in _IMPORTED_BY_THE_IMAGE:
+                files = _resolve(_IMPORTED_BY_THE_IMAGE[name], folder)
             for other in files or ():
                 if other not in found or (is_required and not found[other]):
                     found[other] = is_required
@@ -93,20 +95,45 @@ def checked(path: Path) -> tuple[list[AppModule], list[str]]:
     for module in found:
         if not (module.is_library or module.is_compiled):
             source.check_api_use(module.file)
-    return sorted(found, key=lambda module: (module != main, module.name)), _check_names(found)
+    warnings = _check_names(found, failing)
+    return sorted(found, key=lambda module: (module != main, module.name)), warnings
 
 
-def _check_names(found: dict[AppModule, bool]) -> list[str]:
-    """Apply `portability.check` to {module: whether it is required}."""
-    files, compiled_names = {}, set()
+def _why_missing(name: str, folder: Path | None) -> str | None:
+    """Return why a board cannot import `name`, which the app lacks, or None if it can."""
+    package = name.partition(".")[0]
+    if not _is_on_board(name):
+        advice = ", or ".join(filter(None, [subset.replacement(name), _ADD_MODULE]))
+        return f"boards have no module {name}: {advice}"
+    if _resolve(package, folder) is not None:
+        return f"the app's {package} hides that of a board: copy {name} into it too"
+    return None
+
+
+def _check_names(
+    found: dict[AppModule, bool], failing: dict[tuple[Path, int, str], bool]
+) -> list[str]:
+    """Raise UserError for an import or a name that must fail, and return the other problems."""
+    files = {}
+    compiled_names = set()
+    replaced_names = set()
     for module, is_required in found.items():
         if module.is_compiled:
             compiled_names |= _names_in_mpy(_checked_mpy(module.file))
-        else:
-            reach = Reach.CERTAIN if is_required else Reach.POSSIBLE
-            # A library often has functions for other platforms.
-            files[module.file] = reach, Reach.POSSIBLE if module.is_library else reach
-    return portability.check(files, compiled_names)
+            continue
+        reach = Reach.CERTAIN if is_required else Reach.POSSIBLE
+        # A library often has functions for other platforms.
+        files[module.file] = reach, Reach.POSSIBLE if module.is_library else reach
+        if module.name.partition("/")[0] in subset.REPLACEABLE:
+            replaced_names |= {module.file.stem, *_names_in_mpy(module.compiled())}
+    unused_lines = unused.lines({file: source.parsed(file) for file in files}, compiled_names)
+    warnings = []
+    for (file, line, why), is_required in failing.items():
+        error = source.error_at(file, line, why)
+        if is_required and (file, line) not in unused_lines:
+            raise error
+        warnings.append(str(error))
+    return warnings + portability.check(files, compiled_names | replaced_names, unused_lines)
 
 
 def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
@@ -140,16 +167,29 @@ def strings(found: list[AppModule]) -> Iterator[tuple[AppModule, int, str]]:
             yield module, node.lineno, node.value
 
 
-def _main_module(path: Path) -> AppModule:
-    files = sorted(path.glob("[!.]*.py")) if path.is_dir() else [path]
-    mains = {
-        file: node
-        for file in files
-        for node in source.parsed(file).body
-        if isinstance(node, ast.AsyncFunctionDef) and node.name == "main"
-    }
+def _mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
+    """Return the candidates for the app's `main`. A broken file matters only if it may have it."""
+    mains = {}
+    errors = []
+    for file in sorted(path.glob("[!.]*.py")) if path.is_dir() else [path]:
+        try:
+            statements = source.parsed(file).body
+        except UserError as error:
+            if re.search(rb"(?m)^async def main\(\w", source.read(file)):
+                raise
+            errors.append(error)
+            continue
+        for node in statements:
+            if isinstance(node, ast.AsyncFunctionDef) and node.name == "main":
+                mains[file] = node
+    if errors and not mains:
+        raise errors[0]
     # A host script in the same folder may have a `main` too, without a parameter.
-    mains = {file: node for file, node in mains.items() if node.args.args} or mains
+    return {file: node for file, node in mains.items() if node.args.args} or mains
+
+
+def _main_module(path: Path) -> AppModule:
+    mains = _mains(path)
     if len(mains) != 1:
         what = "more than one" if mains else "no"
         raise UserError("%s has %s 'async def main(cluster)'" % (path, what))
@@ -189,15 +229,16 @@ def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
     """Return the files that `import name` runs, or None if the app has no such module.
 
     As in MicroPython, a package comes before a .py file and that before an .mpy file, and the
-    modules in the image come before those in `lib`.
+    modules in the image come before those in `lib`, unless a package there adds to one of them.
     """
     parts = name.split(".")
     if folder is None or not all(part.isidentifier() for part in parts):
         return None
     root = folder
     if own := _locate(folder / parts[0]):
-        _check_name(parts[0], own)
-    elif _is_on_board(parts[0]):
+        if parts[0] not in subset.REPLACEABLE:
+            _check_name(parts[0], own)
+    elif _is_on_board(parts[0]) and not _extends_the_image(folder / _LIB / parts[0]):
         return None
     else:
         root = folder / _LIB
@@ -213,6 +254,14 @@ def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
         if file is not None:
             modules.append(AppModule(module, file, file.is_relative_to(folder / _LIB)))
     return modules
+
+
+def _extends_the_image(package: Path) -> bool:
+    """Return True if `package` is a library of the image with more modules, like umqtt.simple2."""
+    if package.name not in subset.REPLACEABLE:
+        return False
+    names = {file.stem for file in package.glob("*py")} - {_INIT}
+    return not all(_is_on_board(_join(package.name, name)) for name in names)
 
 
 def _locate(path: Path) -> Path | None:

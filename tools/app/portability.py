@@ -1,7 +1,7 @@
 """Finds the names that an app uses and MicroPython lacks, without running it.
 
 A use in the app's own code is an error. It is a warning if it depends on the type of a value, or if
-a library may never get there, and nothing if the code tests for its platform.
+the app may never get there, and nothing if the code tests for its platform.
 """
 
 import ast
@@ -23,6 +23,8 @@ _PROBES = {"AttributeError", "ImportError", "NameError", "TypeError"}  # caught 
 _CATCH_ALL = {"BaseException", "Exception"}
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 _NEVER_EVALUATED = ("annotation", "returns")  # fields of AST nodes
+_FILE_METHODS = ("readlines",)  # files have them, although the table's streams do not
+_NO_THREADS = "a thread would outlive the app, as it cannot be stopped: use asyncio.create_task"
 _LITERALS = {ast.JoinedStr: "str", ast.List: "list", ast.Dict: "dict", ast.Set: "set"}
 
 
@@ -34,12 +36,17 @@ class Reach(IntEnum):
     CERTAIN = 2
 
 
-def check(files: Mapping[Path, tuple[Reach, Reach]], other_names: Collection[str]) -> list[str]:
+def check(
+    files: Mapping[Path, tuple[Reach, Reach]],
+    other_names: Collection[str],
+    unused: Collection[tuple[Path, int]],
+) -> list[str]:
     """Check the source files of an app, and return the warnings, with their files and lines.
 
     Args:
         files: {file: (the Reach of its top level, that of its functions)}.
-        other_names: The names in the app's compiled modules, which may define any of them.
+        other_names: The names that compiled modules, or copies of the image's, may define.
+        unused: (file, line) of the code that nothing calls.
 
     Raises:
         UserError: A board would certainly fail. The message names the file and line.
@@ -59,8 +66,9 @@ def check(files: Mapping[Path, tuple[Reach, Reach]], other_names: Collection[str
         scope = _Scope(trees[file], assigned, defined)
         for node, reach in _walk(trees[file], top_level, functions):
             for text, sureness in scope.problems(node):
-                error = source.error_at(file, getattr(node, "lineno", None), text)
-                if min(reach, sureness) == Reach.CERTAIN:
+                line = getattr(node, "lineno", None)
+                error = source.error_at(file, line, text)
+                if min(reach, sureness) == Reach.CERTAIN and (file, line) not in unused:
                     raise error
                 warnings.setdefault((file, text), str(error))
     return list(warnings.values())
@@ -136,10 +144,17 @@ class _Scope:
         for owner, name in filter(None, uses):
             if subset.lacks(owner, name) and name not in self._exempt:
                 yield subset.why_missing(owner, name), Reach.CERTAIN
-        if isinstance(node, ast.Try):
-            yield from self._useless_guards(node)
-        if not isinstance(node, ast.Call):
-            return
+        match node:
+            case ast.Name(id="start_new_thread") | ast.Attribute(attr="start_new_thread"):
+                yield _NO_THREADS, Reach.CERTAIN
+            case ast.Name() if uses == [("_thread", "start_new_thread")]:
+                yield _NO_THREADS, Reach.CERTAIN
+            case ast.Try():
+                yield from self._useless_guards(node)
+            case ast.Call():
+                yield from self._call_problems(node)
+
+    def _call_problems(self, node: ast.Call) -> Iterator[tuple[str, Reach]]:
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
         is_counted = not any(isinstance(argument, ast.Starred) for argument in node.args)
         if use := self._use(node.func):
@@ -170,7 +185,7 @@ class _Scope:
 
     def _suspicion(self, method: str, keywords: list[str]) -> str | None:
         """Return what is probably wrong with a call of `method` on a value of unknown type."""
-        if method in self._defined or method in self._exempt:
+        if method in self._defined or method in self._exempt or method in _FILE_METHODS:
             return None
         if owners := subset.methods_of_boards().get(method):
             reasons = {one: subset.why_rejected(one, method, None, keywords) for one in owners}

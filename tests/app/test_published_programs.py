@@ -1,0 +1,100 @@
+"""What published programs do. Only what must fail on a board is an error."""
+
+import pytest
+
+from raftnow.host_ui.client.errors import UserError
+from raftnow.testing import Simulation, SimulationFailure
+from raftnow.tools.app import modules
+from raftnow.tools.app.budget import WARNING, Footprint
+from tests.support.app_folder import write
+
+LOCKED = "async with cluster.lock('pump'): "
+
+
+def app(folder, line, files=None):
+    """Write an app whose `main` is `line`, which is line 3."""
+    main = f"import machine, os, sys\nasync def main(cluster):\n    {line}\n"
+    return write(folder, {"a.py": main, **(files or {})})
+
+
+def warnings_of(folder):
+    return [line for line in Footprint(folder).forecast() if line.startswith(WARNING)]
+
+
+@pytest.mark.parametrize(
+    "line, files",
+    [
+        ("import b; print(1)", {"b.py": "import _thread"}),
+        ("print(1)", {"notes.py": "this is never imported ("}),
+        ("import urequests; urequests.own()", {"urequests.py": "def own(): print(1)"}),
+        ("from umqtt import simple2", {"lib/umqtt/simple2.py": "print(1)"}),
+        ("d = {'a': 1}; machine.Pin(2, 3).on(); print(f'{d['a']}' + f\"{\"\"}\")", {}),
+        ("import b", {"b.py": "\ufeffprint(1)"}),
+        ("print(*open('a.txt').readlines())", {"a.txt": "1"}),
+        ("print(sys.implementation._machine.count('Generic'))", {}),
+        ("machine.UART(1, timeout=5000); print(1)", {}),
+        (LOCKED + "machine.UART(1, timeout=100); print(1)", {}),
+    ],
+)
+def test_what_works_on_a_board_runs_without_a_warning(tmp_path, line, files):
+    assert warnings_of(app(tmp_path, line, files)) == []
+    with Simulation(tmp_path, nodes=1) as sim:
+        sim.run_until(lambda: sim.nodes[0].output == ["1"])
+
+
+@pytest.mark.parametrize(
+    "statement", ["import numpy", "import espnow", "format(1)", "_thread.start_new_thread(id, ())"]
+)
+def test_what_cannot_work_is_an_error_only_if_something_calls_it(tmp_path, statement):
+    files = {"b.py": f"import _thread\ndef inner():\n    {statement}\ndef outer():\n    inner()"}
+    [warning] = warnings_of(app(tmp_path, "import b", files))
+    assert "b.py, line 3" in warning
+    with pytest.raises(UserError, match="b.py, line 3"):
+        modules.find(app(tmp_path, "import b; b.outer()", files))
+
+
+@pytest.mark.parametrize(
+    "line, why",
+    [
+        ("MQTTClient('a', 'b', ssl=True)", "too little memory for TLS"),
+        ("open('main.py', 'w')", "start the node"),
+        ("os.rename('new.txt', '/boot.py')", "start the node"),
+        (LOCKED + "machine.UART(1, timeout=5000)", "an output may stay on"),
+        (LOCKED + "machine.time_pulse_us(echo, 1)", "an output may stay on"),
+        (LOCKED + "machine.I2S(0)", "an output may stay on"),
+    ],
+)
+def test_hazard_gets_a_warning_with_its_line(tmp_path, line, why):
+    [warning] = warnings_of(app(tmp_path, line))
+    assert "a.py, line 3" in warning
+    assert why in warning
+
+
+def test_settings_of_webrepl_are_sent(tmp_path):
+    found = modules.find(app(tmp_path, "import webrepl", {"webrepl_cfg.py": "PASS = 'abcd'"}))
+    assert [module.name for module in found] == ["a", "webrepl_cfg"]
+
+
+def test_package_that_hides_a_module_of_the_image_is_explained(tmp_path):
+    with pytest.raises(UserError, match="copy umqtt.simple into it"):
+        modules.find(app(tmp_path, "import umqtt.simple", {"umqtt/more.py": ""}))
+
+
+def test_import_of_espnow_that_the_check_cannot_see_raises(tmp_path):
+    with pytest.raises(SimulationFailure, match="ESP-NOW belongs to the node"):
+        with Simulation(app(tmp_path, "__import__('espnow')"), nodes=1) as sim:
+            sim.run(1)
+
+
+@pytest.mark.parametrize("cleanup, count", [("pass", 1), ("task.cancel()", 0)])
+def test_task_that_outlives_its_lock_gets_one_warning(tmp_path, cleanup, count):
+    lines = f"""import asyncio
+    for _ in range(3):
+        async with cluster.lock("heater"):
+            task = asyncio.create_task(asyncio.Event().wait())
+            await asyncio.sleep(1.5)
+            {cleanup}"""
+    with Simulation(app(tmp_path, lines), nodes=1) as sim:
+        sim.run(7)
+    warnings = [line.partition(":")[0] for line in sim.nodes[0].output]
+    assert warnings == count * ["the task of a.py line 6 has outlived the lock 'heater'"]

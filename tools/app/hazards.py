@@ -1,0 +1,54 @@
+"""Warnings about calls that work on a board, but can harm its node or break a lock."""
+
+import ast
+from collections.abc import Iterator
+
+from raftnow.firmware.api.lock import LEAVE_MS
+from raftnow.tools.app import modules
+
+_START_FILE = r"'/?(main|boot)\.py'"
+_CHANGES_START_FILE = (
+    rf"open\({_START_FILE}, (mode=)?'[^']*[wa+].*|u?os\.(remove|unlink|rename)\(.*{_START_FILE}.*"
+)
+# {pattern of a call: the warning}
+_CALLS = {
+    r"([\w.]*\.)?WDT\(.*": "the chip has one watchdog, which the node feeds too. It does not"
+    " guard this app, and a short timeout can restart the node: remove the WDT",
+    _CHANGES_START_FILE: "main.py and boot.py start the node, which needs USB if they change:"
+    " update the app with 'raftnow app push'",
+}
+_NO_TIMER_RUNS = (
+    f"can wait for over {LEAVE_MS} ms where nothing interrupts it, so an output may stay on after"
+    " its lock is lost: keep each wait shorter"
+)
+
+
+def warnings(found: list[modules.AppModule]) -> Iterator[str]:
+    """Yield the warnings about the app whose modules are `found`, with their files and lines."""
+    for pattern, text in _CALLS.items():
+        if where := modules.first_call(found, pattern):
+            file, line = where
+            yield f"{file}, line {line}: {text}"
+    if modules.first_call(found, r".*\.lock\(.+"):
+        for module, node in modules.nodes_of(found):
+            if isinstance(node, ast.Call) and _may_wait_in_c(node):
+                name = ast.unparse(node.func)
+                yield f"{module.file}, line {node.lineno}: `{name}` {_NO_TIMER_RUNS}"
+
+
+def _may_wait_in_c(call: ast.Call) -> bool:
+    """Return True if `call` allows a long wait in which the ESP32 port runs no handler."""
+    match ast.unparse(call.func).rpartition(".")[2]:
+        case "I2S":
+            return True  # a transfer lasts as long as its sound
+        case "time_pulse_us":  # it waits twice, by default for a second
+            return len(call.args) == 2 or _any_exceeds(call.args[2:], 1000 * LEAVE_MS // 2)
+        case "UART" | "init" | "wait_done":
+            names = "timeout", "timeout_char"
+            return _any_exceeds([one.value for one in call.keywords if one.arg in names], LEAVE_MS)
+    return False
+
+
+def _any_exceeds(values: list[ast.expr], limit: int) -> bool:
+    numbers = [value.value for value in values if isinstance(value, ast.Constant)]
+    return any(isinstance(number, int) and number > limit for number in numbers)

@@ -1,0 +1,42 @@
+"""Finds the functions of an app that never run, because no code that may run has their names."""
+
+import ast
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+_Function = ast.FunctionDef | ast.AsyncFunctionDef
+_PLAIN_DECORATORS = {"staticmethod", "classmethod", "property"}  # any other may call its function
+
+
+def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[Path, int]]:
+    """Return (file, line) of the bodies of unused functions. The names in `used` count as used."""
+    names = {"main", *used}
+    unused: dict[str, list[tuple[Path, _Function]]] = defaultdict(list)
+    pending: list[tuple[Path, ast.AST]] = list(trees.items())
+    while pending:
+        file, node = pending.pop()
+        if isinstance(node, _Function) and node.name not in names and _needs_a_caller(node):
+            unused[node.name].append((file, node))
+            continue
+        match node:
+            case (
+                ast.Name(id=name)
+                | ast.Attribute(attr=name)
+                | ast.alias(name=name)
+                | ast.Constant(value=str(name))
+            ):
+                names.add(name)
+                pending += unused.pop(name, [])
+        pending += [(file, child) for child in ast.iter_child_nodes(node)]
+    return {
+        (file, line)
+        for functions in unused.values()
+        for file, function in functions
+        for line in range(function.body[0].lineno, (function.end_lineno or 0) + 1)
+    }
+
+
+def _needs_a_caller(function: _Function) -> bool:
+    decorators = set(map(ast.unparse, function.decorator_list))
+    return decorators <= _PLAIN_DECORATORS and not function.name.endswith("__")
