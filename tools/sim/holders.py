@@ -8,6 +8,7 @@ from itertools import combinations, permutations
 from random import Random
 
 from raftnow.firmware.api.lock import default_ttl_ms
+from raftnow.firmware.node.metadata import CHANNEL
 from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, Leases, LockClaim
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command, while_held
@@ -51,6 +52,7 @@ class _Retention(Observer[SimulatedNode]):
         self._boots = {node.id: node.boots for node in world.nodes.values()}
         self._off_us: dict[int, int] = {}  # node id -> when it was last seen off, or to restart
         self._led_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
+        self._returning: set[int] = set()  # ids of the nodes that have yet to find the channel
         self._watch()
 
     def _watch(self) -> None:
@@ -58,10 +60,16 @@ class _Retention(Observer[SimulatedNode]):
         self._world.after(1000 * CHECK_MS, self._watch)
 
     def _look(self) -> None:
+        channel = self._world.checks.metadata[CHANNEL]
         for node in self._world.nodes.values():
             if not node.alive or node.boots != self._boots.get(node.id):
                 self._boots[node.id], self._off_us[node.id] = node.boots, self._world.now_us
-            elif node.raft.role == LEADER:
+                self._returning.add(node.id)
+            elif node.id in self._returning and channel not in (0, node.channels.home):
+                self._off_us[node.id] = self._world.now_us  # it was off when its cluster moved
+            else:
+                self._returning.discard(node.id)
+            if node.alive and node.raft.role == LEADER:
                 self._led_us[node.id] = self._world.now_us
 
     def _blocked_by_wifi(self, since_us: int) -> set[int]:
