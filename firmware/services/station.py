@@ -97,6 +97,7 @@ class Station:
         self._wanted_ms = -_STAY_MS  # when the app last wanted it
         self._until_ms = 0  # when the present state ends
         self._channel = 0  # of the last probe
+        self._home = 0  # the cluster's channel at that time
         self._other_channel = 5 * replica.raft.id % CHANNELS + 1  # each node begins elsewhere
         self._misses = 0  # probes in a row without an answer
         self._found_ms = -FRESH_MS  # when the leader last said that another node has the router
@@ -185,6 +186,9 @@ class Station:
         if not self.channels.lend_radio(self.leave):
             return
         channel = self.channels.home
+        if channel != self._home:  # the cluster has probably moved to the router
+            self._home = channel
+            self._misses = 0
         slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
         if self._may_go_away(now_ms) and slot % 2:
             if self._other_channel == channel:

@@ -87,6 +87,22 @@ def test_slow_router_gets_a_gateway():
     assert world.run_until_true(wifi.has_gateway, 40_000)
 
 
+@pytest.mark.costly
+@pytest.mark.parametrize("channel", [2, 6, 11])
+def test_no_node_probes_elsewhere_just_after_a_move(channel):
+    """Regression: the gaps of the move and of that probe together cost a short lock."""
+    world, wifi = with_a_gateway()
+    wifi.set_router(0)
+    world.run(LOSS_MS + 7000)
+    world.nodes[world.leader()].call(lambda d: d.replica.find(Channels).propose_move(channel))
+    assert world.run_until_true(
+        lambda: all(n.channels.home == channel for n in world.alive()), 1000
+    )
+    assert not world.run_until_true(
+        lambda: any(n.radio.channel != channel for n in world.alive()), 1500
+    )
+
+
 def test_only_member_finds_the_router_by_itself():
     world, wifi = with_a_gateway(1)
     wifi.set_router(random.randint(2, 13))
