@@ -23,11 +23,11 @@ class Heap(NamedTuple):
 
 
 # On a plain ESP32.
-APP_KB = Heap(24, 13)
+APP_KB = Heap(24, 12)
 WIFI_APP_KB = Heap(17, 6)  # with the setting `app_wifi`
-GATEWAY_APP_KB = Heap(9, 3)  # on a node that may be the MQTT gateway
+GATEWAY_APP_KB = Heap(9, 2)  # on a node that may be the MQTT gateway
 GATEWAY_TASKS = 4  # even its worst case has room for fewer tasks
-LARGE_APP_KB = 9  # the worst case with 15 nodes instead of five
+LARGE_APP_KB = 8  # the worst case with 15 nodes instead of five
 
 ESP32 = "ESP32"
 WITH_PSRAM = " with PSRAM"  # follows the name of a chip whose image uses external RAM
