@@ -28,7 +28,12 @@ COMPILER = ("mpy-cross-v6.js", "mpy-cross-v6.wasm")  # compile.js loads them on 
 OURS = ("raftnow/__init__.py", "raft", "firmware", "collector", "examples", "host_ui/__init__.py")
 OURS += ("host_ui/client", "host_ui/model", "host_ui/web_ui")
 OURS += ("tools/__init__.py", "tools/build.py", "tools/rates.py", "tools/sim", "tools/demo")
-OURS += ("tools/app/__init__.py", "tools/app/subset.py", "tools/app/subset.txt")
+OURS += (
+    "tools/app/__init__.py",
+    "tools/app/source.py",
+    "tools/app/subset.py",
+    "tools/app/subset.txt",
+)
 OURS += ("tools/image/__init__.py", "tools/image/partitions.py")
 PACKAGES = ("platformdirs", "tomlkit")  # Python packages that our modules import
 KINDS = (".py", ".txt", ".json")  # suffixes of the files that go into the archive

@@ -33,8 +33,10 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
     tested = "".join(source for name, source in files.items() if name.startswith("test_"))
     for name, source in files.items():
         if name.startswith("test_"):
-            (test,) = [value for key, value in runpy.run_path(name).items() if key[:5] == "test_"]
-            test()
+            tests = [value for key, value in runpy.run_path(name).items() if key[:5] == "test_"]
+            assert tests
+            for test in tests:
+                test()
         elif "raftnow.connect(" in source:
             with DemoCluster(nodes=3) as demo:
                 shutil.copy(demo.cluster.path or "", "cluster.toml")

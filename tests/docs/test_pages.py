@@ -22,7 +22,7 @@ PAGES = ["README.md", "CONTRIBUTING.md"]
 PAGES += sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/*/*.md"))
 # These need USB, a display or user input, so only their arguments are checked here.
 NOT_RUN = r"demo|app push|flash|update|logs|measure|voter|lesson \w|cluster (rotate-secret|destroy)"
-NOT_RUN += r"|fault \S+[.]faults"
+NOT_RUN += r"|use-port|fault \S+[.]faults"
 CLUSTERLESS = {"replay", "check", "export", "play", "lesson"}  # these read a file
 DEGRADED = 3  # the exit code of `status` if a node is off
 

@@ -13,6 +13,7 @@ from raftnow.firmware.api.run import NO_ESPNOW
 from raftnow.tools.image.firmware import BLANK
 from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
 from tests.firmware.test_micropython import MODULES, PORTABLE, ROOT
+from tests.support.emulated_chip import STUB_MODULES
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
@@ -34,6 +35,7 @@ STAND_INS = ["raftnow/tools/__init__.py", "raftnow/tools/sim/__init__.py"]
 STAND_INS += ["raftnow/tools/sim/memory_flash.py", "raftnow/tools/sim/memory_storage.py"]
 STAND_INS += [
     "raftnow/tools/sim/memory_router.py",
+    "raftnow/tools/sim/wifi_driver.py",
     "rigs/__init__.py",
     "rigs/rng.py",
     "rigs/memory_broker.py",
@@ -123,18 +125,13 @@ def test_unconfigured_board_prints_setup_instructions():
 
 def run_source(source: str) -> list[str]:
     """Run `source` with the firmware importable, and return the lines that it prints."""
-    with OfficialInterpreter(with_firmware({"start.py": source.encode()})) as python:
+    script = STUB_MODULES + source
+    with OfficialInterpreter(with_firmware({"start.py": script.encode()})) as python:
         return python.run("start").splitlines()
 
 
 OPENS_A_RUN = """
-import machine, sys
-class esp32:
-    HEAP_DATA = 4
-    idf_heap_info = lambda kind: [(0, 100_000, 0, 0)]
-class network:
-    STA_IF = 0
-sys.modules.update(esp32=esp32, network=network, socket=sys)  # the real ones need a chip
+import machine
 from raftnow.firmware.board.board_runner import BoardPlatform
 from raftnow.firmware.api.run import Run
 
@@ -179,9 +176,9 @@ def test_replaced_modules_work_with_a_star_import_and_in_the_libraries_of_the_im
 from network import *
 import ssl, requests, umqtt.simple, usocket
 print(STA_IF, ssl.CERT_REQUIRED, requests.socket is umqtt.simple.socket is usocket)
-print(usocket.socket.__module__)
+print(usocket.getaddrinfo.__name__)  # the stub has no such function
 """
-    assert run_source(OPENS_A_RUN + source) == ["0 2 True", "raftnow.firmware.board.waiting_socket"]
+    assert run_source(OPENS_A_RUN + source) == ["0 2 True", "getaddrinfo"]
 
 
 def test_heap_that_grows_into_psram_is_noticed_but_packets_are_not():

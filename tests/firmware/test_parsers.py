@@ -14,6 +14,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftnow import _cryptolib
 from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
 from raftnow.firmware.auth import SecretRing, cluster_hash
@@ -361,6 +362,9 @@ def growth(turn, times):
     for _ in range(2):
         for _ in range(times):
             turn()
+        # These caches are bounded, but their size varies by 8 KB with the lengths of the frames.
+        _cryptolib._encrypted.cache_clear()
+        _cryptolib._decrypted.cache_clear()
         gc.collect()
         held.append(tracemalloc.get_traced_memory()[0])
     tracemalloc.stop()

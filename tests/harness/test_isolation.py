@@ -1,6 +1,7 @@
 """A test's result depends only on its id and the seed, and a leak fails the test that caused it."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -70,7 +71,7 @@ def test_all_randomness_follows_from_the_seed_and_the_test(tmp_path):
 def test_a_leak_fails_the_test_that_caused_it(tmp_path):
     (tmp_path / "test_it.py").write_text(LEAKS)
     output = run_pytest("-p", "tests.harness.isolation", tmp_path)
-    failed = {line.split("::")[1].split()[0] for line in output.splitlines() if "::test_" in line}
+    failed = set(re.findall(r"^(?:FAILED|ERROR) \S*::(\w+)", output, re.MULTILINE))
     tests = {line[4:].split("(")[0] for line in LEAKS.splitlines() if line.startswith("def ")}
     assert failed == tests - {"test_innocent"}, output
 

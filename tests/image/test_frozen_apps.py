@@ -17,6 +17,7 @@ from raftnow.tools.image.freeze import freeze
 from rigs import libraries
 from rigs.chip.interpreter import OfficialInterpreter
 from tests.support.app_folder import MODULES, random_app, versioned, write
+from tests.support.emulated_chip import STUB_MODULES
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
@@ -24,7 +25,6 @@ BUNDLE_AT = 0x20000000
 # What a board does before and after it runs the app at BUNDLE_AT. `%s` is what happens meanwhile.
 SCRIPT = """
 import array, asyncio, framebuf, gc, io, json, machine, re, sys, uctypes
-sys.modules["network"] = sys  # importing the real one needs a chip
 from raftnow.firmware.board import app_mount, board_runner
 
 class Files:
@@ -68,7 +68,7 @@ except ZeroDivisionError as error:
 
 def board_with(app: dict[str, bytes], script: str) -> OfficialInterpreter:
     """Return a chip on which `app`, {module path: .mpy data}, is frozen, and that runs `script`."""
-    start = {"start.py": build.compiled("start.py", (SCRIPT % script).encode())}
+    start = {"start.py": build.compiled("start.py", (STUB_MODULES + SCRIPT % script).encode())}
     return OfficialInterpreter(freeze(_official(), _firmware() | start | firmware.app_modules(app)))
 
 

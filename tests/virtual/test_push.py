@@ -116,7 +116,7 @@ def test_pushed_app_runs_and_is_rolled_back_if_it_fails(site):
     (site.folder / "main.py").write_text(FIRST)
     port = site.boards.directory / "node1" / "port"
     output = output_of("flash", "--port", port, "--app", site.folder / "main.py", on=site)
-    assert "that takes precedence: 'raftnow app push" in output, output
+    assert "which takes precedence: 'raftnow app push" in output, output
 
 
 def test_an_app_that_fills_the_flash_and_nvs_can_be_replaced(site):

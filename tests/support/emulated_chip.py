@@ -1,0 +1,13 @@
+"""Support for scripts that run on the official image in the emulated processor."""
+
+# A script must begin with this if it imports the app runner. The emulator has neither ESP-IDF's
+# heap nor its network stack, which the real modules need.
+STUB_MODULES = """
+import sys
+class esp32:
+    HEAP_DATA = 4
+    idf_heap_info = lambda kind: [(0, 100_000, 0, 0)]
+class network:
+    STA_IF = 0
+sys.modules.update(esp32=esp32, network=network, socket=sys)
+"""
