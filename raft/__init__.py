@@ -31,7 +31,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.raft.core import NotLeader
     from raftnow.raft.membership import ChangePending
-    from raftnow.raft.message import (
+    from raftnow.raft.raw_node import (
         BUSY,
         CANDIDATE,
         COMMITTED,
@@ -43,13 +43,15 @@ if TYPE_CHECKING:
         PRE_CANDIDATE,
         REMOVED,
         VOTER,
+        RawNode,
+        Ready,
+        Status,
     )
-    from raftnow.raft.raw_node import RawNode, Ready, Status
     from raftnow.raft.settings import Settings
     from raftnow.raft.wire import COMMAND_MAX
 
 __all__ = ["RawNode", "Ready", "Status", "Settings", "NotLeader", "ChangePending", "COMMAND_MAX"]
-__all__ += ["COMMITTED", "INDETERMINATE", "NO_LEADER", "BUSY"]  # result codes
+__all__ += ["COMMITTED", "INDETERMINATE", "NO_LEADER", "BUSY"]  # results
 __all__ += ["FOLLOWER", "PRE_CANDIDATE", "CANDIDATE", "LEADER"]  # roles in Raft
 __all__ += ["VOTER", "LEARNER", "REMOVED"]  # roles in a configuration
 
@@ -57,10 +59,7 @@ __all__ += ["VOTER", "LEARNER", "REMOVED"]  # roles in a configuration
 def __getattr__(name: str) -> object:
     """Import a public name on first use, because the firmware needs only the other modules."""
     if name in __all__:
-        for module in ("message", "settings", "wire", "membership", "core", "raw_node"):
-            found = __import__("raftnow.raft." + module, None, None, [name])
-            if hasattr(found, name):
-                return getattr(found, name)
+        return getattr(__import__("raftnow.raft.raw_node", None, None, [name]), name)
     try:
         # After an AttributeError, MicroPython would not look for a submodule of this name.
         return __import__("raftnow.raft." + name, None, None, [name])

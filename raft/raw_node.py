@@ -7,26 +7,92 @@ are in the other modules; this one only connects them. See docs/how-to/raft-core
 from binascii import crc32
 from collections import namedtuple
 from hashlib import sha256
+from os import urandom
 from struct import pack
 
 from raftnow.raft import membership, wire
 from raftnow.raft import message as codes
 from raftnow.raft.core import NotLeader, Raft
+from raftnow.raft.membership import ChangePending
 from raftnow.raft.message import Message
 from raftnow.raft.proposals import Proposals
 from raftnow.raft.reads import ReadQueue
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot
+from raftnow.raft.wire import COMMAND_MAX
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
+    from typing import Any
 
     from raftnow.raft.interfaces import Buffer, Entry, SimpleStateMachine
 
 _INCARNATION = 1  # of every member, so a node that has lost its storage needs a new id
 _RETRY_MS = 10  # pending proposals and reads are ticked at least this often
 _STATE_MAX = 60_000  # with the members and the sessions, a snapshot stays below 2**16 bytes
+_NONCE_BYTES = 7  # three for the epoch, and four for the name of the session
+_STATE_TOO_LARGE = (
+    "snapshot() has returned %d bytes, but the limit is %d. To recover, start the nodes with"
+    " Settings(snapshot_entries=10**6, log_bytes=10**9), which postpones snapshots. Then propose"
+    " commands that shrink the state, and restart the nodes with their usual settings"
+)
+
+
+class _Constant:
+    """A value that prints as its name, and equals only itself. MicroPython has no `enum`."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def __repr__(self) -> str:
+        return self.name
+
+    def __reduce__(self) -> str:
+        """Make `pickle` and `copy` return the module's constant of this name."""
+        return self.name
+
+
+class Role(_Constant):
+    """The state of a node in Raft (Figure 4)."""
+
+
+class MemberRole(_Constant):
+    """The role of a node in a configuration (thesis 4)."""
+
+
+class Result(_Constant):
+    """The outcome of `RawNode.propose` or `RawNode.read`."""
+
+
+FOLLOWER = Role("FOLLOWER")
+PRE_CANDIDATE = Role("PRE_CANDIDATE")
+CANDIDATE = Role("CANDIDATE")
+LEADER = Role("LEADER")
+
+VOTER = MemberRole("VOTER")
+LEARNER = MemberRole("LEARNER")
+REMOVED = MemberRole("REMOVED")
+
+COMMITTED = Result("COMMITTED")
+INDETERMINATE = Result("INDETERMINATE")
+NO_LEADER = Result("NO_LEADER")
+BUSY = Result("BUSY")
+
+# The core uses small integers, which cost a board no heap.
+_ROLES = {
+    codes.FOLLOWER: FOLLOWER,
+    codes.PRE_CANDIDATE: PRE_CANDIDATE,
+    codes.CANDIDATE: CANDIDATE,
+    codes.LEADER: LEADER,
+}
+_RESULTS = {
+    codes.COMMITTED: COMMITTED,
+    codes.INDETERMINATE: INDETERMINATE,
+    codes.NO_LEADER: NO_LEADER,
+    codes.BUSY: BUSY,
+}
+_MEMBER_CODES = {VOTER: codes.VOTER, LEARNER: codes.LEARNER, REMOVED: codes.REMOVED}
 
 
 class Ready(namedtuple("Ready", "hard_state snapshot entries")):
@@ -36,7 +102,7 @@ class Ready(namedtuple("Ready", "hard_state snapshot entries")):
     tuples, integers and bytes, and never change.
 
     Attributes:
-        hard_state: (term, vote, epoch). The epoch counts the node's starts.
+        hard_state: (term, vote, commit index, node id).
         snapshot: (index, term, data), or None. A record with a snapshot replaces all earlier ones.
         entries: (index, term, kind, data) for each new log entry. The first replaces the stored
             entries from its index on.
@@ -63,6 +129,9 @@ class RawNode:
     After one or more inputs, persist what `ready` returns, then send what `advance` returns. Any
     input between those two calls raises RuntimeError. The class is not thread-safe.
 
+    An exception of the state machine reaches the caller, and stops the node: further calls raise
+    RuntimeError. To go on, create a new node from the stored records.
+
     Args:
         node_id: This node's id, from 1 to 223.
         voters: The ids of the cluster's first voters, at most seven. They must be the same on every
@@ -71,11 +140,15 @@ class RawNode:
             `restore` (`raft.interfaces.SimpleStateMachine`).
         settings: Timing and limits. By default, `Settings()`.
         random_below: Given n, returns a random integer from 0 to n - 1, for election timeouts. By
-            default, a pseudorandom sequence that differs between nodes, and between starts.
-        restored: The stored `Ready` records of this node, oldest first.
+            default, a pseudorandom sequence that differs between nodes.
+        restored: The stored `Ready` records of this node, oldest first. The commands that they show
+            to be committed are applied at once.
+        random_bytes: Given n, returns n random bytes, which name this start of the node. They must
+            not repeat, so replace `os.urandom` only in a simulation.
 
     Raises:
-        ValueError: An id or the number of voters is out of range, or a record is missing.
+        ValueError: An id or the number of voters is out of range, a record is missing, or the
+            records belong to another node.
     """
 
     def __init__(
@@ -86,31 +159,41 @@ class RawNode:
         settings: "Settings | None" = None,
         random_below: "Callable[[int], int] | None" = None,
         restored: "Iterable[Ready] | None" = None,
+        random_bytes: "Callable[[int], bytes]" = urandom,
     ) -> None:
-        (term, vote, epoch), snapshot, entries = _replay(restored or ())
-        epoch += 1  # so that no reply to an earlier start is taken for one to this start
         initial = _first_configuration(node_id, set(voters))
+        hard_state, snapshot, entries = _replay(node_id, restored or ())
+        term, vote, commit_index, _ = hard_state or (0, codes.NOBODY, 0, node_id)
+        # A response or a cached result for an earlier start must not be taken for a new one. A
+        # stored counter would repeat on a node that returns with old records.
+        nonce = random_bytes(_NONCE_BYTES)
+        epoch = int.from_bytes(nonce[:3], "little")
+        self._state_machine = _StateMachineAdapter(state_machine)
         self._raft = raft = Raft(
             node_id,
             _INCARNATION,
             initial,
-            _StateMachineAdapter(state_machine),
+            self._state_machine,
             _MemorySpool(),
             settings or Settings(),
-            random_below or _Pseudorandom(node_id, epoch).below,
+            random_below or _Pseudorandom(node_id, term).below,
             epoch,
         )
-        raft.restore(term, vote, entries, snapshot)
-        raft.start(0)
-        self._proposals = Proposals(raft)
+        self._proposals = Proposals(raft, int.from_bytes(nonce[3:], "little"))
         self._reads = ReadQueue(raft)
         self._codec = wire.Codec(0, _Checksum(), node_id, _INCARNATION, epoch)
         self._origin_ms: int | None = None  # the caller's time at which the core's clock is 0
-        self._is_epoch_saved = False
+        self._saved_hard_state = hard_state  # None until the first record is durable
         self._is_persisting = False  # True from a `Ready` until `advance`
         self._needs_tick = True
         # Callbacks wait here for the end of `advance`, so that they may call this node.
         self._callbacks: list[Callable[[], object]] = []
+        self._frames: list[bytes] = []  # not yet returned by `advance`
+
+        raft.restore(term, vote, entries, snapshot)
+        raft.commit(commit_index)
+        raft.apply(self._proposals.on_applied)
+        raft.start(0)
 
     # Input.
 
@@ -126,6 +209,9 @@ class RawNode:
         if self._codec.decode(frame, len(frame), message) is not None or message.src == raft.id:
             return
         raft.step(message, raft.now_ms)
+        if self._state_machine.error is not None:
+            # The core takes a ValueError in `restore` for a damaged snapshot, and would retry.
+            raise self._state_machine.error
         if message.dst != raft.id:
             return
         if message.type == codes.FORWARD:
@@ -149,7 +235,9 @@ class RawNode:
         self._proposals.tick()
         self._raft.tick(self._raft.now_ms)
 
-    def propose(self, command: bytes, done: "Callable[[int, int], object] | None" = None) -> None:
+    def propose(
+        self, command: bytes, done: "Callable[[Result, int], object] | None" = None
+    ) -> None:
         """Replicate a command (§5.3). Any member may do so: a follower forwards it to the leader.
 
         It is retried for `settings.proposal_ms`, also across elections, and is applied at most once
@@ -157,7 +245,7 @@ class RawNode:
 
         Args:
             command: The argument for every node's `state_machine.apply`, at most COMMAND_MAX bytes.
-            done: Called once, as `done(code, output)`. COMMITTED: this node has applied the
+            done: Called once, as `done(result, output)`. COMMITTED: this node has applied the
                 command, and `output` is what `apply` returned. INDETERMINATE: it has timed out, but
                 may be applied. NO_LEADER or BUSY: it will never be applied.
 
@@ -167,22 +255,22 @@ class RawNode:
         """
         if not isinstance(command, bytes):
             raise TypeError("a command must be bytes: encode it first")
-        if len(command) > wire.COMMAND_MAX:
-            raise ValueError("a command has at most %d bytes: split it" % wire.COMMAND_MAX)
+        if len(command) > COMMAND_MAX:
+            raise ValueError("a command has at most %d bytes: split it" % COMMAND_MAX)
         self._begin_input()
         self._proposals.propose(command, lambda code, _, __, out: self._defer(done, code, out))
 
-    def read(self, done: "Callable[[int], object]") -> None:
+    def read(self, done: "Callable[[Result], object]") -> None:
         """Begin a linearizable read (§8). Any member may do so.
 
         Args:
-            done: Called once, as `done(code)`. COMMITTED: read the state machine now. It has every
-                command that was committed before this call. NO_LEADER or BUSY: try again.
+            done: Called once, as `done(result)`. COMMITTED: read the state machine now. It has
+                every command that was committed before this call. NO_LEADER or BUSY: try again.
         """
         self._begin_input()
         self._reads.begin(lambda code: self._defer(done, code))
 
-    def change_member(self, node_id: int, role: int) -> None:
+    def change_member(self, node_id: int, role: MemberRole) -> None:
         """As leader, begin to add, promote, demote or remove one member (thesis 4).
 
         `status` shows the change at once, but it is lost if the next leader lacks it.
@@ -193,21 +281,30 @@ class RawNode:
 
         Raises:
             NotLeader: This node is not the leader.
-            ChangePending: An earlier change or a transfer is in progress. Retry later.
+            ChangePending: An earlier change or a transfer is in progress, or a new voter has not
+                answered yet. Retry later.
             ValueError: The change is not allowed. The message says why.
         """
         self._begin_input()
         raft = self._raft
-        if raft.role != codes.LEADER:
-            raise NotLeader()
-        if role not in (codes.LEARNER, codes.VOTER, codes.REMOVED):
-            raise ValueError("the role must be LEARNER, VOTER or REMOVED")
-        if role != codes.LEARNER or raft.configuration.role_of(node_id) != codes.REMOVED:
-            membership.change_role(raft, node_id, role)
-        elif raft.configuration.may_have_dropped(node_id):
+        if not isinstance(role, MemberRole):
+            raise ValueError("the role must be LEARNER, VOTER or REMOVED, not %r" % (role,))
+        self._check_leader()
+        if role is LEARNER and raft.configuration.role_of(node_id) == codes.REMOVED:
+            self._add_learner(node_id)
+            return
+        follower = raft.followers.get(codes.identity(node_id, _INCARNATION))
+        if role is VOTER and follower is not None and follower.may_vote is None:
+            raise ChangePending("node %d has not answered this leader yet" % node_id)
+        membership.change_role(raft, node_id, _MEMBER_CODES[role])
+
+    def _add_learner(self, node_id: int) -> None:
+        configuration = self._raft.configuration
+        if configuration.may_have_dropped(node_id):
             raise ValueError("a cluster can use only %d ids in its life" % membership.MEMBERS_MAX)
-        else:
-            membership.change(raft, node_id, _INCARNATION, role, chip=0)
+        if configuration.next_incarnation(node_id) != _INCARNATION:
+            raise ValueError("node %d was removed: add it with a new id" % node_id)
+        membership.change(self._raft, node_id, _INCARNATION, codes.LEARNER, chip=0)
 
     def transfer(self, node_id: int) -> None:
         """As leader, begin to transfer the leadership (thesis 3.10). `status` shows if it works.
@@ -217,15 +314,17 @@ class RawNode:
             ValueError: `node_id` is not the id of another voter.
         """
         self._begin_input()
+        self._check_leader()
         self._raft.transfer(node_id)
 
     # Output.
 
     def ready(self) -> Ready | None:
         """Return the record that must be persisted before `advance`, or None if there is none."""
+        self._check_running()
         raft = self._raft
         changes = raft.ready()
-        if changes is None and self._is_epoch_saved:
+        if changes is None and self._hard_state() == self._saved_hard_state:
             return None
         snapshot, first_index = None, raft.log.durable_index + 1
         if changes is not None and changes.snapshot is not None:
@@ -235,10 +334,13 @@ class RawNode:
         indexes = range(first_index, raft.log.last_index + 1)
         entries = tuple((index,) + raft.log.entry(index) for index in indexes)
         self._is_persisting = True
-        return Ready((raft.term, raft.vote, raft.epoch), snapshot, entries)
+        return Ready(self._hard_state(), snapshot, entries)
 
     def advance(self) -> list[bytes]:
         """Confirm that the last `Ready` is durable, apply committed commands, and call each `done`.
+
+        If a `done` raises, so does this method. The next call then makes up for the other callbacks
+        and the frames.
 
         Returns:
             Frames of at most 250 bytes. Send each of them to all other nodes.
@@ -246,29 +348,34 @@ class RawNode:
         Raises:
             RuntimeError: There is something to persist, but `ready` was not called.
         """
+        self._check_running()
         raft = self._raft
         if self._is_persisting:
+            self._is_persisting = False
+            self._saved_hard_state = self._hard_state()
             raft.saved()
-            self._is_persisting, self._is_epoch_saved = False, True
-        elif raft.ready() is not None or not self._is_epoch_saved:
+        elif raft.ready() is not None or self._saved_hard_state is None:
             raise RuntimeError("persist what ready() returns before you call advance()")
         if raft.applied_index < raft.commit_index:
             self._needs_tick = True  # a session may open, or a snapshot be taken
         raft.apply(self._proposals.on_applied)
         self._proposals.collect_results()
         self._reads.tick()
-        frames = []
-        raft.send(lambda message: frames.append(self._encode(message)))
-        raft.send_chunks(lambda message: frames.append(self._encode(message)))
-        callbacks, self._callbacks = self._callbacks, []
-        for callback in callbacks:
+        raft.send(self._queue_frame)
+        raft.send_chunks(self._queue_frame)
+        # A callback may add further ones, which wait for the next call.
+        for _ in range(len(self._callbacks)):
+            callback = self._callbacks.pop(0)
             callback()
+        frames = self._frames
+        self._frames = []
         return frames
 
     def deadline_ms(self) -> int:
         """Return the time at which to call `tick`, unless there is another input before."""
         raft = self._raft
-        due_ms = raft.now_ms if self._needs_tick else raft.deadline_ms()
+        has_work = self._needs_tick or self._callbacks or self._frames
+        due_ms = raft.now_ms if has_work else raft.deadline_ms()
         if self._proposals.has_pending() or self._reads.has_pending():
             due_ms = min(due_ms, raft.now_ms + _RETRY_MS)
         return (self._origin_ms or 0) + max(due_ms, raft.now_ms)
@@ -279,11 +386,26 @@ class RawNode:
         voters = tuple(map(codes.id_of, raft.configuration.voters))
         learners = tuple(map(codes.id_of, raft.configuration.learners))
         leader = None if raft.leader == codes.NOBODY else raft.leader
+        role = _ROLES[raft.role]
         return Status(
-            raft.role, raft.term, leader, raft.commit_index, raft.applied_index, voters, learners
+            role, raft.term, leader, raft.commit_index, raft.applied_index, voters, learners
         )
 
+    def _hard_state(self) -> tuple[int, int, int, int]:
+        raft = self._raft
+        return raft.term, raft.vote, raft.commit_index, raft.id
+
+    def _check_leader(self) -> None:
+        if self._raft.role != codes.LEADER:
+            raise NotLeader("only the leader can do this: see status().leader")
+
+    def _check_running(self) -> None:
+        error = self._state_machine.error
+        if error is not None:
+            raise RuntimeError("the state machine has raised %r: create a new RawNode" % error)
+
     def _begin_input(self) -> None:
+        self._check_running()
         if self._is_persisting:
             # `advance` would take the changes of this input for durable, too.
             raise RuntimeError("call advance() after ready(), before the next input")
@@ -299,16 +421,16 @@ class RawNode:
             raise ValueError("now_ms has gone backwards: use a monotonic clock that does not wrap")
         self._raft.set_time(now_ms - self._origin_ms)
 
-    def _defer(self, done: "Callable[..., object] | None", *arguments: int) -> None:
+    def _defer(self, done: "Callable[..., object] | None", code: int, *output: int) -> None:
         if done is not None:
-            self._callbacks.append(lambda: done(*arguments))
+            self._callbacks.append(lambda: done(_RESULTS[code], *output))
 
-    def _encode(self, message: Message) -> bytes:
+    def _queue_frame(self, message: Message) -> None:
         frame = bytearray(wire.FRAME_MAX)
         length = self._codec.encode(message, frame)
         if message.type == codes.APPEND:
             self._raft.note_append_sent(message.seq)
-        return bytes(frame[:length])
+        self._frames.append(bytes(frame[:length]))
 
 
 def _first_configuration(node_id: int, voters: set[int]) -> membership.Configuration:
@@ -319,11 +441,19 @@ def _first_configuration(node_id: int, voters: set[int]) -> membership.Configura
     return membership.Configuration([(voter, _INCARNATION, codes.VOTER, 0) for voter in voters])
 
 
-def _replay(records: "Iterable[Ready]") -> "tuple[tuple[int, ...], Snapshot | None, list[Entry]]":
+def _replay(
+    node_id: int, records: "Iterable[Ready]"
+) -> "tuple[tuple[int, ...] | None, Snapshot | None, list[Entry]]":
     """Return the hard state, the snapshot and the entries after it that `records` add up to."""
-    hard_state, snapshot, first_index, log = (0, codes.NOBODY, 0), None, 1, []
-    for record in records:
-        hard_state, new_snapshot, entries = record
+    hard_state = None
+    snapshot = None
+    first_index = 1
+    log = []
+    for stored_hard_state, new_snapshot, entries in records:
+        hard_state = tuple(stored_hard_state)  # some formats, such as CBOR, return a list
+        _, _, commit_index, owner = hard_state
+        if owner != node_id:
+            raise ValueError("these records belong to node %d, not to node %d" % (owner, node_id))
         if new_snapshot is not None:
             index, term, data = new_snapshot
             snapshot, first_index, log = Snapshot(index, term, [data]), index + 1, []
@@ -331,6 +461,8 @@ def _replay(records: "Iterable[Ready]") -> "tuple[tuple[int, ...], Snapshot | No
             if not first_index <= index <= first_index + len(log):
                 raise ValueError("a record before log index %d is missing or out of order" % index)
             log[index - first_index :] = [(term, kind, data)]
+        if commit_index >= first_index + len(log):
+            raise ValueError("the record with log index %d is missing" % commit_index)
     return hard_state, snapshot, log
 
 
@@ -338,7 +470,11 @@ def _replay(records: "Iterable[Ready]") -> "tuple[tuple[int, ...], Snapshot | No
 
 
 class _StateMachineAdapter:
-    """Presents a `SimpleStateMachine` as a `StateMachine`, and checks what it returns."""
+    """Presents a `SimpleStateMachine` as a `StateMachine`, and checks what it returns.
+
+    Attributes:
+        error: The exception after which the state cannot be trusted, or None.
+    """
 
     def __init__(self, state_machine: "SimpleStateMachine") -> None:
         for name in ("apply", "snapshot", "restore"):
@@ -346,22 +482,41 @@ class _StateMachineAdapter:
                 raise TypeError("the state machine needs a method %s()" % name)
         self._state_machine = state_machine
         self.output = 0
+        self.error: Exception | None = None
 
     def apply(self, command: bytes) -> int:
-        output = self._state_machine.apply(command)
-        if output is not None and not (isinstance(output, int) and -(1 << 31) <= output < 1 << 31):
-            raise ValueError("apply() must return None or a signed 32-bit integer")
-        self.output = output or 0
+        self.output = self._guard(lambda: _check_output(self._state_machine.apply(command)))
         return codes.COMMITTED
 
     def snapshot_view(self) -> bytes:
-        data = self._state_machine.snapshot()
-        if not isinstance(data, bytes) or len(data) > _STATE_MAX:
-            raise ValueError("snapshot() must return bytes, at most %d" % _STATE_MAX)
-        return data
+        return self._guard(lambda: _check_state(self._state_machine.snapshot()))
 
     def restore(self, parts: "Iterable[Buffer]") -> None:
-        self._state_machine.restore(b"".join([bytes(part) for part in parts]))
+        data = b"".join([bytes(part) for part in parts])
+        self._guard(lambda: self._state_machine.restore(data))
+
+    def _guard(self, call: "Callable[[], Any]") -> "Any":
+        try:
+            return call()
+        except Exception as error:
+            self.error = error
+            raise
+
+
+def _check_output(output: object) -> int:
+    if output is None:
+        return 0
+    if not isinstance(output, int) or not -(1 << 31) <= output < 1 << 31:
+        raise ValueError("apply() must return None or a signed 32-bit integer")
+    return output
+
+
+def _check_state(data: object) -> bytes:
+    if not isinstance(data, bytes):
+        raise ValueError("snapshot() must return bytes")
+    if len(data) > _STATE_MAX:
+        raise ValueError(_STATE_TOO_LARGE % (len(data), _STATE_MAX))
+    return data
 
 
 class _MemorySpool:
@@ -398,10 +553,10 @@ class _Checksum:
 
 
 class _Pseudorandom:
-    """A sequence that depends only on the node and its epoch, so that a run can be repeated."""
+    """A sequence that depends only on the node and its stored term, so that a run repeats."""
 
-    def __init__(self, node_id: int, epoch: int) -> None:
-        self._state = pack("<BI", node_id, epoch)
+    def __init__(self, node_id: int, term: int) -> None:
+        self._state = pack("<BI", node_id, term)
 
     def below(self, limit: int) -> int:
         self._state = sha256(self._state).digest()

@@ -133,6 +133,8 @@ class Config:
         if self.gateway or self.app_wifi:
             # Such a node has less heap. Half the log frees up to 3 KB, for twice the snapshots.
             settings["log_bytes"], settings["snapshot_entries"] = 4096, 24
+        # On a shared channel, more retransmissions would make further followers miss frames.
+        settings["retransmit_frames"] = 3
         settings["vote"] = pop_choice(values, "vote", (True, False))
         defaults = Settings()  # documents and validates the remaining settings
         for name in list(values):

@@ -78,7 +78,9 @@ class StateSpace:
     def __init__(self, budget):
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
         first = Configuration([(node_id, 1, VOTER, 0) for node_id in NODES])
-        settings = Settings(snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20)
+        settings = Settings(
+            snapshot_entries=60_000, log_bytes=1 << 29, window=1 << 20, retransmit_frames=3
+        )
         self.cores = {
             node_id: Raft(node_id, 1, first, KeyValueStore(), MemorySpool(), settings, lambda n: 0)
             for node_id in NODES

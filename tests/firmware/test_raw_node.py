@@ -2,6 +2,7 @@
 
 import contextlib
 import doctest
+import pickle
 import random
 import socket
 import subprocess
@@ -72,6 +73,16 @@ def test_invariants_hold_in_runs_with_every_kind_of_event():
 def test_example_in_the_docstring_of_the_package_runs():
     failed, attempted = doctest.testmod(raft)
     assert attempted and not failed
+
+
+def test_portable_tests_use_every_exported_name():
+    assert set(raft.__all__) <= set(vars(sys.modules[History.__module__]))
+
+
+def test_status_survives_pickling():
+    status = raft.RawNode(1, [1], History()).status()
+
+    assert pickle.loads(pickle.dumps(status)).role is raft.FOLLOWER
 
 
 def free_ports(count):

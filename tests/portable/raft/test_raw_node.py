@@ -2,18 +2,23 @@
 
 from raftnow.raft import (
     BUSY,
+    CANDIDATE,
     COMMAND_MAX,
     COMMITTED,
+    FOLLOWER,
     INDETERMINATE,
     LEADER,
     LEARNER,
     NO_LEADER,
+    PRE_CANDIDATE,
     REMOVED,
     VOTER,
     ChangePending,
     NotLeader,
     RawNode,
+    Ready,
     Settings,
+    Status,
 )
 from rigs.rng import Rng
 from tests.portable.network import raises
@@ -57,6 +62,17 @@ class Cluster:
     def leader(self):
         return [node for node in self.nodes.values() if node.status().role == LEADER][0]
 
+    def follower_id(self):
+        return [node_id for node_id in self.ids if self.nodes[node_id] is not self.leader()][0]
+
+    def write(self, node, command):
+        """Propose `command` on `node`, and return its result."""
+        results = []
+        node.propose(command, lambda result, _: results.append(result))
+        while not results:
+            self.run(5)
+        return results[0]
+
     def run(self, duration_ms):
         for _ in range(duration_ms // 5):
             self.now_ms += 5
@@ -90,8 +106,10 @@ class Cluster:
 class RandomRun(Cluster):
     """Random requests under random faults. It checks all that a user of RawNode can observe."""
 
+    FORGETFUL = 5  # this node returns from a crash with old records, or with none
+
     def __init__(self, seed):
-        settings = Settings(snapshot_entries=12, keep_entries=2, log_bytes=2048, promote_ms=4000)
+        settings = Settings(snapshot_entries=12, keep_entries=2, log_bytes=2048)
         super().__init__((1, 2, 3, 4, 5), (1, 2, 3), seed, settings)
         self.is_faulty = True
         self.isolated = []
@@ -114,13 +132,20 @@ class RandomRun(Cluster):
             self.isolated = [each for each in self.ids if rng.one_in(4)]
         if node_id not in self.nodes:
             if rng.one_in(3):
-                self.start(node_id)
+                self.restart(node_id)
         elif rng.one_in(4):
             self.administer(self.nodes[node_id], rng.pick(self.ids))
         elif rng.one_in(3):
             self.read(node_id)
         else:
             self.propose(node_id)
+
+    def restart(self, node_id):
+        # Raft tolerates lost records only on a node that never votes.
+        if node_id == self.FORGETFUL:
+            records = self.records[node_id]
+            del records[self.rng.below(len(records) + 1) :]
+        self.start(node_id)
 
     def propose(self, node_id):
         command, history = b"%d" % len(self.results), self.histories[node_id]
@@ -150,6 +175,8 @@ class RandomRun(Cluster):
 
     def administer(self, node, other):
         role = self.rng.pick((LEARNER, LEARNER, VOTER, VOTER, VOTER, VOTER, REMOVED, None))
+        if other == self.FORGETFUL:
+            role = LEARNER
         try:
             if role is None:
                 node.transfer(other)
@@ -224,15 +251,154 @@ def test_sole_voter_keeps_its_state_in_the_records_since_its_last_snapshot():
     assert cluster.histories[7].commands == [b"%d" % number for number in range(100)]
 
 
-def test_restart_keeps_term_and_vote_and_begins_a_new_epoch():
+def test_restart_keeps_term_and_vote():
     cluster = Cluster()
     cluster.run(500)
-    terms_and_votes = [cluster.records[node_id][-1].hard_state[:2] for node_id in cluster.ids]
-    assert all(term == 1 for term, _ in terms_and_votes)
-    assert sum(vote != 0 for _, vote in terms_and_votes) >= 2
-    for node_id, before in zip(cluster.ids, terms_and_votes):  # noqa: B905
+    leader_id = cluster.leader().status().leader
+    votes = {node_id: cluster.records[node_id][-1].hard_state[:2] for node_id in cluster.ids}
+    voter_id = [n for n in cluster.ids if n != leader_id and votes[n] == votes[leader_id]][0]
+
+    cluster.start(voter_id)
+    cluster.write(cluster.nodes[voter_id], b"command")
+
+    assert cluster.records[voter_id][-1].hard_state[:2] == votes[leader_id]
+
+
+def test_restarted_node_has_its_state_without_a_majority():
+    cluster = Cluster()
+    cluster.write(cluster.nodes[1], b"command")
+    cluster.run(200)
+
+    for node_id in cluster.ids:
         cluster.start(node_id)
-        assert cluster.nodes[node_id].ready().hard_state == before + (2,)
+        assert cluster.histories[node_id].commands == [b"command"]
+
+
+def test_node_without_its_records_is_not_given_the_results_of_its_earlier_commands():
+    cluster = Cluster()
+    cluster.run(500)
+    node_id = cluster.follower_id()
+    cluster.write(cluster.nodes[node_id], b"yesterday")
+    cluster.records[node_id] = []
+    cluster.start(node_id)
+    cluster.run(1000)
+
+    results = []
+    cluster.nodes[node_id].propose(b"today", lambda *result: results.append(result))
+    cluster.run(100)
+    cluster.write(cluster.leader(), b"later")
+    cluster.run(100)
+
+    assert cluster.histories[node_id].commands == [b"yesterday", b"today", b"later"]
+    assert results == [(COMMITTED, 2)]
+
+
+def test_records_of_another_node_are_rejected():
+    cluster = Cluster()
+    cluster.run(500)
+    cluster.records[2] = cluster.records[1]
+
+    assert "node 1" in str(raises(ValueError, cluster.start, 2))
+
+
+def test_exported_classes_are_those_that_a_node_returns():
+    node = RawNode(1, [1], History())
+
+    assert isinstance(node.status(), Status)
+    assert isinstance(node.ready(), Ready)
+
+
+def test_roles_and_results_print_as_their_names_and_all_differ():
+    constants = [FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER, VOTER, LEARNER, REMOVED]
+    constants += [COMMITTED, INDETERMINATE, NO_LEADER, BUSY]
+
+    assert len(set(constants)) == len(constants)
+    for constant in constants:
+        assert globals()[str(constant)] is constant
+    assert "role=FOLLOWER" in str(RawNode(1, [1], History()).status())
+
+
+def test_follower_catches_up_with_a_long_log_under_load():
+    cluster = Cluster(settings=Settings(snapshot_entries=10_000, log_bytes=1 << 22))
+    cluster.run(500)
+    node_id = cluster.follower_id()
+    del cluster.nodes[node_id]
+
+    for number in range(100):
+        if number == 50:
+            cluster.start(node_id)
+        cluster.leader().propose(b"%0100d" % number)
+        cluster.run(20)
+
+    assert len(cluster.histories[node_id].commands) >= 98
+
+
+def test_promotion_is_pending_until_the_new_node_has_answered():
+    cluster = Cluster()
+    cluster.run(500)
+    cluster.leader().change_member(4, LEARNER)
+    cluster.run(500)
+
+    assert "node 4" in str(raises(ChangePending, cluster.leader().change_member, 4, VOTER))
+
+
+def test_removed_node_can_neither_write_nor_return():
+    cluster = Cluster(settings=Settings(proposal_ms=500))
+    cluster.run(500)
+    node_id = cluster.follower_id()
+    cluster.write(cluster.nodes[node_id], b"before")
+    cluster.leader().change_member(node_id, REMOVED)
+    cluster.run(100)
+
+    assert cluster.write(cluster.nodes[node_id], b"after") != COMMITTED
+    assert cluster.histories[cluster.leader().status().leader].commands == [b"before"]
+    assert "new id" in str(raises(ValueError, cluster.leader().change_member, node_id, LEARNER))
+
+
+def test_callback_that_raises_loses_no_other_callback():
+    cluster = Cluster()
+    results = []
+    cluster.nodes[1].propose(b"first", lambda *_: 1 // 0)
+    cluster.nodes[1].propose(b"second", lambda result, _: results.append(result))
+
+    raises(ZeroDivisionError, cluster.run, 1000)
+    cluster.run(5)
+
+    assert results == [COMMITTED]
+
+
+def test_error_in_restore_is_raised_and_stops_the_node():
+    cluster = Cluster(settings=Settings(snapshot_entries=4, keep_entries=0))
+    del cluster.nodes[3]
+    for _ in range(30):
+        cluster.write(cluster.nodes[1], b"command")
+    cluster.start(3)
+    cluster.histories[3].restore = lambda data: int("not a number")
+
+    raises(ValueError, cluster.run, 2000)
+    raises(RuntimeError, cluster.nodes[3].tick, cluster.now_ms)
+    raises(RuntimeError, cluster.nodes[3].ready)
+
+
+def test_state_that_has_outgrown_a_snapshot_can_be_shrunk_as_the_error_says():
+    class Growing(History):
+        def snapshot(self):
+            return b"" if b"clear" in self.commands else bytes(60_001)
+
+    def start(settings):
+        cluster.nodes[1] = RawNode(1, [1], Growing(), settings, None, cluster.records[1])
+        return cluster.nodes[1]
+
+    cluster = Cluster(ids=[1], voters=[1])
+    start(Settings(snapshot_entries=3)).propose(b"grow")
+    error = raises(ValueError, cluster.run, 1000)
+    assert "Settings(snapshot_entries=10**6, log_bytes=10**9)" in str(error)
+
+    cluster.write(start(Settings(snapshot_entries=10**6, log_bytes=10**9)), b"clear")
+    cluster.run(10)
+
+    assert cluster.write(start(Settings(snapshot_entries=3)), b"more") == COMMITTED
+    assert cluster.records[1][0].snapshot is not None
 
 
 def test_frame_with_any_damaged_byte_is_dropped():
@@ -255,6 +421,7 @@ def test_new_node_joins_as_a_learner_and_can_then_vote_and_lead():
     raises(NotLeader, cluster.nodes[4].change_member, 4, LEARNER)
     raises(ValueError, cluster.leader().change_member, 4, VOTER)
     raises(ValueError, cluster.leader().change_member, 4, "voter")
+    raises(ValueError, cluster.leader().change_member, cluster.follower_id(), FOLLOWER)
     cluster.leader().change_member(4, LEARNER)
     raises(ChangePending, cluster.leader().change_member, 4, VOTER)
     cluster.run(500)
@@ -298,7 +465,7 @@ def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
 def test_calls_in_the_wrong_order_raise():
     node = RawNode(1, [1], History())
     raises(RuntimeError, node.advance)
-    assert node.ready().hard_state == node.ready().hard_state == (0, 0, 1)
+    assert node.ready().hard_state == node.ready().hard_state == (0, 0, 0, 1)
     raises(RuntimeError, node.tick, 0)
     raises(RuntimeError, node.step, b"", 0)
     raises(RuntimeError, node.propose, b"")
@@ -315,7 +482,7 @@ def test_invalid_arguments_raise():
     for node_id, voters in ((0, [1]), (1, [1, 224]), (1, []), (1, range(1, 9))):
         raises(ValueError, RawNode, node_id, voters, History())
     raises(TypeError, RawNode, 1, [1], object())
-    without_first_entry = [((1, 0, 1), None, [(2, 1, 0, b"")])]
+    without_first_entry = [((1, 0, 0, 1), None, [(2, 1, 0, b"")])]
     raises(ValueError, RawNode, 1, [1], History(), None, None, without_first_entry)
     node = RawNode(1, [1], History())
     raises(ValueError, node.propose, bytes(COMMAND_MAX + 1))

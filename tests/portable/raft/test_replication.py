@@ -266,7 +266,8 @@ def test_new_configuration_is_sent_even_if_two_bursts_are_uncommitted():
 
 def far_behind():
     """Return a network in which the isolated node 3 lacks 40 entries, each of a whole frame."""
-    network = with_leader(3, Settings(snapshot_entries=1000, log_bytes=20_000))
+    settings = Settings(snapshot_entries=1000, log_bytes=20_000, retransmit_frames=3)
+    network = with_leader(3, settings)
     network.isolate(3)
     for value in range(40):
         network.write(1, set_command(0, "%0120d" % value))
