@@ -14,9 +14,8 @@ A frame cannot be echoed before it was sent. So the peer's clock is at most 6630
 which bounds the age of every frame that it sends. A frame is accepted if it is newer than the last
 one, and at most `late_ms` old, or 2 s if its sender or receiver is a client.
 
-A link may be asymmetric: a node receives a peer that cannot receive it. Its challenges then go
-unanswered, so it asks other nodes to repeat them. The peer's response echoes such a witness, whose
-clock offset the node knows. This indirect echo bounds the age of the response just as well.
+So a peer is verified when it echoes a recent frame of ours. On a link that works in only one
+direction, that takes a relay node (firmware.node.relay).
 
 Any unverified frame may be a replay, so the HELLOs that such frames trigger are rate-limited: a
 burst of _BURST, then one every _INTERVAL_MS.
@@ -24,8 +23,8 @@ burst of _BURST, then one every _INTERVAL_MS.
     payload of a HELLO   id u8, epoch u24, asks u8, seq u32 for each echo;
                          then, if the sender has a name, the byte 255 and the name in UTF-8
 
-`asks` is 0, 1 (respond) or 2 (respond, and other nodes should repeat this challenge). With `seq` 0,
-an entry echoes no frame and is only a challenge; epoch 0 then matches any epoch.
+`asks` is 1 if the echoed node must respond, otherwise 0. With `seq` 0, an entry echoes no frame and
+is only a challenge; epoch 0 then matches any epoch.
 """
 
 from struct import pack, unpack_from
@@ -57,16 +56,14 @@ _ANSWER_MS = const(200)  # a busy peer may take this long to respond to a challe
 _INTERVAL_MS = const(400)
 _BURST = const(7)
 _TRIES = const(3)  # how much of a burst may be used to repeat unanswered challenges
-_ASKS_OTHERS = const(2)
 
 # Fields of a verified peer, which is a list because that uses less memory than an object.
 _EPOCH = const(0)
 _NEWEST_SEQ = const(1)  # highest seq accepted so far
 _AHEAD_MS = const(2)  # upper bound on how far its clock is ahead of ours
 _VERIFIED_AT_MS = const(3)  # our clock when that bound was proven
-_FIRST_SEQ = const(4)  # it holds from this frame on: before, the peer's clock may have stopped
 
-# Fields of an echo that is queued for our next HELLO.
+# Fields of an echo.
 _SEQ = const(0)
 _ASKS = const(1)
 
@@ -154,7 +151,6 @@ class Peers:
         self._next_ms = 0  # earliest time of our next HELLO
         self._ask_ms = 0  # the same for a HELLO that only challenges
         self._refilled_ms = 0  # when the rate limit allows a full burst again
-        self._witnesses_until_ms = 0  # until then, indirect echoes are accepted
 
     def drop_reason(self, message: "Message", now_ms: int, asks: bool = True) -> str | None:
         """Check that the authentic frame `message` is fresh, and process its echoes.
@@ -178,8 +174,8 @@ class Peers:
         clock_ms = self.codec.clock(now_ms)
         has_echoes = message.type == frame_types.HELLO or message.type == frame_types.ANNOUNCE
         own_echo = find_echo(message, self.codec) if has_echoes else None
-        if has_echoes:
-            self._verify_by_echo(message, own_echo, now_ms)
+        if own_echo is not None and own_echo[_SEQ]:
+            self._verify(message, own_echo[_SEQ], clock_ms)
             peer = self._peer_of(message)
         is_fresh = peer is not None and self._accept(message, peer, clock_ms)
         if own_echo is not None:
@@ -187,8 +183,6 @@ class Peers:
             # Otherwise our last HELLO is still in flight.
             if is_asked and not 0 < seq < self._sent_seq:
                 self._echo(message, now_ms, False, is_fresh)
-        if is_fresh and message.type == frame_types.HELLO:
-            self._repeat_questions(message, now_ms)
         if asks and not (is_fresh and _is_recent(peer, clock_ms)):
             self._echo(message, now_ms, True, False)
         return None if is_fresh else "unverified"
@@ -209,13 +203,6 @@ class Peers:
     def _peer_of(self, message: "Message") -> "list | None":
         peer = self._verified.get(message.sender)
         return peer if peer is not None and peer[_EPOCH] == message.epoch else None
-
-    def _find(self, src: int, epoch: int) -> "list | None":
-        """Return the verified peer with this id and epoch, or None."""
-        for sender in self._verified:
-            if codes.id_of(sender) == src and self._verified[sender][_EPOCH] == epoch:
-                return self._verified[sender]
-        return None
 
     def _late(self, message: "Message") -> int:
         is_far = message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID
@@ -244,27 +231,8 @@ class Peers:
 
     # Verification.
 
-    def _verify_by_echo(self, message: "Message", own_echo: "tuple | None", now_ms: int) -> None:
-        """Verify the sender of `message` by its echo of us (`own_echo`), or else of a witness."""
-        if own_echo is not None and own_echo[0]:
-            self._verify(message, own_echo[0], own_echo[0], now_ms)
-        elif now_ms < self._witnesses_until_ms:
-            clock_ms = self.codec.clock(now_ms)
-            for src, epoch, _, seq in _unpack(message.data):
-                witness = self._find(src, epoch)
-                if not (witness and witness[_FIRST_SEQ] <= seq <= witness[_NEWEST_SEQ]):
-                    continue
-                if _is_recent(witness, clock_ms):
-                    # The proof inherits the witness's age, so peers cannot renew each other.
-                    after_ms = seq - witness[_AHEAD_MS]
-                    self._verify(message, after_ms, witness[_VERIFIED_AT_MS], now_ms)
-
-    def _verify(self, message: "Message", after_ms: int, proven_ms: int, now_ms: int) -> None:
-        """Verify the sender, given proof from `proven_ms` that `message` postdates `after_ms`.
-
-        Both times are on our clock.
-        """
-        clock_ms = self.codec.clock(now_ms)
+    def _verify(self, message: "Message", after_ms: int, clock_ms: int) -> None:
+        """Verify the sender of `message`, which echoes our frame of `after_ms` on our clock."""
         late_ms = self._late(message)
         if clock_ms - after_ms > late_ms:
             return  # it may be a replay
@@ -285,8 +253,7 @@ class Peers:
         # Keep the known offset if it is recent and tighter, and this frame does not refute it.
         is_tighter = peer is not None and message.seq - clock_ms <= peer[_AHEAD_MS] <= ahead_ms
         if not (is_tighter and _is_recent(peer, clock_ms)):
-            seq = message.seq
-            verified[message.sender] = [message.epoch, seq - 1, ahead_ms, proven_ms, seq]
+            verified[message.sender] = [message.epoch, message.seq - 1, ahead_ms, after_ms]
             self._refilled_ms -= _INTERVAL_MS  # refund a handshake that was needed
         self._echoes.pop((message.src, message.epoch), None)
         self._echoes.pop((message.src, 0), None)
@@ -296,15 +263,6 @@ class Peers:
 
     def _least_recent(self) -> int:
         return min(self._verified, key=lambda sender: _newest_sent_ms(self._verified[sender]))
-
-    def _repeat_questions(self, hello: "Message", now_ms: int) -> None:
-        """Act as a witness for the sender of `hello`, if it needs one for a fresh frame."""
-        since_ms = self.codec.clock(now_ms) - self._late_ms
-        for src, epoch, asks, seq in _unpack(hello.data):
-            peer = self._find(src, epoch) if asks == _ASKS_OTHERS and seq else None
-            if peer is not None and seq - peer[_AHEAD_MS] >= since_ms:
-                self._add_echo(src, epoch, 0, True, True)
-                self.answer(hello, now_ms)
 
     # Our next HELLO.
 
@@ -365,20 +323,15 @@ class Peers:
         Returns:
             The (id, epoch) of each peer for which it echoes a frame.
         """
-        echoes, self._echoes = self._echoes, {}
+        echoes = self._echoes
+        self._echoes = {}
         if echoes and not self._is_exempt:
             # A caller may send before `due_ms`. That must not delay later HELLOs without limit.
             spent_ms = max(0, self._refilled_ms - now_ms) + _INTERVAL_MS
             self._refilled_ms = now_ms + min(spent_ms, _BURST * _INTERVAL_MS)
         is_unanswered = self._refilled_ms - now_ms > (_TRIES - 1) * _INTERVAL_MS
-        if is_unanswered:
-            self._witnesses_until_ms = now_ms + _INTERVAL_MS
-        question = _ASKS_OTHERS if is_unanswered else 1
         hello.data = b"".join(
-            [
-                _pack(src, epoch, question if asks else 0, seq)
-                for (src, epoch), (seq, asks) in echoes.items()
-            ]
+            [_pack(src, epoch, asks, seq) for (src, epoch), (seq, asks) in echoes.items()]
         )
         if len(echoes) == 1 and not self._is_hello_forced:  # a forced HELLO is for all nodes
             only_src = hello.data[0]

@@ -380,63 +380,6 @@ def unheard_by_leader():
 def test_follower_with_one_way_link_follows_after_a_restart():
     testbed, follower = unheard_by_leader()
     testbed.boot(follower)
-    testbed.run(1500)
+    testbed.run(2500)  # it first waits for a direct handshake, and then asks for a relay node
     testbed.write(7)
     assert testbed[follower].values["0"] == 7
-
-
-def test_replays_of_an_unreachable_node_trigger_no_witness_hellos():
-    testbed, follower = unheard_by_leader()
-    testbed.run(500)
-    unheard = testbed.recorded(ACK, follower)[-1]
-    testbed.run(1000)
-    testbed.frames = []
-    testbed.deliver_to(testbed.leader().number, *[unheard] * 100, ms=BEAT_MS)
-    assert testbed.recorded(HELLO, testbed.leader().number)
-    assert not testbed.recorded(HELLO, testbed.other_than(follower))
-
-
-class Witnessed(Pair):
-    """Node 3 is verified, and has been received for a second. Node 2 echoes it, and never us."""
-
-    def __init__(self):
-        super().__init__()
-        self.verify_witness(100, 100)
-        self.receive_from_both(150, 1001)
-
-    def verify_witness(self, seq, now_ms):
-        ours = echo(make_message(ACK, 1, epoch=7, seq=now_ms))
-        hello = make_message(HELLO, 3, epoch=4, seq=seq, data=ours)
-        assert self.peers.drop_reason(hello, now_ms) is None
-
-    def receive_from_both(self, begin_ms, end_ms, stopped_ms=0):
-        for now_ms in range(begin_ms, end_ms, BEAT_MS):
-            self.peers.drop_reason(make_message(ACK, 3, epoch=4, seq=now_ms - stopped_ms), now_ms)
-            self.peers.drop_reason(self.message_at(now_ms), now_ms)
-            self.peers.fill(make_message(HELLO, 1), now_ms)
-
-    def indirect(self, at_ms, received_ms, epoch=4):
-        received = make_message(ACK, 3, epoch=epoch, seq=received_ms)
-        return self.message_at(at_ms, HELLO, data=echo(received))
-
-
-def test_old_hello_stays_old_although_the_clock_of_its_witness_has_stopped():
-    pair = Witnessed()
-    pair.verify_witness(1001, 2400)
-    pair.receive_from_both(2450, 2501, stopped_ms=1399)
-    assert pair.peers.drop_reason(pair.indirect(1001, 1000), 2501) == "unverified"
-    assert pair.peers.drop_reason(pair.indirect(2502, 1101), 2502) is None
-
-
-def test_an_indirect_echo_is_no_newer_than_its_witness():
-    pair = Witnessed()
-    indirect = pair.indirect
-    assert pair.peers.drop_reason(indirect(1001, 1000 - LATE_MS), 1001) == "unverified", "too old"
-    assert pair.peers.drop_reason(indirect(1002, 1000, 3), 1002) == "unverified", "of another boot"
-    assert pair.peers.drop_reason(indirect(1003, 1002), 1003) == "unverified", "we have not seen it"
-    assert pair.peers.drop_reason(indirect(1004, 1000), 1004) is None
-    pair.receive_from_both(599_000, 600_001)
-    assert pair.peers.drop_reason(indirect(600_001, 600_000), 600_001) is None, "but renews nothing"
-    assert pair.peers.drop_reason(pair.message_at(600_100), 600_100) == "unverified", (
-        "both have expired"
-    )
