@@ -105,6 +105,7 @@ class Relay:
         self._choose_ms = None  # when to choose a relay node; None while we do not lack one
         self._is_leader_near = False  # whether `_choose_ms` has been postponed for that reason
         self._tries = 0  # relay nodes chosen in a row that did not help
+        self._tried = ()  # their ids, since the last time that no other node was left to try
         self._retry_ms = 0  # earliest time of the next choice
         self._ask_ms = self._need_until_ms = 0
         self._stuck_ms = 0  # when the election counts as stuck; 0 while there is a leader
@@ -149,8 +150,6 @@ class Relay:
             if now_ms < self._nearby_until_ms:
                 self.is_needed = self._census_bit(sender_of(frame)) > 0
         self.is_needed |= raft.id in self.relays
-        if raft.id in self.relays and not self._stuck_ms:
-            return True
         if frame[TYPE_AT] == codes.ACK and frame[DST_AT] != raft.id and self._is_enabled:
             if self._choose_ms is None:
                 # Time the silence from the first ack, so that a slow election starts no relay.
@@ -342,7 +341,10 @@ class Relay:
         """Choose the sender of `ack` as our relay node, unless a better one may still turn up."""
         settings = self._raft.settings
         assert self._choose_ms is not None
-        if ack.src == self.via:
+        if now_ms - self._retry_ms > 4 * settings.quorum_ms:
+            self._tries = 0
+            self._tried = ()
+        if ack.src == self.via or ack.src in self._tried:
             rank = 3  # it has not helped
         else:
             # Prefer a node that relays anyway, then one that is in range of the leader.
@@ -353,8 +355,9 @@ class Relay:
             < max(self._choose_ms, self._retry_ms) + rank * _RANK_BEATS * settings.heartbeat_ms
         ):
             return
-        if now_ms - self._retry_ms > 4 * settings.quorum_ms:
-            self._tries = 0
+        if ack.src in self._tried:
+            self._tried = ()
+        self._tried += (ack.src,)
         self._tries = min(self._tries + 1, _BACKOFF_MAX)
         self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
         self._need_until_ms = now_ms + _HOLD_BEATS * settings.heartbeat_ms

@@ -3,6 +3,7 @@
 campaign    one run, and many runs on all cores
 profiles    the table of the kinds of runs
 endurance   a last phase that outlasts the firmware's timers
+fixed_house a last phase in which some links stay missing
 api_runs    runs in which apps call the public API
 household   runs with a mix of features, and an owner who follows the guides
 shrink      reduces a failing run to a short scenario

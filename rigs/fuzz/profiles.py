@@ -14,6 +14,7 @@ from rigs.fuzz import (
     api_runs,
     endurance,
     expiry_runs,
+    fixed_house,
     output_runs,
     overload_runs,
     router_runs,
@@ -58,7 +59,14 @@ def _world_of(run: Callable[..., Any]) -> Callable[..., World]:
 
 
 PROFILES = {
-    "basic": Profile(25, "Only the faults. The nodes' work takes no time"),
+    "basic": Profile(15, "Only the faults. The nodes' work takes no time"),
+    "house": Profile(
+        10,
+        "Afterwards, some links stay missing or one-way, and every node must write",
+        sizes=(5, 7, 5, 4),
+        has_small_limits=False,  # short timers would change the voters for which the house is built
+        last_phase=fixed_house.last_phase,
+    ),
     "expiry": Profile(
         3,
         "Like `api`, with keys that expire, lock timeouts and events",

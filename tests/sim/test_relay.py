@@ -63,6 +63,27 @@ def test_frames_pass_through_two_relay_nodes():
     assert world.relays() == {4: 3, 5: 4} and writes(world, 5)
 
 
+def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
+    world = led_by(2, 5)
+    world.row()
+    world.mend(2, 4)
+    world.run(10_000)
+    assert world.relays() == {4: 3, 5: 4}
+    assert writes(world, 4)
+    assert writes(world, 5)
+
+
+@pytest.mark.parametrize("helper", [2, 3, 4, 5, 6])
+@pytest.mark.costly(fast_cases=1)
+def test_far_node_finds_the_only_neighbour_that_hears_it(helper):
+    """Regression: it took turns between the two neighbours whose acks came first."""
+    world = led_by(1, 7)
+    world.cut_link(1, 7)
+    for deaf in {2, 3, 4, 5, 6} - {helper}:
+        world.cut(7, deaf)
+    assert world.run_until_true(lambda: relaying(world) == [helper], 15_000)
+
+
 def test_another_node_takes_over_from_a_dead_relay_node():
     world = in_a_row(1, 5, reach=3)
     (first,) = relaying(world)

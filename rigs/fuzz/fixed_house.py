@@ -1,0 +1,133 @@
+"""A last phase in which some links stay missing, as in a real house, and every node must write.
+
+All other checks of liveness first heal the links. Here the nodes stand at random places, and their
+two-way links alone meet the limits of docs/how-to/extend-the-range.md. Some of the other links work
+in one direction. They can only mislead a node, and must not keep it from being served.
+"""
+
+import math
+from collections.abc import Collection
+from contextlib import AbstractContextManager, nullcontext
+from itertools import combinations, permutations
+from random import Random
+
+from raftnow.raft.message import COMMITTED, LEARNER, id_of
+from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.workload import unconditional_command
+from raftnow.tools.sim.world import World
+
+RANGE = "range"
+
+_SERVED_MS = 120_000  # a far node may try several relay nodes, and waits longer after each
+_ROUNDS = 3  # in a row, in each of which all nodes must write
+_ROUND_MS = 3000  # as long as a request for relaying holds
+_CHANGE_MS = 100  # enough to commit a membership change
+_FIRST_VALUE = 1 << 26  # values from here up are unused by the other phases
+
+Links = set[tuple[int, int]]  # (sender, receiver)
+
+
+def random_links(random: Random, nodes: Collection[int], voters: Collection[int]) -> Links:
+    """Return the links that work in a random house that is within the documented limits."""
+    while True:
+        length = random.uniform(1.5, 4)  # in units of the radio's range
+        places = {node: (random.uniform(0, length), random.random()) for node in nodes}
+        links = {(a, b) for a, b in permutations(nodes, 2) if math.dist(places[a], places[b]) < 1}
+        if _is_within_limits(links, nodes, voters):
+            break
+    one_way_share = random.choice((0.1, 0.3, 0.6))
+    for a, b in combinations(nodes, 2):
+        if (a, b) not in links and random.random() < one_way_share:
+            links.add(random.choice(((a, b), (b, a))))
+    return links
+
+
+def _is_within_limits(links: Links, nodes: Collection[int], voters: Collection[int]) -> bool:
+    """Return True if some voter has a majority in range, and any leader could serve all nodes."""
+    relay_nodes_max = 3 if len(nodes) <= 12 else 1
+    if any(len(_reached(links, node, relay_nodes_max + 1)) < len(nodes) for node in nodes):
+        return False
+    return any(2 * len(_reached(links, voter, 1) & set(voters)) > len(voters) for voter in voters)
+
+
+def _reached(links: Links, first: int, hops: int) -> set[int]:
+    reached = {first}
+    for _ in range(hops):
+        reached |= {receiver for sender, receiver in links if sender in reached}
+    return reached
+
+
+class FixedHouse:
+    """The last phase of `world`, which must have settled.
+
+    Attributes:
+        expired: Always empty, because this phase waits for no long timer.
+    """
+
+    def __init__(self, world: World) -> None:
+        self.expired: set[str] = set()
+        self._world = world
+        self._random = Random(f"{world.seed}/house")
+
+    def play(self) -> None:
+        """Move the running nodes into a house, cut its power once, and heal the links again.
+
+        Raises:
+            Violation: A property is violated.
+        """
+        world = self._world
+        self._demote_some()
+        voters = [id_of(voter) for voter in world.alive()[0].raft.configuration.voters]
+        links = random_links(self._random, list(world.nodes), voters)
+        for link in permutations(world.nodes, 2):
+            if link not in links:
+                world.cut(*link)
+        world.lose(self._random.choice((0, 0.05)))
+        self._demand_writes(links, "the move")
+        for node_id in world.nodes:
+            world.reset(node_id)
+        self._demand_writes(links, "a power cut")
+        settle(world)
+
+    def _demote_some(self) -> None:
+        world = self._world
+        if len(world.nodes) >= 5 and self._random.random() < 0.5:
+            for node_id in self._random.sample(list(world.nodes), 2):
+                world.change(LEARNER, node_id)
+                world.run(_CHANGE_MS)
+            settle(world)
+
+    def _demand_writes(self, links: Links, event: str) -> None:
+        world = self._world
+        until_ms = world.now_ms + _SERVED_MS
+        good_rounds = 0
+        while good_rounds < _ROUNDS:
+            unserved = self._write_on_all_nodes()
+            good_rounds = 0 if unserved else good_rounds + 1
+            if unserved and world.now_ms > until_ms:
+                raise world.violation(
+                    RANGE,
+                    f"{_SERVED_MS} ms after {event}, nodes {unserved} cannot write; "
+                    f"leader {world.leader()}; relay nodes {world.relays()}; links {_text(links)}",
+                )
+
+    def _write_on_all_nodes(self) -> list[int]:
+        """Return the ids of the nodes whose write is not committed within a round."""
+        world = self._world
+        proposals = [
+            world.propose(node_id, unconditional_command(_FIRST_VALUE + len(world.proposals)))
+            for node_id in world.nodes
+        ]
+        world.run(_ROUND_MS)
+        return [proposal.node for proposal in proposals if proposal.code != COMMITTED]
+
+
+def _text(links: Links) -> str:
+    two_way = [f"{a}-{b}" for a, b in sorted(links) if a < b and (b, a) in links]
+    one_way = [f"{a}->{b}" for a, b in sorted(links) if (b, a) not in links]
+    return " ".join(two_way + one_way)
+
+
+def last_phase(world: World, seconds: float) -> AbstractContextManager[FixedHouse]:
+    """Return the last phase of a run, as `Profile` describes it."""
+    return nullcontext(FixedHouse(world))
