@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Hardware, JournalStorage
+    from raftnow.firmware.services.gateway.appointer import Appointer
     from raftnow.firmware.services.station import Station
     from raftnow.firmware.store.kvstore import KeyValueStore
     from raftnow.raft.core import Raft
@@ -62,9 +63,16 @@ def assemble(
     raft, join_state, lost = restore(config, hardware, journal, state_machine)
     codec = _new_codec(config, hardware, raft, journal.generation)
     nonce = int.from_bytes(hardware.random_bytes(3), "little")
-    replica = Replica(raft, state_machine, hardware.clock_ms, nonce)
-    replica.names[config.id] = config.name
-    replica.generation, replica.ephemeral_s = journal.generation, config.ephemeral_s
+    replica = Replica(
+        raft,
+        state_machine,
+        hardware.clock_ms,
+        nonce,
+        name=config.name,
+        generation=journal.generation,
+        ephemeral_s=config.ephemeral_s,
+        on_demand=(add_leases, add_expiry),
+    )
 
     # The fault injector and the channel service come first, because they stand between
     # the node and its radio.
@@ -103,48 +111,53 @@ def assemble(
             config.cluster, identity.chip, raft, codec, radio, journal, channels.extend_visit
         ),
     )
-    Requests(replica, raft, status, journal.storage, hardware.read_log).inject = inject
+    Requests(replica, raft, status, journal.storage, hardware.read_log, inject)
     for service in (transport, transport.pacing, persistence, joining, corruption):
         replica.add(service)
 
     # The services. Those that are imported late use no memory in a cluster without them.
+    station, appointer = _new_wifi(config, hardware, replica, channels)
+    apps = AppManager(replica, status, hardware.files, identity.numbers, station)
     replica.add(channels)
-    apps, restart = AppManager(replica, status, hardware.files, identity.numbers), hardware.restart
     replica.add(apps)
-    replica.add(SettingsManager(replica, apps, config, identity.numbers, restart))
-    replica.add(Restarts(replica, identity.numbers, restart))
+    replica.add(SettingsManager(replica, apps, config, identity.numbers, hardware.restart))
+    replica.add(Restarts(replica, identity.numbers, hardware.restart))
     replica.add(TimeOfDay(replica, status, codec, config.zone_rules, hardware.set_rtc))
-    replica.on_demand += add_leases, add_expiry
-    if config.app_wifi or config.gateway or config.gateway_nodes:
-        apps.station = _add_wifi(config, hardware, replica, channels)
+    for service in (station, appointer):
+        if service is not None:
+            replica.add(service)
     return Driver(replica, raft, transport, persistence, joining, corruption)
 
 
-def _add_wifi(
+def _new_wifi(
     config: "Config", hardware: "Hardware", replica: Replica, channels: Channels
-) -> "Station | None":
-    """Add Wi-Fi and the gateway: only the leader's side of what this node may not use itself."""
+) -> "tuple[Station | None, Appointer | None]":
+    """Create the services for the router and for the gateway, or None for one that is not needed.
+
+    A node that cannot be the gateway gets only the leader's side of that service.
+    """
+    gateway = config.gateway
+    nodes = config.gateway_nodes
+    if not (config.app_wifi or gateway or nodes):
+        return None, None
     from raftnow.firmware.services.wifi_reports import WifiReports
 
     reports = WifiReports(replica)
-    nodes = config.gateway_nodes
     station = None
-    if config.app_wifi or config.gateway:
+    if config.app_wifi or gateway:
         from raftnow.firmware.services.station import Station
 
-        station = Station(replica, channels, reports, hardware.new_router())
-        replica.add(station)
-    if station and config.gateway:
+        network = (gateway.wifi, gateway.wifi_password) if gateway else None
+        station = Station(replica, channels, reports, hardware.new_router(), network)
+    if station and gateway:
         from raftnow.firmware.services.gateway.gateway import Gateway
 
-        replica.add(
-            Gateway(replica, station, reports, config.gateway, hardware.random_bytes, nodes)
-        )
-    elif nodes:
+        return station, Gateway(replica, station, reports, gateway, hardware.random_bytes, nodes)
+    if nodes:
         from raftnow.firmware.services.gateway.appointer import Appointer
 
-        replica.add(Appointer(replica, channels, reports, nodes))
-    return station
+        return station, Appointer(replica, channels, reports, nodes)
+    return station, None
 
 
 def _new_codec(config: "Config", hardware: "Hardware", raft: "Raft", generation: int) -> Codec:
@@ -156,6 +169,5 @@ def _new_codec(config: "Config", hardware: "Hardware", raft: "Raft", generation:
 
         secrets = RotatingSecretRing(config, hardware.identity.numbers)
     cluster = cluster_hash(network_name(config.cluster, generation))
-    codec = Codec(cluster, secrets, raft.id, incarnation_of(raft.identity), raft.epoch)
-    codec.began_ms = hardware.clock_ms()
-    return codec
+    incarnation = incarnation_of(raft.identity)
+    return Codec(cluster, secrets, raft.id, incarnation, raft.epoch, hardware.clock_ms())

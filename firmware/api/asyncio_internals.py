@@ -5,6 +5,7 @@ Importing this module checks that the private names still exist. A simulated nod
 where only `awaits` and `cancel` work.
 """
 
+# ruff: noqa: SLF001
 import asyncio
 import sys
 

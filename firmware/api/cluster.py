@@ -16,13 +16,13 @@ from raftnow.raft.message import const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping
+    from collections.abc import Coroutine, Mapping
     from typing import Any
 
+    from raftnow.firmware.api.backend import Backend
     from raftnow.firmware.api.lock import Lock
     from raftnow.firmware.interfaces import Key, Value
     from raftnow.firmware.node.replica import Replica
-    from raftnow.firmware.services.leases import Leases
     from raftnow.firmware.store.kvstore import KeyValueStore
 
 _JUMP_MS = const(1000)  # a larger step back means a new time base, not a synchronisation error
@@ -69,31 +69,6 @@ class Node:
         return self._replica.is_online(self._id)
 
 
-class _Call(asyncio.Event):
-    """A write or a linearizable read. The replica calls it with the result, which sets the event.
-
-    Being its own event and its own callback saves 48 bytes for each task that waits.
-    """
-
-    result: tuple[int, int] | None = None  # (code, output)
-    pending = None  # the raft.proposals.PendingCommand of a write
-
-    def begin(self, replica: "Replica", command: bytes | None, deadline_ms: int) -> bool:
-        """Pass `command`, or None for a read, to the replica. Return False to be called again."""
-        if command is None:
-            replica.read(self)
-        else:
-            self.pending = replica.propose(command, self)
-        if self.result and self.result[0] == codes.BUSY and replica.now_ms() < deadline_ms:
-            self.result = None
-            return False
-        return True
-
-    def __call__(self, code: int, index: int = 0, term: int = 0, output: int = 0) -> None:
-        self.result = code, output
-        self.set()
-
-
 class Cluster(StoreApi):
     """The cluster as seen from one node: its members, its clock and its store.
 
@@ -101,25 +76,12 @@ class Cluster(StoreApi):
     progress at a time. Further calls first wait for their turn, for up to 3 s.
     """
 
-    def __init__(
-        self, replica: "Replica", before_call: "Callable[[], object]" = lambda: None
-    ) -> None:
-        self._replica = replica
-        # This raises if the app is out of memory. Call it before the node imports or allocates
-        # anything for the app: what it keeps would otherwise hold on to the memory of Wi-Fi.
-        self._before_call = before_call
-        self._calls = 0  # in progress, or in the backlog
-        self._raft = replica.raft
-        self._leases: Leases | None = None  # once the app uses a lock or an ephemeral key
-        self._store: KeyValueStore = replica.state_machine
+    def __init__(self, backend: "Backend") -> None:
+        self._backend = backend
+        self._replica = backend.replica
+        self._raft = backend.replica.raft
         self._nodes: dict[int, Node] = {}
         self._clock_ms = 0
-        # The calls that wait for their turn, oldest first: (call, command, deadline in ms).
-        self._backlog: list[tuple[_Call, bytes | None, int]] = []
-        self._changed = asyncio.Event()
-        self._watched_revision = 0  # a watcher waits for the store to leave it; 0 if none does
-        self._locks: list[Lock] = []  # those that are awaited or held
-        self._is_stopping = False  # all tasks of the app have been cancelled
 
     @property
     def node(self) -> Node:
@@ -250,10 +212,10 @@ class Cluster(StoreApi):
             StoreFull: From `async with`: the store is full, and so are its 240 bytes for locks.
             RuntimeError: Another task was to enter it, as in `wait_for(lock.__aenter__(), 5)`.
         """
-        self._before_call()
-        from raftnow.firmware.api.lock import Lock
+        self._backend.before_call()
+        from raftnow.firmware.api.lock import Lock, LockState
 
-        return Lock(self, name, ttl, timeout)
+        return Lock(LockState(self._backend, name, ttl, timeout))
 
     async def holder(self, name: str, *, stale: bool = False) -> Node | None:
         """Return the node that holds the lock `name`, or None. See `get` for `stale`.
@@ -265,12 +227,12 @@ class Cluster(StoreApi):
         Raises:
             Unavailable: There is no quorum.
         """
-        self._before_call()
+        self._backend.before_call()
         from raftnow.firmware.api.lock import holder_of, lock_key
 
         key = lock_key(name)
         await self._read(None, "", stale)
-        node_id = holder_of(self._load_leases(), key)
+        node_id = holder_of(self._backend.load_leases(), key)
         return self._node(node_id) if node_id else None
 
     async def set(
@@ -302,8 +264,8 @@ class Cluster(StoreApi):
             raise ValueError("a key cannot be ephemeral and have a ttl: leave out one of them")
         if not codes.incarnation_of(self._raft.identity):  # a lease names a node that has joined
             await self._read(None, "", False)
-        command = self._load_leases().as_ephemeral(command)
-        raise_unless_committed((await self._call(command))[0])
+        command = self._backend.load_leases().as_ephemeral(command)
+        raise_unless_committed((await self._backend.call(command))[0])
 
     async def update(
         self,
@@ -342,138 +304,33 @@ class Cluster(StoreApi):
         assert service is not None
         return service
 
-    def _load_leases(self) -> "Leases":
-        self._before_call()
-        if self._leases is None:
-            from raftnow.firmware.services.leases import Leases
-
-            self._leases = self._replica.find_or_add(Leases)
-        return self._leases
-
     def _node(self, node_id: int) -> Node:
         if node_id not in self._nodes:
             self._nodes[node_id] = Node(self._replica, node_id)
         return self._nodes[node_id]
 
-    async def _call(self, command: bytes | None) -> tuple[int, int]:
-        """Write `command`, or read if it is None. Return the (result code, output)."""
-        call = self._begin(command)
-        try:
-            if call.result:
-                await asyncio.sleep(0)
-            while not call.result:
-                call.clear()  # an attempt that was answered with BUSY has set it
-                await call.wait()
-        except asyncio.CancelledError:
-            self._cancel(call)
-            raise
-        self._calls -= 1
-        return call.result
-
-    def _begin(self, command: bytes | None) -> _Call:
-        call = _Call()
-        deadline_ms = self._replica.now_ms() + self._raft.settings.proposal_ms
-        if self._backlog or not call.begin(self._replica, command, deadline_ms):
-            self._backlog.append((call, command, deadline_ms))
-        self._calls += 1
-        return call
-
-    def _cancel(self, call: _Call) -> None:
-        self._calls -= 1
-        for position, waiting in enumerate(self._backlog):  # no copy: the heap may be full
-            if waiting[0] is call:
-                del self._backlog[position]
-                break
-        if call.pending is not None:
-            call.pending.cancel()
-
     def _write(
         self, command: bytes, ttl: float | None = None
     ) -> "Coroutine[Any, Any, tuple[int, int]]":
         # Not a coroutine itself, which saves 64 bytes for each task that waits.
-        self._before_call()
+        self._backend.before_call()
         if ttl is not None:
             from raftnow.firmware.services.expiry import Expiry
 
             command = self._replica.find_or_add(Expiry).expiring(command, ttl)
-        elif self._leases is not None:
-            command = self._leases.as_owner(command)
-        return self._call(command)
+        elif self._backend.leases is not None:
+            command = self._backend.leases.as_owner(command)
+        return self._backend.call(command)
 
     async def _read(self, key: str | None, prefix: str, stale: bool) -> "KeyValueStore":
         if stale:
             await asyncio.sleep(0)
         else:
-            self._before_call()
-            raise_unless_committed((await self._call(None))[0])
+            self._backend.before_call()
+            raise_unless_committed((await self._backend.call(None))[0])
         # The store may have applied more since. Those writes were committed during the call, so
         # the read is still linearizable.
-        return self._store
+        return self._replica.state_machine
 
-    async def _follow(self, revision: int) -> "KeyValueStore":
-        if self._store.revision != revision:
-            await asyncio.sleep(0)
-        else:
-            self._watched_revision = self._watched_revision or revision
-            await self._changed.wait()
-        return self._store
-
-
-def needs_polling(cluster: Cluster) -> bool:
-    """Return True if `wake_tasks` may have work although no entry was applied."""
-    return bool(cluster._locks or cluster._backlog or cluster._leases)
-
-
-def count_calls(cluster: Cluster) -> int:
-    """Return how many writes and reads await their result."""
-    return cluster._calls
-
-
-def wake_tasks(cluster: Cluster) -> None:
-    """Wake the app's tasks that wait for a change or their turn, or have lost a lock.
-
-    Call it before each time slice of the app, and at least every 50 ms while `needs_polling`.
-    """
-    for lock in cluster._locks:
-        lock._check()
-    revision = cluster._watched_revision
-    if revision and revision != cluster._store.revision:
-        cluster._watched_revision = 0
-        cluster._changed.set()
-        cluster._changed.clear()
-    while cluster._backlog:
-        call, command, deadline_ms = cluster._backlog[0]
-        if not call.begin(cluster._replica, command, deadline_ms):
-            break
-        cluster._backlog.pop(0)
-
-
-def held_lock(cluster: Cluster) -> "Lock | None":
-    """Return a lock that the app has entered and not left, or None."""
-    for lock in cluster._locks:
-        if lock._task is not None:
-            return lock
-    return None
-
-
-def lost_locks(cluster: Cluster, now_ms: int) -> "list[Lock]":
-    """Return the locks that are lost, and whose bodies have yet to leave."""
-    return [lock for lock in cluster._locks if lock._is_lost(now_ms)]
-
-
-def begin_stopping(cluster: Cluster) -> bool:
-    """Let no task enter a lock any more. If this returns True, the caller must cancel all tasks.
-
-    It returns False, and does nothing, while the cancelled body of a lost lock is still leaving.
-    """
-    for lock in cluster._locks:
-        if lock._task is not None and lock._is_cancelled:
-            return False
-    cluster._is_stopping = True
-    return True
-
-
-def end_leases(cluster: Cluster) -> None:
-    """Release the locks and ephemeral keys of an app that has been stopped."""
-    if cluster._leases is not None:
-        cluster._leases.release_all()
+    def _follow(self, revision: int) -> "Coroutine[Any, Any, KeyValueStore]":
+        return self._backend.follow(revision)

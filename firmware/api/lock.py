@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.services.leases import Leases, LockClaim
 
-    class _Cluster(Protocol):
-        """What a lock uses of the firmware.api.cluster.Cluster that has made it."""
+    class _Backend(Protocol):
+        """What a lock uses of the firmware.api.backend.Backend, which imports this module."""
 
-        _locks: "list[Lock]"
-        _is_stopping: bool
+        locks: "list[LockState]"
+        is_stopping: bool
 
-        def _load_leases(self) -> Leases: ...
+        def load_leases(self) -> Leases: ...
 
     from raftnow.raft.settings import Settings
 
@@ -62,19 +62,20 @@ class _Lost(asyncio.CancelledError):
     """What cancels the body of a lost lock on MicroPython, and in time.sleep."""
 
 
-class Lock:
-    """A cluster-wide lock, from `Cluster.lock`. One task at a time may use this object.
+class LockState:
+    """What the firmware knows about a `Lock`. The arguments are those of `Cluster.lock`.
 
     Attributes:
         name: The name of the lock.
-        token: The fencing token of the last acquisition, or 0 before the first. Each holder has a
-            higher one than all earlier holders.
+        token: As `Lock.token`.
+        task: The task that runs the body, or None while no task is inside.
+        is_cancelled: True if that task was cancelled because the lock is lost.
     """
 
     def __init__(
-        self, cluster: "_Cluster", name: str, ttl: float | None, timeout: float | None
+        self, backend: "_Backend", name: str, ttl: float | None, timeout: float | None
     ) -> None:
-        leases = cluster._load_leases()
+        leases = backend.load_leases()
         self._key = lock_key(name)
         if ttl is None:
             ttl = default_ttl_ms(leases.replica.raft.settings) / 1000
@@ -88,30 +89,28 @@ class Lock:
         self.name = name
         self.token = 0
         self._leases = leases
-        self._cluster = cluster
+        self._backend = backend
         self._ttl_ms = round(1000 * ttl)
         self._timeout = timeout
         self._began_ms = 0  # when the wait began
         self._claim: LockClaim | None = None
         self._acquired = asyncio.Event()
-        self._task: Any = None  # the one that runs the body
-        self._leave_ms: int | None = None  # when that must have left; None until the lock is lost
-        self._is_cancelled = False  # that task, because the lock is lost
-        self._cancelling = 0  # its count of cancellations when it entered (CPython)
+        self.task: Any = None
+        self._leave_ms: int | None = None  # when the body must have left, once the lock is lost
+        self.is_cancelled = False
+        self._cancelling = 0  # the task's count of cancellations when it entered (CPython)
 
-    def __aenter__(self) -> "Coroutine[Any, Any, Lock]":
-        return self._enter(asyncio.current_task())
-
-    async def _enter(self, task: "Any") -> "Lock":
+    async def enter(self, task: "Any", lock: "Lock") -> "Lock":
+        """Wait until `task` holds the lock, and return `lock` for its `async with`."""
         if task is not asyncio.current_task():  # as with wait_for: that task ends at once
             raise RuntimeError("a lock must be entered by the task that uses it: use `async with`")
         if self._claim is not None:
             raise RuntimeError("this Lock is in use: call cluster.lock() once per `async with`")
-        if self._cluster._is_stopping:
+        if self._backend.is_stopping:
             await asyncio.sleep(0)  # the caller may retry in a loop
             raise RuntimeError("this app has been stopped, so it cannot enter a lock")
         claim = self._claim = self._leases.claim(self._key, self._ttl_ms, self._acquired.set)
-        self._cluster._locks.append(self)
+        self._backend.locks.append(self)
         self._began_ms = self._leases.replica.now_ms()
         try:
             while not self._leases.enter(claim):
@@ -125,33 +124,32 @@ class Lock:
         except BaseException:
             self._release()
             raise
-        self.token, self._leave_ms, self._is_cancelled = claim.token, None, False
-        self._task = task
+        self.token, self._leave_ms, self.is_cancelled = claim.token, None, False
+        self.task = task
         if hasattr(task, "uncancel"):
             self._cancelling = task.cancelling()
-        return self
+        return lock
 
-    async def __aexit__(
-        self, kind: type | None, error: BaseException | None, traceback: object
-    ) -> None:
-        task, is_ours = self._task, kind is _Lost
+    def leave(self, kind: type | None) -> None:
+        """Release the lock, whose body has ended with an exception of `kind`, or with None."""
+        task, is_ours = self.task, kind is _Lost
         self._release()
-        if self._is_cancelled and hasattr(task, "uncancel"):  # as in asyncio.timeout
+        if self.is_cancelled and hasattr(task, "uncancel"):  # as in asyncio.timeout
             task.uncancel()
             is_ours = is_ours or kind is asyncio.CancelledError
             is_ours = is_ours and task.cancelling() <= self._cancelling
-        if self._is_cancelled and (kind is None or is_ours):
+        if self.is_cancelled and (kind is None or is_ours):
             raise LockLost("the lock %r could not be renewed in time" % self.name)
 
     def _release(self) -> None:
         assert self._claim is not None
         self._leases.release(self._claim)
-        self._cluster._locks.remove(self)
-        self._claim = self._task = None
+        self._backend.locks.remove(self)
+        self._claim = self.task = None
 
     def _has_timed_out(self) -> bool:
         """Return True if the wait for the lock must end."""
-        if self._timeout is None or self._task is not None:
+        if self._timeout is None or self.task is not None:
             return False
         replica = self._leases.replica
         waited_ms = replica.now_ms() - self._began_ms
@@ -164,9 +162,9 @@ class Lock:
         # An attempt on a free lock goes on, or a short timeout could never succeed.
         return holder_of(self._leases, self._key, self._claim) != 0
 
-    def _is_lost(self, now_ms: int) -> bool:
+    def is_lost(self, now_ms: int) -> bool:
         """Return True if the body is inside and must leave. A timer callback may call this."""
-        if self._task is None:
+        if self.task is None:
             return False
         if self._leave_ms is None:
             assert self._claim is not None
@@ -177,31 +175,63 @@ class Lock:
             self._leave_ms = max(lost_ms + LEAVE_MS, now_ms) + CHECK_MS
         return True
 
-    def _is_overdue(self, now_ms: int) -> bool:
+    def is_overdue(self, now_ms: int) -> bool:
         """Return True if only force can still end the body in time."""
-        return self._is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
+        return self.is_lost(now_ms) and now_ms >= (self._leave_ms or 0)
 
-    def _check(self) -> None:
+    def check(self) -> None:
         """End a wait that has timed out, or cancel the body if the lock is lost."""
         if self._has_timed_out():
             self._acquired.set()
         # A second cancellation could cut `finally` short.
-        is_cancelled = self._is_cancelled or self._cluster._is_stopping
-        if self._is_lost(self._leases.replica.now_ms()) and not is_cancelled:
-            self._is_cancelled = True
-            cancel(self._task, _Lost)
+        is_cancelled = self.is_cancelled or self._backend.is_stopping
+        if self.is_lost(self._leases.replica.now_ms()) and not is_cancelled:
+            self.is_cancelled = True
+            cancel(self.task, _Lost)
 
-    def _cancel_in_sleep(self) -> BaseException:
+    def cancel_in_sleep(self) -> BaseException:
         """Return the exception with which the caller must cancel the body, which is running."""
-        self._is_cancelled = True
+        self.is_cancelled = True
         return _Lost()
+
+    def guard(self, command: bytes) -> bytes:
+        """Return an update that is rejected unless the lock is still held when it is applied."""
+        if self._claim is None or not self._claim.token:
+            raise_unless_committed(NOT_HELD)
+        assert self._claim is not None
+        return while_held(self._key, self._claim.lease, command)
+
+
+class Lock:
+    """A cluster-wide lock, from `Cluster.lock`. One task at a time may use this object."""
+
+    def __init__(self, state: LockState) -> None:
+        self._state = state
+
+    @property
+    def name(self) -> str:
+        """The name of the lock."""
+        return self._state.name
+
+    @property
+    def token(self) -> int:
+        """The fencing token of the last acquisition, or 0 before the first.
+
+        Each holder has a higher token than all earlier holders.
+        """
+        return self._state.token
+
+    def __aenter__(self) -> "Coroutine[Any, Any, Lock]":
+        return self._state.enter(asyncio.current_task(), self)
+
+    async def __aexit__(
+        self, kind: type | None, error: BaseException | None, traceback: object
+    ) -> None:
+        self._state.leave(kind)
 
 
 def guarded(command: bytes, lock: Lock) -> bytes:
-    """Return an update that is rejected unless `lock` is still held when it is applied."""
+    """Call `LockState.guard` for the `lock` that an app has passed to `Cluster.update`."""
     if not isinstance(lock, Lock):
         raise TypeError("lock must come from `async with cluster.lock(name) as lock`")
-    if lock._claim is None or not lock._claim.token:
-        raise_unless_committed(NOT_HELD)
-    assert lock._claim is not None
-    return while_held(lock._key, lock._claim.lease, command)
+    return lock._state.guard(command)  # noqa: SLF001  A method would be visible to apps.

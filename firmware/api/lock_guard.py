@@ -7,7 +7,6 @@ releases its pins. In all of them, `run` is the app's current Run, and `policy` 
 
 import asyncio
 
-from raftnow.firmware.api.cluster import held_lock
 from raftnow.firmware.api.restart_policy import OUTAGES
 from raftnow.firmware.api.run import OUT_OF_MEMORY
 from raftnow.raft.message import const
@@ -16,7 +15,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from raftnow.firmware.api.lock import Lock
+    from raftnow.firmware.api.lock import LockState
     from raftnow.firmware.api.restart_policy import RestartPolicy
     from raftnow.firmware.api.run import Run
 
@@ -37,11 +36,11 @@ def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
     lock = _stuck_lock(run, now_ms)
     if lock is None:
         return
-    if lock._task.done():
+    if lock.task.done():
         text = "%s has a task that ended inside the lock %r: use `async with`"
         policy.force_restart(text, policy.file, lock.name)
     run.on_interrupt(LOCK_OVERDUE, now_ms)  # the task may block now
-    _end_by_force(run, policy, lock, run.platform.suspended_at(lock._task))
+    _end_by_force(run, policy, lock, run.platform.suspended_at(lock.task))
 
 
 def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
@@ -52,7 +51,7 @@ def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
             running task, so the node restarts at the next check instead.
     """
     lock = _stuck_lock(run, now_ms)
-    if lock is not None and run.interrupted is None and not lock._task.done():
+    if lock is not None and run.interrupted is None and not lock.task.done():
         run.on_interrupt(LOCK_OVERDUE, now_ms)
         run.interrupt = asyncio.CancelledError()
         raise run.interrupt
@@ -77,23 +76,23 @@ def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
 
 def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
     """End the app by force unless it has left all its locks by itself."""
-    lock = held_lock(run.cluster) if run.interrupted is None else run.interrupted[0]
+    lock = run.backend.held_lock() if run.interrupted is None else run.interrupted[0]
     if lock is not None:
         _end_by_force(run, policy, lock, ())
 
 
-def _stuck_lock(run: "Run", now_ms: int) -> "Lock | None":
+def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
     """Return a lock whose body has ended without leaving, or has had its time to leave."""
-    for lock in run.cluster._locks:
-        if lock._task is not None and lock._task.done():
+    for lock in run.backend.locks:
+        if lock.task is not None and lock.task.done():
             return lock
-    return held_lock(run.cluster) if run.is_late(now_ms) else _overdue_lock(run, now_ms)
+    return run.backend.held_lock() if run.is_late(now_ms) else _overdue_lock(run, now_ms)
 
 
-def _overdue_lock(run: "Run", now_ms: int) -> "Lock | None":
+def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
     """Return a lost lock whose body only force can still end in time. A timer may call this."""
-    for lock in run.cluster._locks:
-        if lock._is_overdue(now_ms):
+    for lock in run.backend.locks:
+        if lock.is_overdue(now_ms):
             return lock
     return None
 
@@ -116,7 +115,7 @@ def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
 
 
 def _end_by_force(
-    run: "Run", policy: "RestartPolicy", lock: "Lock", frames: "Sequence[tuple[str, int]]"
+    run: "Run", policy: "RestartPolicy", lock: "LockState", frames: "Sequence[tuple[str, int]]"
 ) -> None:
     """Restart the node, whose app is still inside `lock` at `frames`."""
     # What would happen again after each boot needs a backoff.

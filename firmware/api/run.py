@@ -7,15 +7,8 @@ import asyncio
 
 from raftnow.firmware import unload
 from raftnow.firmware.api.asyncio_internals import awaits
-from raftnow.firmware.api.cluster import (
-    Cluster,
-    begin_stopping,
-    count_calls,
-    end_leases,
-    held_lock,
-    lost_locks,
-    needs_polling,
-)
+from raftnow.firmware.api.backend import Backend
+from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.api.errors import LockLost
 from raftnow.raft.message import const
 
@@ -25,9 +18,8 @@ if TYPE_CHECKING:
     from typing import Any
 
     from raftnow.firmware.api.interfaces import Platform
-    from raftnow.firmware.api.lock import Lock
+    from raftnow.firmware.api.lock import LockState
     from raftnow.firmware.api.stray_tasks import StrayTasks
-    from raftnow.firmware.api.wlan import GuardedWlan
     from raftnow.firmware.node.replica import Replica
 
 # The violations for which a platform stops an app, besides lock_guard.LOCK_OVERDUE.
@@ -74,26 +66,28 @@ class Run:
     Attributes:
         platform: The board or simulated node.
         cluster: The argument for the app's `main`.
+        backend: The state behind `cluster`.
         error: The first exception that terminated the app, or None.
         violation: The violation for which the platform raised that exception, otherwise None.
         interrupt: The first exception that the platform raised to stop the app, or None.
         interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
         cancel_ms: The current task is cancelled if it would sleep until then. None: never.
         is_out_of_memory: True once the node lacks memory until this run has ended.
-        wlan: The app's station interface, once it has used `network.WLAN`.
+        wlan: The app's firmware.api.wlan.GuardedWlan, once it has used `network.WLAN`.
         strays: Watches the tasks that the app has started inside a lock, once there is one.
     """
 
-    wlan: "GuardedWlan | None" = None
+    wlan: "Any" = None
     strays: "StrayTasks | None" = None
 
     def __init__(self, replica: "Replica", platform: "Platform") -> None:
         self.platform = platform
-        self.cluster = Cluster(replica, self._before_growing)
+        self.backend = Backend(replica, self._before_growing)
+        self.cluster = Cluster(self.backend)
         self.error: BaseException | None = None
         self.violation: str | None = None
         self.interrupt: BaseException | None = None
-        self.interrupted: tuple[Lock, str, int] | None = None
+        self.interrupted: tuple[LockState, str, int] | None = None
         self.cancel_ms: int | None = None
         self.is_out_of_memory = False
         self._tasks = []
@@ -124,12 +118,12 @@ class Run:
         self._before_growing()
         task = self.platform.create_task(self._guard(coroutine))
         self._tasks.append(task)
-        if held_lock(self.cluster) is not None:
+        if self.backend.held_lock() is not None:
             if self.strays is None:
                 from raftnow.firmware.api.stray_tasks import StrayTasks
 
                 unload("api.stray_tasks")
-                self.strays = StrayTasks(self.cluster, self.platform)
+                self.strays = StrayTasks(self.backend, self.platform)
             self.strays.add(task, coroutine)
         return task
 
@@ -144,7 +138,7 @@ class Run:
         """
         if self.is_out_of_memory:
             raise asyncio.CancelledError
-        load = len(self._tasks) + count_calls(self.cluster)
+        load = len(self._tasks) + self.backend.calls
         if load >= self._load_max or self.platform.is_heap_full():
             self.check_memory()
             if self.is_out_of_memory:
@@ -158,7 +152,7 @@ class Run:
         if free_bytes >= 0 and len(self._tasks) > _COVERED_TASKS:
             self._prune()
             free_bytes -= _CANCEL_BYTES * max(0, len(self._tasks) - _COVERED_TASKS)
-        self._load_max = len(self._tasks) + count_calls(self.cluster) + free_bytes // _CALL_BYTES
+        self._load_max = len(self._tasks) + self.backend.calls + free_bytes // _CALL_BYTES
         if free_bytes < 0:
             self.fail(self._no_memory, OUT_OF_MEMORY)
 
@@ -203,7 +197,7 @@ class Run:
     def on_interrupt(self, violation: str, now_ms: int) -> None:
         """Call this before interrupting the app: that may cut a lock's `finally` block short."""
         self._was_interrupted = True
-        lock = held_lock(self.cluster)
+        lock = self.backend.held_lock()
         if lock is not None and self.interrupted is None:
             self.interrupted = lock, violation, now_ms
 
@@ -229,7 +223,7 @@ class Run:
 
         Call this before the time slice ends: an app that keeps catching it is then BLOCKED.
         """
-        if self.is_late(now_ms) and held_lock(self.cluster) is None:
+        if self.is_late(now_ms) and self.backend.held_lock() is None:
             raise asyncio.CancelledError
 
     def cancel_sleep_if_due(self, must_stop: bool, now_ms: int, end_ms: int) -> None:
@@ -238,9 +232,9 @@ class Run:
         As there, a task is cancelled only once, so that its `finally` blocks can sleep too.
         """
         self.cancel_if_late(now_ms)
-        sleeper, lost = asyncio.current_task(), lost_locks(self.cluster, now_ms)
-        own = [lock for lock in lost if awaits(lock._task, sleeper)]
-        is_leaving = self._deadline_ms is not None or any([lock._is_cancelled for lock in own])
+        sleeper, lost = asyncio.current_task(), self.backend.lost_locks(now_ms)
+        own = [lock for lock in lost if awaits(lock.task, sleeper)]
+        is_leaving = self._deadline_ms is not None or any([lock.is_cancelled for lock in own])
         if is_leaving or not (must_stop or lost):
             self.cancel_ms = None
             return
@@ -249,7 +243,7 @@ class Run:
             return
         self.cancel_ms = None
         if own:
-            cancellations = [lock._cancel_in_sleep() for lock in own]
+            cancellations = [lock.cancel_in_sleep() for lock in own]
             raise cancellations[0]
         if not must_stop:
             # The body cannot leave until this sleep ends, and a sleep must not return early.
@@ -268,7 +262,7 @@ class Run:
     def needs_polling(self) -> bool:
         """Return True if the app needs frequent time slices even while none of its tasks is due."""
         is_ending = self.error is not None or self._deadline_ms is not None
-        return is_ending or needs_polling(self.cluster)
+        return is_ending or self.backend.needs_polling()
 
     def wind_down(self, now_ms: int, sleeper: "asyncio.Task | None" = None) -> bool:
         """Cancel the app. Call this before each time slice until it returns False.
@@ -278,12 +272,12 @@ class Run:
         inside a lock is left to firmware.api.lock_guard. The caller must cancel the task `sleeper`.
         """
         if self._deadline_ms is None:
-            if not begin_stopping(self.cluster):
+            if not self.backend.begin_stopping():
                 return True
             # The node cannot send until a greedy app has freed its memory.
             self._deadline_ms = now_ms + (0 if self.is_out_of_memory else _GRACE_MS)
             self._cancel(sleeper)
-        elif held_lock(self.cluster) is not None:
+        elif self.backend.held_lock() is not None:
             return True
         elif now_ms >= self._deadline_ms:
             self._forced_turns += 1
@@ -300,7 +294,7 @@ class Run:
         self._cancel()  # detach the tasks from events that the node's loop may still set
         self._tasks = []
         self.strays = None
-        end_leases(self.cluster)
+        self.backend.end_leases()
         if self.wlan is not None:
             self.wlan.close()
         self.platform.close()

@@ -30,7 +30,7 @@ This module neither uses hardware nor drives the event loop. An `interfaces.Plat
     while not runner.is_replaced():
         if runner.start_if_due():
             while runner.supervise():
-                ...  # wake_tasks(runner.run.cluster), one time slice of the app
+                ...  # runner.run.backend.wake_tasks(), one time slice of the app
                 runner.check_locks()
                 ...  # one node step
             runner.finish()

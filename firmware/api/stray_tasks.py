@@ -13,7 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from raftnow.firmware.api.cluster import Cluster
+    from raftnow.firmware.api.backend import Backend
     from raftnow.firmware.api.interfaces import Platform
 
 _GRACE_MS = const(1000)  # a task that the body has cancelled may still have to clean up
@@ -22,8 +22,8 @@ _GRACE_MS = const(1000)  # a task that the body has cancelled may still have to 
 class StrayTasks:
     """The tasks that the bodies of locks have started, in one run of an app."""
 
-    def __init__(self, cluster: "Cluster", platform: "Platform") -> None:
-        self._cluster = cluster
+    def __init__(self, backend: "Backend", platform: "Platform") -> None:
+        self._backend = backend
         self._platform = platform
         # Each is [task, its origin, lock, the lock's token, when to warn or None while it is held].
         self._watched: list[list[Any]] = []
@@ -31,8 +31,8 @@ class StrayTasks:
 
     def add(self, task: "asyncio.Task", coroutine: object) -> None:
         """Watch the new `task`, which runs `coroutine`, if the current task is inside a lock."""
-        for lock in self._cluster._locks:
-            if not self._has_warned and awaits(lock._task, asyncio.current_task()):
+        for lock in self._backend.locks:
+            if not self._has_warned and awaits(lock.task, asyncio.current_task()):
                 origin = self._platform.origin_of(coroutine)
                 self._watched.append([task, origin, lock, lock.token, None])
 
@@ -43,7 +43,7 @@ class StrayTasks:
             if task.done() or self._has_warned:
                 del self._watched[position]
             elif warn_ms is None:
-                if lock._task is None or lock.token != token:
+                if lock.task is None or lock.token != token:
                     self._watched[position][-1] = now_ms + _GRACE_MS
             elif now_ms >= warn_ms:
                 self._has_warned = True

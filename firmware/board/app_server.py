@@ -34,7 +34,7 @@ def start_server(cb: "Callable", host: str, *arguments: "Any", **options: "Any")
     starting = _start_server(handle, host, *arguments, **options)
     # A server's sockets never wait, so it gets the chip's own, which saves the app 1 KB of heap.
     # It imports `socket` before its first `await`, so no other task sees that module.
-    sys.modules["socket"] = app_socket._original
+    sys.modules["socket"] = app_socket.original
     try:
         starting.send(None)
     finally:

@@ -5,7 +5,7 @@ What waits comes from firmware.board.waiting_socket, which takes heap only once 
 
 # ruff: noqa: F822
 # pyright: reportUnsupportedDunderAll=false
-import socket as _original
+import socket as original
 
 from raftnow.firmware import unload
 
@@ -36,19 +36,19 @@ __all__ = (
 )
 
 # firmware.board.board_runner resets these for each run of an app.
-_cluster: "Any" = None
-_loaded: "Any" = None
+backend: "Any" = None
+loaded: "Any" = None
 
 
 def __getattr__(name: str) -> "Any":
-    global _loaded
+    global loaded
     if name not in ("socket", "getaddrinfo"):
-        return getattr(_original, name)
-    if _loaded is None:
+        return getattr(original, name)
+    if loaded is None:
         from raftnow.firmware.board import waiting_socket
 
         unload("board.waiting_socket")
-        waiting_socket.chip = _original
-        waiting_socket.cluster = _cluster
-        _loaded = waiting_socket
-    return getattr(_loaded, name)
+        waiting_socket.chip = original
+        waiting_socket.backend = backend
+        loaded = waiting_socket
+    return getattr(loaded, name)

@@ -2,7 +2,7 @@
 
 # ruff: noqa: F822
 # pyright: reportUnsupportedDunderAll=false
-import tls as _original
+import tls as original
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -24,8 +24,8 @@ __all__ = (
 
 def __getattr__(name: str) -> "Any":
     if name != "SSLContext":
-        return getattr(_original, name)
+        return getattr(original, name)
     from raftnow.firmware.board.tls_context import SSLContext
 
-    SSLContext._original = _original.SSLContext
+    SSLContext.original = original.SSLContext
     return SSLContext

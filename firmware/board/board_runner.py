@@ -17,7 +17,6 @@ import micropython
 
 from raftnow.firmware import unload
 from raftnow.firmware.api import asyncio_internals
-from raftnow.firmware.api.cluster import wake_tasks
 from raftnow.firmware.api.run import OUT_OF_MEMORY, POWER_FUNCTIONS, STACK_BYTES, must_serve
 from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
 from raftnow.firmware.board import (
@@ -54,6 +53,9 @@ _power_functions: dict = {name: getattr(machine, name, None) for name in POWER_F
 unload("board.app_espnow")
 unload("board.app_socket")
 unload("board.app_tls")
+# Nothing imports these again, so their module objects and their slots can be freed too.
+unload("api.backend")
+unload("api.runner")
 
 
 class BoardPlatform:
@@ -130,7 +132,7 @@ class BoardPlatform:
             self._runner.confirm_stopped()
             watch.close()
             asyncio_internals.replace_functions()
-            _replace(_power_functions, time, app_network._network)
+            _replace(_power_functions, time, app_network.original)
             _restore_networking()
             if self._is_halting:
                 micropython.kbd_intr(3)
@@ -171,7 +173,7 @@ class BoardPlatform:
                 return
             watch.begin_slice()
             seen_index = self._raft.applied_index
-            wake_tasks(run.cluster)
+            run.backend.wake_tasks()
             await asyncio.sleep_ms(0)
 
     def _end_slice(self, run: "Run") -> None:
@@ -296,7 +298,7 @@ class BoardPlatform:
         loop = asyncio.new_event_loop()
         loop.set_exception_handler(lambda loop, context: run.fail(context["exception"]))
         app_time.sleep_ms = self._sleep_ms
-        app_network._guarded = lambda wlan: self._runner.guard_wlan(wlan, app_time.sleep_ms)
+        app_network.guarded = lambda wlan: self._runner.guard_wlan(wlan, app_time.sleep_ms)
         asyncio_internals.replace_functions(run.create_task, _reject_nested_loop)
         _replace(run.power_functions(), app_time, app_network)
         _replace_networking(run)
@@ -434,8 +436,8 @@ def _replace_networking(run: "Run") -> None:
     sys.modules["_espnow"] = app_espnow
     sys.modules["socket"] = sys.modules["usocket"] = app_socket
     sys.modules["tls"] = app_tls
-    app_socket._cluster = run.cluster
-    app_socket._loaded = None  # a timer of the previous app may have loaded it again
+    app_socket.backend = run.backend
+    app_socket.loaded = None  # a timer of the previous app may have loaded it again
     asyncio.start_server = _start_server
 
 
@@ -451,8 +453,8 @@ def _restore_networking() -> None:
     for name in "_espnow", "usocket", "tls":
         sys.modules.pop(name, None)
     sys.modules["espnow"] = espnow
-    sys.modules["socket"] = app_socket._original
-    app_socket._cluster = app_socket._loaded = None
+    sys.modules["socket"] = app_socket.original
+    app_socket.backend = app_socket.loaded = None
     del asyncio.start_server  # asyncio loads its own on first use
 
 

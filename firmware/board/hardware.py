@@ -46,8 +46,8 @@ class Board:
         self.radio = EspNowRadio(channel, txpower=config.txpower, rate=config.rate)
         anchor = grow_heap(config.app_wifi or config.gateway is not None)
         self.files = Files()
-        self.garbage = IdleGc(gc.collect, free_for_app)  # before the journal leaves its garbage
-        self.garbage.anchor = anchor
+        # The first measurement comes before the journal leaves its garbage.
+        self.garbage = IdleGc(gc.collect, free_for_app, anchor)
         self.clock_ms = supervisor.clock.now_ms
         self.set_rtc = set_rtc
         self.random_below = random_below

@@ -106,16 +106,18 @@ class IdleGc:
     Args:
         collect: Runs a garbage collection.
         measure: Returns the bytes that are free for the app. It takes milliseconds.
+        anchor: The result of firmware.board.hardware.grow_heap, which must stay alive.
 
     Attributes:
-        anchor: The result of firmware.board.hardware.grow_heap, which must stay alive.
         lent_bytes: Heap that counts as free, because its user gives it up when the app needs it.
     """
 
-    anchor = b""
     lent_bytes = 0
 
-    def __init__(self, collect: "Callable[[], object]", measure: "Callable[[], int]") -> None:
+    def __init__(
+        self, collect: "Callable[[], object]", measure: "Callable[[], int]", anchor: object = None
+    ) -> None:
+        self._anchor = anchor
         self._collect = collect
         self._measure = measure
         self._free: tuple[int, int] | None = None

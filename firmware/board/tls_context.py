@@ -12,10 +12,10 @@ if TYPE_CHECKING:
 class SSLContext:
     """A proxy, because a subclass would keep `verify_mode` to itself, without any effect."""
 
-    _original: "Any" = None  # the chip's class, which firmware.board.app_tls sets
+    original: "Any" = None  # the chip's class, which firmware.board.app_tls sets
 
     def __init__(self, protocol: int) -> None:
-        object.__setattr__(self, "_context", self._original(protocol))
+        object.__setattr__(self, "_context", self.original(protocol))
 
     def __getattr__(self, name: str) -> "Any":
         return getattr(self._context, name)
@@ -24,6 +24,6 @@ class SSLContext:
         setattr(self._context, name, value)
 
     def wrap_socket(self, sock: "Any", **options: object) -> "Any":
-        if hasattr(sock, "_hand_over"):
-            sock = sock._hand_over()
+        if hasattr(sock, "hand_over"):
+            sock = sock.hand_over()
         return self._context.wrap_socket(sock, **options)

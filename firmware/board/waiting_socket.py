@@ -12,7 +12,6 @@ from errno import EAGAIN, ECONNRESET, EINPROGRESS, EINVAL, ETIMEDOUT
 
 import uctypes
 
-from raftnow.firmware.api.cluster import held_lock
 from raftnow.firmware.api.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
 from raftnow.firmware.api.run import SERVING_MS
 from raftnow.firmware.board import app_network, app_time
@@ -36,9 +35,9 @@ _AI_NUMERICHOST = const(4)  # with this flag, lwIP does not ask DNS even about "
 _EAI_FAIL = const(-202)  # what an ESP32 raises for a name that it cannot resolve
 _ALL = const((1 << 30) - 1)
 
-# firmware.board.app_socket sets these: the chip's own module `socket`, and the app's Cluster.
+# firmware.board.app_socket sets these: the chip's own module `socket`, and the app's Backend.
 chip: "Any" = None
-cluster: "Any" = None
+backend: "Any" = None
 
 
 def getaddrinfo(
@@ -59,14 +58,14 @@ def _look_up(name: str) -> str:
     from raftnow.firmware.services.apps import AppManager
     from raftnow.firmware.services.dns import resolve
 
-    replica = cluster._replica
+    replica = backend.replica
     station = replica.find(AppManager).station
     if station is not None:
         router = station.router
     else:  # the app may have Ethernet, and all interfaces share their DNS server
         from raftnow.firmware.board.wifi import Router
 
-        router = Router(app_network._network.WLAN(0))
+        router = Router(app_network.original.WLAN(0))
     lookup = resolve(replica, router, name, os.urandom(2))
     try:
         while True:
@@ -241,12 +240,12 @@ class socket(io.IOBase):
                 if clock.now_ms() - began_ms >= 1000 * self._timeout_s:
                     raise OSError(ETIMEDOUT)
             elif called_ms is not None and clock.now_ms() - called_ms >= SOCKET_WAIT_MS:
-                if held_lock(cluster):
+                if backend.held_lock():
                     raise OSError(ETIMEDOUT, NEEDS_TIMEOUT)
             app_time.sleep_ms(SERVING_MS)
             is_ready = self.ioctl(_POLL, events)
 
-    def _hand_over(self) -> "Any":
+    def hand_over(self) -> "Any":
         """Return the chip's socket, with the app's timeout. All later calls go straight to it."""
         self.settimeout = self._raw.settimeout
         self.settimeout(self._timeout_s)

@@ -75,9 +75,8 @@ class Config:
         ConfigError: A setting is missing, invalid or unknown.
     """
 
-    pushed = 0
-
-    def __init__(self, values: dict) -> None:
+    def __init__(self, values: dict, pushed: int = 0) -> None:
+        self.pushed = pushed
         if not isinstance(values, dict):
             raise ConfigError("the config is not a JSON object")
         values = dict(values)  # settings are popped as they are read, so any left are unknown

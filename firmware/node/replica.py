@@ -51,6 +51,8 @@ class Replica:
         state_machine: The core's state machine.
         now_ms: Returns the node's time, in milliseconds that never wrap.
         nonce: A random number of this boot (raft.proposals.Proposals).
+        name: This node's name, or "" if it has none.
+        generation, ephemeral_s, on_demand: See the attributes.
 
     Attributes:
         started_ms: When the driver was started.
@@ -68,8 +70,6 @@ class Replica:
             with this replica whenever entries have been applied, until it returns the service.
     """
 
-    generation = 1
-    ephemeral_s = 5
     is_diverged = False
     in_sync_until_ms = logs_polled_ms = 0
     # This node has committed all that its leader had appended by `_committed_ms`, and waits for the
@@ -84,15 +84,22 @@ class Replica:
         state_machine: "KeyValueStore",
         now_ms: "Callable[[], int]",
         nonce: int = 0,
+        *,
+        name: str = "",
+        generation: int = 1,
+        ephemeral_s: int = 5,
+        on_demand: "tuple[Callable[[Replica], Service | None], ...]" = (),
     ) -> None:
         self.raft: RaftView = raft
         self.state_machine = state_machine
         self.now_ms = now_ms
         self.cluster_clock = ClusterClock()
         self.started_ms = 0
-        self.names: dict[int, str] = {}
+        self.names = {raft.id: name}
+        self.generation = generation
+        self.ephemeral_s = ephemeral_s
         self.hello_handlers: list[Callable[[int], object]] = []
-        self.on_demand: list[Callable[[Replica], Service | None]] = []
+        self.on_demand = list(on_demand)
         # The rest is for firmware.node.
         self.proposals = Proposals(raft, nonce)
         self.reads = ReadQueue(raft)

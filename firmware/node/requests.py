@@ -30,13 +30,9 @@ _CHANGES = {
 class Requests:
     """Answers each request, or passes it to the service that has registered for it.
 
-    The arguments are the node's parts of the same names, and `read_log` of its Hardware.
-
-    Attributes:
-        inject: Starts the fault of a FAULT and returns a result code; None if faults are disabled.
+    The arguments are the node's parts of the same names, and `read_log` of its Hardware. `inject`
+    starts the fault of a FAULT and returns a result code. It is None if faults are disabled.
     """
-
-    inject: "Callable[[Message], int] | None" = None
 
     def __init__(
         self,
@@ -45,12 +41,14 @@ class Requests:
         status: "Status",
         storage: "JournalStorage",
         read_log: "Callable[[bytes, int], bytes]",
+        inject: "Callable[[Message], int] | None",
     ) -> None:
         self._replica = replica
         self._raft = raft
         self._status = status
         self._storage = storage
         self._read_log = read_log
+        self._inject = inject
         # Identifies the last accepted admin request and its client, to detect retransmissions.
         self._accepted = None
         replica.route(codes.FORWARD, FROM_NODES | FROM_CLIENTS, self._on_forward)
@@ -85,7 +83,7 @@ class Requests:
         if requester == self._accepted:
             code = codes.ACCEPTED
         elif message.type == frame_types.FAULT:
-            code = admin.NO_FAULTS if self.inject is None else self.inject(message)
+            code = admin.NO_FAULTS if self._inject is None else self._inject(message)
         else:
             code = self._execute(message.operation, message.sender, message.argument)
         if message.src < codes.FIRST_CLIENT_ID:

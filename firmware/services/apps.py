@@ -64,13 +64,18 @@ class AppManager:
         station: The node's Wi-Fi, if its app may use that.
     """
 
-    station: "Station | None" = None
     due_ms = 0
     wakes_on = METADATA
 
     def __init__(
-        self, replica: "Replica", status: "Status", files: "Files", numbers: "Integers"
+        self,
+        replica: "Replica",
+        status: "Status",
+        files: "Files",
+        numbers: "Integers",
+        station: "Station | None",
     ) -> None:
+        self.station = station
         self._replica = replica
         self._status = status
         self.files = files

@@ -80,15 +80,20 @@ class Station:
 
     due_ms = 0
     wakes_on = LEADER_CHANGE
-    gateway_network: "Network | None" = None
     serves_gateway = False
 
     def __init__(
-        self, replica: "Replica", channels: "Channels", reports: "WifiReports", router: "Router"
+        self,
+        replica: "Replica",
+        channels: "Channels",
+        reports: "WifiReports",
+        router: "Router",
+        gateway_network: "Network | None",
     ) -> None:
         self.replica = replica
         self.channels = channels
         self.router = router
+        self.gateway_network = gateway_network
         self._reports = reports
         self.state = IDLE
         self.wanted: Network | None = None

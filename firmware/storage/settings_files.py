@@ -61,7 +61,7 @@ _CBC = const(2)
 def load_pushed(
     files: "Files",
     numbers: "Integers",
-    new_config: "Callable[[dict], Any]",
+    new_config: "Callable[[dict, int], Any]",
     log: "Callable[[str], object]",
 ) -> "Any":
     """Return the config for this boot, with the pushed settings that are on trial or confirmed.
@@ -75,19 +75,19 @@ def load_pushed(
     number = numbers.get(nvs.SETTINGS)
     try:
         values = _merged(flashed, files, number)
-        config = new_config(values)
+        config = new_config(values, number)
     except (OSError, ValueError) as error:
         log("the pushed settings cannot be read, so they are fetched again: %s" % error)
         numbers.set(nvs.PREVIOUS_SETTINGS, 0)
         numbers.set(nvs.SETTINGS, 0)
-        number, values, config = 0, flashed, new_config(flashed)
+        number, values, config = 0, flashed, new_config(flashed, 0)
     trial = numbers.get(nvs.TRIAL)
     if trial > 0 and trial != number:
         try:
             _count_boot(numbers)
             _extract(flashed, files, trial, number)
             new_values = _merged(flashed, files, trial)
-            number, config = trial, new_config(new_values)
+            config = new_config(new_values, trial)
             # What changes nothing cannot fail, as on a new board.
             if new_values | {"revision": 0} == values | {"revision": 0}:
                 numbers.set(nvs.SETTINGS, trial)
@@ -97,7 +97,6 @@ def load_pushed(
             numbers.set(nvs.TRIAL, -trial)
     if trial == numbers.get(nvs.SETTINGS):
         numbers.set(nvs.TRIAL, 0)
-    config.pushed = number
     return config
 
 

@@ -34,7 +34,8 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from raftnow.firmware.api.cluster import Cluster, end_leases, wake_tasks
+from raftnow.firmware.api.backend import Backend
+from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.api.errors import (
     Error,
     Indeterminate,
@@ -93,7 +94,8 @@ class _ApiApp:
         self._loop = Loop(lambda: node.world.now_us / 1_000_000)
         self._waiting: dict[tuple, dict] = {}  # (key, prefix) of a waiting watcher -> what it knows
         self._checked: dict[tuple, int] = {}  # (key, prefix) -> the revision of its last check
-        self.cluster = Cluster(recorded(node.world, node))
+        self.backend = Backend(recorded(node.world, node))
+        self.cluster = Cluster(self.backend)
         self._watchers = [(_FIRST, "", 0), (None, _PREFIX, 0), (None, "", 0.3)]
         self._callers = [self._loop.create_task(self._call_at_random()) for _ in range(2)]
         self._tasks = self._callers + [
@@ -110,7 +112,7 @@ class _ApiApp:
 
     def turn(self) -> bool:
         """Run one turn of the event loop. Return False if no task was due."""
-        wake_tasks(self.cluster)
+        self.backend.wake_tasks()
         if not self._loop.is_due(self._world.now_us):
             self._check_watchers()
             return False
@@ -279,7 +281,7 @@ class _ApiHolder:
             if not isinstance(ending, (asyncio.CancelledError, LockLost)):
                 task.result()
             await asyncio.sleep(0.1)
-        end_leases(cluster)
+        self.node.backend.end_leases()
         self.is_running = False
 
     async def hold(self, cluster: Cluster, ttl_ms: int) -> None:
@@ -382,6 +384,12 @@ class _ApiNode(SimulatedNode):
         assert self.app is not None
         self.clock.begin_work(self.world.now_us)
         return self.app.cluster
+
+    @property
+    def backend(self) -> Backend:
+        """The state behind `cluster`."""
+        assert self.app is not None
+        return self.app.backend
 
     def start_task(self, coroutine: Coroutine) -> asyncio.Task:
         """Run `coroutine` in the app. The task's result is its result, or the Error it raises."""

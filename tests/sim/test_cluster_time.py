@@ -2,6 +2,7 @@
 
 import pytest
 
+from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.node.cluster_clock import difference
 from raftnow.tools.sim.world import World
@@ -11,7 +12,7 @@ _ERROR_MS = 50
 
 def time_at(world, node_id):
     world.nodes[node_id].clock.begin_work(world.now_us)
-    return Cluster(world.nodes[node_id].running.replica).clock_ms()
+    return Cluster(Backend(world.nodes[node_id].running.replica)).clock_ms()
 
 
 def running_for_a_while(seed, nodes, **options):

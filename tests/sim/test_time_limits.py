@@ -4,6 +4,7 @@ from itertools import pairwise
 
 import pytest
 
+from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
@@ -20,7 +21,7 @@ def cluster():
 
 
 def api(cluster: BenchCluster, node_id: int) -> Cluster:
-    return Cluster(cluster.world.nodes[node_id].running.replica)
+    return Cluster(Backend(cluster.world.nodes[node_id].running.replica))
 
 
 def is_true_within(cluster: BenchCluster, limit_ms: int, condition) -> bool:

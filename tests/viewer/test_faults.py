@@ -59,7 +59,7 @@ def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
 
 def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     for node in cluster.nodes.values():
-        node.driver.replica.client_routes[frame_types.FAULT].__self__.inject = None
+        node.driver.replica.client_routes[frame_types.FAULT].__self__._inject = None
     press(qtbot, window, "4P")
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
     matching_events = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731

@@ -91,7 +91,6 @@ class Gateway(Appointer):
         nodes: "Sequence[int]" = (),
     ) -> None:
         super().__init__(replica, station.channels, reports, nodes)
-        station.gateway_network = settings.wifi, settings.wifi_password
         self._station = station
         self._settings = settings
         self._random_bytes = random_bytes

@@ -3,7 +3,7 @@
 import asyncio
 
 import raftnow
-from raftnow.firmware.api.cluster import wake_tasks
+from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft import membership
 from raftnow.raft.message import APPEND, LEADER, LEARNER, REMOVED
@@ -30,7 +30,7 @@ class Nodes:
         return self.seen[node_id]
 
     def start_app(self, node_id):
-        self.seen[node_id] = raftnow.Cluster(self.testbed[node_id].driver.replica)
+        self.seen[node_id] = raftnow.Cluster(Backend(self.testbed[node_id].driver.replica))
 
     def restart(self, node_id):
         self.testbed.boot(node_id)
@@ -40,7 +40,7 @@ class Nodes:
         for _ in range(ms):
             self.testbed.run(1)
             for cluster in self.seen.values():
-                wake_tasks(cluster)
+                cluster._backend.wake_tasks()
 
     def leader(self):
         return self.testbed.leader().number
@@ -281,7 +281,7 @@ def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellation
                 change(other, 10)
                 store.restore([other.snapshot()])
             for _ in range(random.below(30) if number % 10 else 400):
-                wake_tasks(nodes[1])
+                nodes[1]._backend.wake_tasks()
                 await asyncio.sleep(0)
             assert number % 10 or copy == dict(store.items(prefix))
             assert not task.done()

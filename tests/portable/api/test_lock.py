@@ -3,7 +3,6 @@
 import asyncio
 
 import raftnow
-from raftnow.firmware.api.cluster import end_leases, wake_tasks
 from tests.portable.api.test_cluster import Nodes, together
 from tests.portable.network import raises
 
@@ -91,7 +90,7 @@ def ending_of_a_holder(body, steps):
         nodes.isolate(cluster.node.id)
         nodes.testbed.run(600)  # the app is paused
         for step in steps:
-            holder.cancel() if step == "cancel" else wake_tasks(cluster)
+            holder.cancel() if step == "cancel" else cluster._backend.wake_tasks()
         await holder
         assert not getattr(holder, "cancelling", int)() or "cancel" in steps  # for asyncio.timeout
 
@@ -184,7 +183,7 @@ def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():
     nodes.do(owner.delete("b"))
     nodes.do(other.set("b", "stays"))
     assert nodes.do(other.items()) == [("a", 3), ("b", "stays")]
-    end_leases(owner)
+    owner._backend.end_leases()
     nodes.run(100)
     assert nodes.do(other.items()) == [("b", "stays")]
 

@@ -1,6 +1,7 @@
 """Nodes that differ: their names, `vote = false`, and who is online."""
 
 import raftnow
+from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.config import ConfigError
 from raftnow.firmware.config.values import NAME_MAX_BYTES
 from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, LOST
@@ -32,7 +33,7 @@ def named():
 
 
 def cluster_of(node):
-    return raftnow.Cluster(node.driver.replica)
+    return raftnow.Cluster(Backend(node.driver.replica))
 
 
 def names_at(node):

@@ -1,6 +1,7 @@
 """Keys that expire: the store's timers, and their expiry through elections and restarts."""
 
 import raftnow
+from raftnow.firmware.api.backend import Backend
 from raftnow.firmware.services.expiry import Expiry, ttl_of, with_ttl
 from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.store.encoding import TTL_OF
@@ -180,7 +181,7 @@ def test_app_that_has_filled_the_heap_loads_no_service_into_it():
 
     nodes = Nodes()
     replica = nodes.testbed[1].driver.replica
-    cluster = raftnow.Cluster(replica, check_memory)
+    cluster = raftnow.Cluster(Backend(replica, check_memory))
     raises(MemoryError, nodes.do, cluster.set("k", 1, ttl=5))
     assert replica.find(Expiry) is None
     raises(MemoryError, nodes.do, cluster.holder("k", stale=True))

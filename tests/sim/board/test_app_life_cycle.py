@@ -10,7 +10,6 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.firmware.api import runner
-from raftnow.firmware.api.cluster import count_calls
 from raftnow.firmware.api.run import Run
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
 from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
@@ -189,7 +188,7 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 
     def free_memory(platform):
         run = platform._runner.run
-        started, calls = (len(run._tasks), count_calls(run.cluster)) if run else (0, 0)
+        started, calls = (len(run._tasks), run.backend.calls) if run else (0, 0)
         free_bytes = 500 * (room - calls) - 260 * started
         lowest.append(free_bytes - 160 * max(0, started - 10))  # after cancelling them
         return free_bytes

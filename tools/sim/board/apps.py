@@ -16,7 +16,6 @@ from traceback import walk_tb
 from types import CoroutineType, ModuleType
 from typing import Any
 
-from raftnow.firmware.api.cluster import held_lock, wake_tasks
 from raftnow.firmware.api.run import BLOCKED, SLOW_MS, Run, must_serve
 from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
 from raftnow.firmware.storage import app_files
@@ -236,7 +235,7 @@ class SimulatedPlatform:
         assert run is not None
         self._chip.begin_step(self._modules.names, self._node.clock_ms())
         if self._tasks is None:
-            wake_tasks(run.cluster)
+            run.backend.wake_tasks()
             is_due = self._loop.is_due(self._chip.ticks_us())
             if is_due and self._can_pause:
                 self._tasks = PausableCall(lambda: self._guarded(run, self._step_loop))
@@ -387,7 +386,7 @@ class SimulatedPlatform:
             node.mac, lambda: radio.channel, radio.router, self.chip.sleep_us
         )
         self.chip.networking.sleep_ms = self._sleep_ms
-        self.chip.networking.holds_lock = lambda: held_lock(run.cluster) is not None
+        self.chip.networking.holds_lock = lambda: run.backend.held_lock() is not None
         self.chip.runner, self.chip.run_handlers = self._runner, lambda: self._run_handlers(run)
         self.chip.unix_offset_us = lambda: node.world.unix_offset_us
         self.chip.settings["uptime_us"] = node.clock.began_us - circuit.woke_us

@@ -177,6 +177,6 @@ def manual() -> str:
     """Return the help text: the names and titles of the lessons, then every command."""
     paths = sorted(LESSONS_FOLDER.glob("*.txt"))
     ours = ["%s: %s" % (path.stem, Scenario(path).title) for path in paths]
-    commands = ["%s: %s" % (", ".join(m.forms), " ".join(m.__doc__.split())) for m in METHODS]
+    commands = ["%s: %s" % (", ".join(m.forms), " ".join(str(m.__doc__).split())) for m in METHODS]
     topics = ["", "Words for a lesson's 'Shows:'", "", *map(": ".join, TOPICS.items())]
     return "\n".join(["Lessons", "", *ours, *topics, "", "Commands", "", *commands])

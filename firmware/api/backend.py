@@ -1,0 +1,175 @@
+"""What is behind the `cluster` of one run of an app: its pending calls, its watchers and its locks.
+
+The app sees only firmware.api.cluster. The code that runs the app uses the Backend directly.
+"""
+
+import asyncio
+
+from raftnow.raft import message as codes
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.api.lock import LockState
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.services.leases import Leases
+    from raftnow.firmware.store.kvstore import KeyValueStore
+
+
+class _Call(asyncio.Event):
+    """A write or a linearizable read. The replica calls it with the result, which sets the event.
+
+    Being its own event and its own callback saves 48 bytes for each task that waits.
+    """
+
+    result: tuple[int, int] | None = None  # (code, output)
+    pending = None  # the raft.proposals.PendingCommand of a write
+
+    def begin(self, replica: "Replica", command: bytes | None, deadline_ms: int) -> bool:
+        """Pass `command`, or None for a read, to the replica. Return False to be called again."""
+        if command is None:
+            replica.read(self)
+        else:
+            self.pending = replica.propose(command, self)
+        if self.result and self.result[0] == codes.BUSY and replica.now_ms() < deadline_ms:
+            self.result = None
+            return False
+        return True
+
+    def __call__(self, code: int, index: int = 0, term: int = 0, output: int = 0) -> None:
+        self.result = code, output
+        self.set()
+
+
+class Backend:
+    """The connection between the tasks of an app and its node.
+
+    Attributes:
+        replica: The node's replica.
+        before_call: Raises if the app is out of memory. Call it before the node imports or
+            allocates anything for the app, which could otherwise hold on to the memory of Wi-Fi.
+        calls: How many writes and reads await their result.
+        leases: The lease service, once the app has used a lock or an ephemeral key.
+        locks: The locks that the app awaits or holds.
+        is_stopping: True once all tasks of the app have been cancelled.
+    """
+
+    def __init__(
+        self, replica: "Replica", before_call: "Callable[[], object]" = lambda: None
+    ) -> None:
+        self.replica = replica
+        self.before_call = before_call
+        self.calls = 0
+        self.leases: Leases | None = None
+        self.locks: list[LockState] = []
+        self.is_stopping = False
+        # The calls that wait for their turn, oldest first: (call, command, deadline in ms).
+        self._backlog: list[tuple[_Call, bytes | None, int]] = []
+        self._changed = asyncio.Event()
+        # A watcher waits for the store to leave this revision. It is 0 if no watcher waits.
+        self._watched_revision = 0
+
+    # For the app's calls.
+
+    def load_leases(self) -> "Leases":
+        """Return the lease service, which is loaded on first use."""
+        self.before_call()
+        if self.leases is None:
+            from raftnow.firmware.services.leases import Leases
+
+            self.leases = self.replica.find_or_add(Leases)
+        return self.leases
+
+    async def call(self, command: bytes | None) -> tuple[int, int]:
+        """Write `command`, or read if it is None. Return the (result code, output)."""
+        call = self._begin(command)
+        try:
+            if call.result:
+                await asyncio.sleep(0)
+            while not call.result:
+                call.clear()  # an attempt that was answered with BUSY has set it
+                await call.wait()
+        except asyncio.CancelledError:
+            self._cancel(call)
+            raise
+        self.calls -= 1
+        return call.result
+
+    def _begin(self, command: bytes | None) -> _Call:
+        call = _Call()
+        deadline_ms = self.replica.now_ms() + self.replica.raft.settings.proposal_ms
+        if self._backlog or not call.begin(self.replica, command, deadline_ms):
+            self._backlog.append((call, command, deadline_ms))
+        self.calls += 1
+        return call
+
+    def _cancel(self, call: _Call) -> None:
+        self.calls -= 1
+        for position, waiting in enumerate(self._backlog):  # no copy: the heap may be full
+            if waiting[0] is call:
+                del self._backlog[position]
+                break
+        if call.pending is not None:
+            call.pending.cancel()
+
+    async def follow(self, revision: int) -> "KeyValueStore":
+        """Wait until the store has left `revision`, and return the store."""
+        store = self.replica.state_machine
+        if store.revision != revision:
+            await asyncio.sleep(0)
+        else:
+            self._watched_revision = self._watched_revision or revision
+            await self._changed.wait()
+        return store
+
+    # For the code that runs the app.
+
+    def needs_polling(self) -> bool:
+        """Return True if `wake_tasks` may have work although no entry was applied."""
+        return bool(self.locks or self._backlog or self.leases)
+
+    def wake_tasks(self) -> None:
+        """Wake the app's tasks that wait for a change or their turn, or have lost a lock.
+
+        Call it before each time slice of the app, and at least every 50 ms while `needs_polling`.
+        """
+        for lock in self.locks:
+            lock.check()
+        revision = self._watched_revision
+        if revision and revision != self.replica.state_machine.revision:
+            self._watched_revision = 0
+            self._changed.set()
+            self._changed.clear()
+        while self._backlog:
+            call, command, deadline_ms = self._backlog[0]
+            if not call.begin(self.replica, command, deadline_ms):
+                break
+            self._backlog.pop(0)
+
+    def held_lock(self) -> "LockState | None":
+        """Return a lock that the app has entered and not left, or None."""
+        for lock in self.locks:
+            if lock.task is not None:
+                return lock
+        return None
+
+    def lost_locks(self, now_ms: int) -> "list[LockState]":
+        """Return the locks that are lost, and whose bodies have yet to leave."""
+        return [lock for lock in self.locks if lock.is_lost(now_ms)]
+
+    def begin_stopping(self) -> bool:
+        """Let no task enter a lock any more. If this returns True, the caller must cancel them all.
+
+        It returns False, and does nothing, while the cancelled body of a lost lock is leaving.
+        """
+        for lock in self.locks:
+            if lock.task is not None and lock.is_cancelled:
+                return False
+        self.is_stopping = True
+        return True
+
+    def end_leases(self) -> None:
+        """Release the locks and ephemeral keys of an app that has been stopped."""
+        if self.leases is not None:
+            self.leases.release_all()
