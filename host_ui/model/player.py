@@ -109,6 +109,11 @@ class Player:
             self.playing = False
         return event
 
+    def hold_at(self, at_ms: float) -> None:
+        """Seek to the time `at_ms`, and pause there."""
+        self.go(at_ms)
+        self.playing = False
+
     def go_live(self) -> None:
         """Seek to the end, and follow it if the history is still growing."""
         if self.follows:

@@ -16,19 +16,15 @@ class InvariantBanner(Banner):
 
     Args:
         player: Provides the model at the displayed time.
-        go: Seeks to a time in ms.
         explain: Opens the table of invariants.
 
     Attributes:
         summary: A button for the status bar that shows whether all invariants hold.
     """
 
-    def __init__(
-        self, player: Player, go: Callable[[float], None], explain: Callable[[], None]
-    ) -> None:
+    def __init__(self, player: Player, explain: Callable[[], None]) -> None:
         super().__init__("alarm", {"Show the moment": self._go, "Close": self._close})
         self._player = player
-        self._go_to = go
         self._seen = 0  # number of alarms that the user has dismissed
         self._alarm = None  # the alarm on display
         self.summary = QPushButton()
@@ -59,7 +55,7 @@ class InvariantBanner(Banner):
 
     def _go(self) -> None:
         assert self._alarm is not None  # else the banner is hidden
-        self._go_to(self._alarm.at_ms)
+        self._player.hold_at(self._alarm.at_ms)
 
     def _close(self) -> None:
         self._seen += 1

@@ -47,7 +47,7 @@ def take(folder: pathlib.Path) -> None:
         write(window, "door", "open")
         write(window, "goal", 23)
         wait(lambda: shown(window, "room 3") == ["23"] * 5, "the coldest room")
-        window.plot.choose("room 3")
+        window.panels.plot.choose("room 3")
         photograph(window, folder / "map.png")
     take_lesson(folder / "lesson.png")
 
@@ -149,8 +149,8 @@ def press(window):
 
 def write(window, key, value):
     """Submit a write through a follower with the form, and wait until all nodes show it."""
-    form, model = window.form, window.model
-    window.actions_by_name["write"].trigger()
+    form, model = window.panels.form, window.model
+    window.commands.by_name["write"].trigger()
     reachable = [
         node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])
     ]
@@ -198,5 +198,5 @@ def shown(window, key):
     """Return the table cells of one key, for each node."""
     keys = window.model.keys()
     row = keys.index(str(key)) if str(key) in keys else -1
-    items = [window.store.item(row, column) for column in range(len(window.model.nodes))]
+    items = [window.panels.store.item(row, column) for column in range(len(window.model.nodes))]
     return [item and item.text() for item in items]

@@ -62,7 +62,7 @@ def qtbot(qtbot, simulated_time, monkeypatch):
 def simulated(monkeypatch):
     """Make a window take its cluster for a simulation, and return the mock of its controls."""
     controls = mock.MagicMock(state=None)
-    monkeypatch.setattr("raftnow.host_ui.viewer.window.SimulationControl", lambda link: controls)
+    monkeypatch.setattr("raftnow.host_ui.viewer.feed.SimulationControl", lambda link: controls)
     return controls
 
 
@@ -93,5 +93,5 @@ def window(open_window, cluster, qtbot):
     """Return the window of `cluster`, once it shows the five values of each node."""
     one = open_window(cluster)
     qtbot.waitUntil(lambda: one.model.leader() == 1 and one.isActiveWindow())
-    qtbot.waitUntil(lambda: (last := one.store.item(4, 4)) and last.text() == "0")
+    qtbot.waitUntil(lambda: (last := one.panels.store.item(4, 4)) and last.text() == "0")
     return one

@@ -26,7 +26,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
     with Demo(3, file=tmp_path / "cluster.toml") as running:
         window = open_window(running, load=load, offers_examples=True)
         qtbot.waitUntil(lambda: len(window.model.nodes) == 3 and bool(window.model.leader()))
-        assert not window.form.value.acceptDrops(), "it would paste the path"
+        assert not window.panels.form.value.acceptDrops(), "it would paste the path"
         app.write_text("x = = 1\n")
         drop(window, app)
         assert "count.py, line 1: SyntaxError" in boxes(window)[0]

@@ -31,7 +31,7 @@ def window(open_window, qtbot, tmp_path):
 
 def writes(window):
     """Return the texts in each row of the Log panel."""
-    return [[f"{c.text} {c.sign}" for c in row if c and c.text] for row in window.logs.cells]
+    return [[f"{c.text} {c.sign}" for c in row if c and c.text] for row in window.panels.logs.cells]
 
 
 def switch(window, qtbot, node):
@@ -42,7 +42,7 @@ def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
     controls = filter(is_seen, window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar)))
     assert sorted(one.text() for one in controls) == ["Details", "Examples ▾", "Lessons ▾"]
     assert ABOUT in window.demo.label.text() and EXAMPLES[FIRST].hint in window.demo.label.text()
-    assert not any("session" in event.text for event in window.events.model.rows)
+    assert not any("session" in event.text for event in window.panels.events.model.rows)
     qtbot.waitUntil(lambda: not list(window.topology.marks_in_flight()))
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: writes(window) == [["lamp = true ✓", "lamp = false ✓"]] * 5)
@@ -50,8 +50,8 @@ def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
     switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
     switch(window, qtbot, leader)
-    qtbot.waitUntil(lambda: "has restarted" in window.output.toPlainText())
-    assert not window.output.isVisible() and len(writes(window)[0]) == 2
+    qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
+    assert not window.panels.output.isVisible() and len(writes(window)[0]) == 2
 
 
 @pytest.mark.costly
@@ -59,14 +59,14 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     """To write through a chosen node, to partition and heal, and to see heartbeats and terms."""
     window.demo.choices[NO_APP].trigger()  # Examples, Five integers
     qtbot.waitUntil(lambda: column(window, 2) == dict.fromkeys("01234", "0"))
-    window.store.cellClicked.emit(1, 2)  # in the column of node 3
+    window.panels.store.cellClicked.emit(1, 2)  # in the column of node 3
     qtbot.keyClicks(window.focusWidget(), "34")
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: all(row[-1] == "[1] = 34 ✓" for row in writes(window)))
-    assert window.form.command.node == 3
+    assert window.panels.form.command.node == 3
     at = window.topology.boxes[window.model.leader()].center().toPoint()
     qtbot.mouseClick(window.topology, Qt.MouseButton.RightButton, pos=at)
-    qtbot.keyClick(window.menus[NODE], "p")
+    qtbot.keyClick(window.commands.menus[NODE], "p")
     qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
     qtbot.mouseClick(window.faults.buttons["End all faults"], LEFT)
     qtbot.waitUntil(lambda: "5 of 5 nodes follow the leader" in window.header.label.text())
@@ -75,19 +75,22 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     assert all(map(is_seen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
     window.demo.choices[FIRST].trigger()
-    assert window.form.result.text().startswith("Any node") and not window.form.value.text()
+    assert (
+        window.panels.form.result.text().startswith("Any node")
+        and not window.panels.form.value.text()
+    )
 
 
 @pytest.mark.costly
 def test_write_makes_one_event_and_escape_leaves_the_form(window, qtbot):
-    window.store.cellClicked.emit(0, 0)
+    window.panels.store.cellClicked.emit(0, 0)
     qtbot.keyClicks(window.focusWidget(), "false\r")
-    qtbot.waitUntil(lambda: window.form.command.finished)
+    qtbot.waitUntil(lambda: window.panels.form.command.finished)
     qtbot.wait(500)
-    assert sum("false" in event.text for event in window.events.model.rows) == 1
+    assert sum("false" in event.text for event in window.panels.events.model.rows) == 1
     qtbot.keyClick(window.focusWidget(), Qt.Key.Key_Escape)
     assert window.focusWidget() is window.topology
-    qtbot.waitUntil(lambda: not window.form.isVisible())
+    qtbot.waitUntil(lambda: not window.panels.form.isVisible())
 
 
 def journey(window, qtbot):
@@ -133,12 +136,14 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
     app = {"app": b"async def main(c):\n  print('mine')"}
     with Demo(3, app=app, file=tmp_path / "cluster.toml") as demo:
         window = open_window(demo, offers_examples=True)
-        qtbot.waitUntil(lambda: "mine" in window.output.toPlainText() and window.model.leader())
-        assert is_seen(window.output) and is_seen(window.events)
+        qtbot.waitUntil(
+            lambda: "mine" in window.panels.output.toPlainText() and window.model.leader()
+        )
+        assert is_seen(window.panels.output) and is_seen(window.panels.events)
         window.demo.choices[NO_APP].trigger()
         qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())
         qtbot.wait(1500)  # time for old lines and answers to arrive
-        assert not window.output.toPlainText() and not window.output.isVisible()
+        assert not window.panels.output.toPlainText() and not window.panels.output.isVisible()
         assert not any("that app" in event.text for event in window.model.events)
 
 
@@ -146,7 +151,9 @@ def test_output_and_app_errors_of_real_boards_are_shown(open_window, qtbot):
     with DemoCluster(2, names=["fan", "shed"]) as cluster:
         window = open_window(cluster)
         cluster.world.own_app = {"app": b"async def main(c):\n  print(1 // (2 - c.node.id))"}
-        qtbot.waitUntil(lambda: "fan: 1" in window.output.toPlainText())
-        qtbot.waitUntil(lambda: 'shed:   File "app.py", line 2' in window.output.toPlainText())
+        qtbot.waitUntil(lambda: "fan: 1" in window.panels.output.toPlainText())
+        qtbot.waitUntil(
+            lambda: 'shed:   File "app.py", line 2' in window.panels.output.toPlainText()
+        )
         qtbot.waitUntil(lambda: "shed: app.py line 2: Zero" in window.error_banner.label.text())
         assert [one[0] for one in written(window.topology)].count("⚠ app error") == 1

@@ -49,8 +49,8 @@ def test_shortcuts_inject_faults_into_selected_node_and_heal_them(window, qtbot,
 
 
 def test_node_menu_cuts_one_link_in_both_directions(window, qtbot):
-    window.select(2)
-    window.menus[NODE].aboutToShow.emit()
+    window.navigation.select(2)
+    window.commands.menus[NODE].aboutToShow.emit()
     links = {action.text(): action for action in window.faults.links.actions()}
     assert list(links) == ["node 1", "node 3", "node 4", "node 5"]
     links["node 4"].trigger()
@@ -90,14 +90,14 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
 
 
 def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
-    window.form.value.setFocus()
-    qtbot.keyClicks(window.form.value, "k p")
-    assert acts(window) == [] and window.form.value.text() == "k p"
+    window.panels.form.value.setFocus()
+    qtbot.keyClicks(window.panels.form.value, "k p")
+    assert acts(window) == [] and window.panels.form.value.text() == "k p"
 
 
 def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, cluster, simulated):
-    menu = window.menus[NODE]
-    window.select(1)
+    menu = window.commands.menus[NODE]
+    window.navigation.select(1)
 
     def texts():
         menu.aboutToShow.emit()
@@ -163,7 +163,7 @@ def test_partition_groups_are_drawn_apart(window, qtbot, cluster):
 
 def choice(window):
     """Open and return the fault dialog."""
-    window.actions_by_name["fault"].trigger()
+    window.commands.by_name["fault"].trigger()
     return next(one for one in window.findChildren(QDialog) if one.isVisible())
 
 
@@ -215,7 +215,7 @@ def test_faults_on_real_boards_need_confirmation(window, qtbot, simulated, monke
 def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
     window.player.toggle()
     for name in ("power", "heal", "write", "menu"):
-        window.actions_by_name[name].trigger()
+        window.commands.by_name[name].trigger()
     assert ["press End" in text for text in boxes(window)] == [True] * 4 and acts(window) == []
 
 

@@ -45,20 +45,20 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
     """Otherwise Qt would load images from local files or from other computers."""
     evil = '<img src="//elsewhere/x.png">'
     fill(window, 3, "lamp", evil)
-    window.form.submit()
+    window.panels.form.submit()
     qtbot.waitUntil(lambda: "<img" in column(window, 0).get("lamp", ""))
-    window.show_error(f"there is no {evil}")
+    window.messages.show_error(f"there is no {evil}")
     contents = [set_command("lamp", evil + end) for end in "ab"]
     deliver(window, [appends(6 + i, 90, 0, 0, [(90, COMMAND, contents[i])]) for i in (0, 1)])
     while window.invariants.isVisible() and "elsewhere" not in window.invariants.label.text():
         # Dismiss the alarms that precede the one about the entries.
         window.invariants.buttons["Close"].click()
     labels = [label for label in window.findChildren(QLabel) if "elsewhere" in label.text()]
-    texts = [label.text() for label in labels] + [window.store.item(5, 0).toolTip()]
+    texts = [label.text() for label in labels] + [window.panels.store.item(5, 0).toolTip()]
     window.docks.show("events")
-    qtbot.waitUntil(lambda: any("<img" in event.text for event in window.events.model.rows))
-    row = ["<img" in event.text for event in window.events.model.rows].index(True)
-    texts.append(window.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
+    qtbot.waitUntil(lambda: any("<img" in event.text for event in window.panels.events.model.rows))
+    row = ["<img" in event.text for event in window.panels.events.model.rows].index(True)
+    texts.append(window.panels.events.model.index(row).data(Qt.ItemDataRole.ToolTipRole))
 
     def hover():
         """The new panel may still move the node, and a poll may replace its app's name."""
@@ -69,6 +69,6 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
 
     qtbot.waitUntil(hover)
     texts.append(QToolTip.text())
-    assert boxes(window) and {window.form.result, window.invariants.label} <= set(labels)
+    assert boxes(window) and {window.panels.form.result, window.invariants.label} <= set(labels)
     for text in texts:
         assert "&lt;img" in text and "<img" not in text

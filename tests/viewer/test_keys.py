@@ -68,7 +68,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
     monkeypatch.setattr(QFileDialog, "getSaveFileName", ask_path)
     monkeypatch.setattr(QFileDialog, "getOpenFileName", ask_path)
     qtbot.waitUntil(lambda: window.history.last_ms - window.history.first_ms > 2900)
-    rows = [(row.name, key) for row in window.rows for key in row.keys.split("; ") if key]
+    rows = [(row.name, key) for row in window.commands.rows for key in row.keys.split("; ") if key]
     rows += [(name, key) for name, _, key in PANELS]
     shortcuts = [key.toString() for one in window.actions() for key in one.shortcuts()]
     shortcuts = [key for key in shortcuts if key]
@@ -92,7 +92,7 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
 def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
     """Left and Right are exempt: they open the adjacent menu."""
     pressed, wanted = [], []
-    for title, menu in window.menus.items():
+    for title, menu in window.commands.menus.items():
         for action in menu.actions():
             keys = [
                 key for key in action.shortcuts() if key.toString() not in ("", "Left", "Right")

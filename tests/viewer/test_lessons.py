@@ -30,7 +30,7 @@ def next_step(window, qtbot):
 
 def picture(window):
     """Read the panels and the topology view, and check what does not depend on the text."""
-    logs, store, nodes = window.logs, window.store, {}
+    logs, store, nodes = window.panels.logs, window.panels.store, {}
     for one in filter(is_seen, (store, logs)):
         assert one.horizontalScrollBar().maximum() == one.verticalScrollBar().maximum() == 0
     for at, (node_id, seen) in enumerate(window.topology.scene.nodes.items()):
@@ -68,7 +68,7 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
     assert f"<b>{verdict}</b> The answer is {scenario.answer.lower()}. {scenario.moral}" in texts
     assert window.model.alarms == 0 and len(heights) == 1 and not resume.isVisible()
     assert following.isVisible() == (name != list(LESSONS)[-1])
-    assert is_seen(window.logs) == (name != "split_vote")
+    assert is_seen(window.panels.logs) == (name != "split_vote")
 
 
 def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_window, qtbot):
@@ -138,7 +138,7 @@ def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluste
 
 def test_lesson_timeline_shows_successive_leaders(open_window):
     window = open_lesson("minority_heals", open_window)
-    lanes, nodes = window.timeline.lanes, window.history.model.nodes
+    lanes, nodes = window.panels.timeline.lanes, window.history.model.nodes
     leads = [part[2:] for node in nodes for part in lanes.segments(node) if part[2] == LEADER]
     assert len(set(leads)) > 1
 

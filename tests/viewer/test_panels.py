@@ -42,7 +42,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     one.docks.show("events")
     one.docks.docks["events"].setFloating(True)
     for name in ("theme", "bigger", "details"):
-        one.actions_by_name[name].trigger()
+        one.commands.by_name[name].trigger()
     one.close()
     again = open_window(cluster, look=None, preferences=kept())
     assert open_panels(again) == {"store", "nodes", "events"}
@@ -52,7 +52,7 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
         and again.appearance.percent == 110
         and again.header.buttons["Details"].isChecked()
     )
-    again.actions_by_name["layout"].trigger()
+    again.commands.by_name["layout"].trigger()
     assert open_panels(again) == AT_FIRST
 
 
@@ -66,15 +66,15 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
 
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     do(window, qtbot, "set", 2, 34)
-    window.actions_by_name["details"].trigger()
+    window.commands.by_name["details"].trigger()
     last = 4
-    qtbot.waitUntil(lambda: window.logs.columnCount() == last + 1)
-    qtbot.waitUntil(lambda: window.logs.item(4, last).text() == "[2] = 34")
-    assert "set key 2 to 34\ncommitted" in window.logs.item(4, last).toolTip()
-    window.logs.cellClicked.emit(4, last)
-    message = window.frames.received.message
+    qtbot.waitUntil(lambda: window.panels.logs.columnCount() == last + 1)
+    qtbot.waitUntil(lambda: window.panels.logs.item(4, last).text() == "[2] = 34")
+    assert "set key 2 to 34\ncommitted" in window.panels.logs.item(4, last).toolTip()
+    window.panels.logs.cellClicked.emit(4, last)
+    message = window.panels.frames.received.message
     assert [entry[0] for entry in message.entries] == [1] and message.prev_index == 4
-    fields = window.frames.fields.toPlainText().split("\n")
+    fields = window.panels.frames.fields.toPlainText().split("\n")
     assert fields[fields.index("entry 5") + 1] == "set key 2 to 34"
 
 
@@ -91,16 +91,16 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
 
 
 def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
-    window.actions_by_name["details"].trigger()
-    for name, panel in (("events", window.events), ("frames", window.frames.list)):
+    window.commands.by_name["details"].trigger()
+    for name, panel in (("events", window.panels.events), ("frames", window.panels.frames.list)):
         window.docks.show(name)
         panel.line.setText("colour:red")
         assert "no field" in panel.wrong.text() and panel.wrong.isVisible()
         panel.line.clear()
         assert panel.wrong.isHidden()
     window.docks.show("events")
-    window.events.line.setText("node:3")
-    rows = window.events.model
+    window.panels.events.line.setText("node:3")
+    rows = window.panels.events.model
     qtbot.waitUntil(lambda: {event.node for event in rows.rows} == {3})
 
 
@@ -120,7 +120,7 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
 
 def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     topology = window.topology
-    window.actions_by_name["details"].trigger()
+    window.commands.by_name["details"].trigger()
     qtbot.waitUntil(lambda: len(list(topology.marks_in_flight())) > 5)
     assert not any(topology.mark_at(at) for _, at, *_ in topology.marks_in_flight()), "too fast"
     window.player.toggle()
@@ -129,7 +129,7 @@ def test_a_click_on_a_mark_shows_its_frame(window, qtbot):
     point = next(topology.marks_in_flight())[1].toPoint()
     mark = topology.mark_at(QPointF(point))
     qtbot.mouseClick(topology, LEFT, pos=point)
-    message = window.frames.received.message
+    message = window.panels.frames.received.message
     assert (message.src, message.seq, message.type) == (mark.src, mark.seq, mark.type)
 
 
@@ -137,14 +137,17 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
     qtbot.mouseClick(window.topology, LEFT, pos=window.topology.boxes[1].center().toPoint())
     assert window.topology.selected == 1
     assert "Node 1 is selected" in window.topology.accessibleDescription()
-    window.store.cellClicked.emit(4, 2)
-    assert (window.topology.selected, window.form.key.text()) == (3, "4")
-    window.store.setFocus()
-    window.store.setCurrentCell(1, 0)
-    qtbot.keyClick(window.store, Qt.Key.Key_Right)
-    qtbot.keyClick(window.store, Qt.Key.Key_Return)
-    assert (window.topology.selected, window.form.key.text()) == (2, "1") and window.player.live
-    assert window.form.node.text() == "2"
+    window.panels.store.cellClicked.emit(4, 2)
+    assert (window.topology.selected, window.panels.form.key.text()) == (3, "4")
+    window.panels.store.setFocus()
+    window.panels.store.setCurrentCell(1, 0)
+    qtbot.keyClick(window.panels.store, Qt.Key.Key_Right)
+    qtbot.keyClick(window.panels.store, Qt.Key.Key_Return)
+    assert (window.topology.selected, window.panels.form.key.text()) == (
+        2,
+        "1",
+    ) and window.player.live
+    assert window.panels.form.node.text() == "2"
 
 
 def test_screen_readers_get_the_text_of_each_label(window):
@@ -182,13 +185,16 @@ def assert_nothing_is_cut_off(window):
             shown = one.visibleRegion().boundingRect()
             assert shown.width() >= wants.width() - 2, (one.text(), shown, wants)
             assert shown.height() >= wants.height() - 2, (one.text(), shown, wants)
-    for table in (window.store, window.nodes, window.logs):
+    for table in (window.panels.store, window.panels.nodes, window.panels.logs):
         if table.isVisible():
             assert table.rowCount() and table.verticalScrollBar().maximum() == 0
-            assert table is window.logs or table.horizontalScrollBar().maximum() == 0
-    assert window.events.view.minimumHeight() >= window.events.view.sizeHintForRow(0)
-    if window.frames.isVisible():
-        assert window.frames.list.view.sizeHintForColumn(0) <= window.frames.list.view.width()
+            assert table is window.panels.logs or table.horizontalScrollBar().maximum() == 0
+    assert window.panels.events.view.minimumHeight() >= window.panels.events.view.sizeHintForRow(0)
+    if window.panels.frames.isVisible():
+        assert (
+            window.panels.frames.list.view.sizeHintForColumn(0)
+            <= window.panels.frames.list.view.width()
+        )
 
 
 def settle(window, qtbot):
@@ -205,7 +211,7 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
     qtbot.waitUntil(lambda: window.model.leader() == 1 and len(window.model.keys()) == 5)
     qtbot.waitUntil(lambda: len(window.model.nodes) == 5)
     do(window, qtbot, "set", 2, 34)
-    window.actions_by_name["details"].trigger()
+    window.commands.by_name["details"].trigger()
     for panel, _, _ in PANELS:
         window.docks.show(panel)
         settle(window, qtbot)
@@ -230,13 +236,13 @@ def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qt
 
 def test_plot_shows_the_values_of_the_clicked_key_over_a_time_axis(window, qtbot):
     window.docks.show("plot")
-    curve = window.plot.curve
+    curve = window.panels.plot.curve
     for row, value in ((3, 7), (2, 34), (2, -5)):
-        window.store.cellClicked.emit(row, 0)
+        window.panels.store.cellClicked.emit(row, 0)
         do(window, qtbot, "set", row, value)
         qtbot.waitUntil(lambda value=value: curve.steps()[-1][2] == value)
     assert [value for _, _, value in curve.steps()] == [0, 34, -5]
-    assert window.plot.choice.currentText() == "2"
+    assert window.panels.plot.choice.currentText() == "2"
     qtbot.waitUntil(lambda: bool(curve.ticks()))
     x, text = curve.ticks()[0]
     assert events.clock_time(curve.ms_at(x) + window.history.wall_ms + 500).startswith(text)
@@ -259,7 +265,7 @@ def test_theme_toggles_and_follows_the_system_unless_overridden(
     window = open_window(cluster, look=None, preferences=kept())
     seen = [theme.look.name]
     for _ in range(2):
-        window.actions_by_name["theme"].trigger()
+        window.commands.by_name["theme"].trigger()
         seen.append(theme.look.name)
     assert seen == ["light", "dark", "light"]
     have(Qt.ColorScheme.Dark)

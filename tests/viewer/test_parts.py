@@ -63,8 +63,8 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     assert lamp() and not shown(window, 1, "lamp", 2, "level")
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: not lamp())
-    window.select(3)
-    window.actions_by_name["press"].trigger()
+    window.navigation.select(3)
+    window.commands.by_name["press"].trigger()
     qtbot.waitUntil(lambda: shown(window, 3, "lamp", 2, "level"))
 
 
@@ -86,12 +86,12 @@ def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qt
 def test_killed_node_shows_no_peripherals_and_time_can_be_stopped_or_slowed(window, qtbot):
     window.faults.inject("kill 1")
     qtbot.waitUntil(lambda: len(areas(window)) == 14)
-    window.actions_by_name["still"].trigger()
+    window.commands.by_name["still"].trigger()
     qtbot.waitUntil(lambda: "time is stopped" in window.header.label.text())
     since_ms = window.now_ms()
     qtbot.wait(500)
     assert window.now_ms() - since_ms < 200
-    window.actions_by_name["still"].trigger()
-    window.actions_by_name["slow"].trigger()
+    window.commands.by_name["still"].trigger()
+    window.commands.by_name["slow"].trigger()
     qtbot.waitUntil(lambda: "slow motion" in window.header.label.text())
     assert window.model.leader()

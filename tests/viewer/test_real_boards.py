@@ -20,7 +20,7 @@ def desk(tmp_path, qtbot):
 
 
 def row_of(window, key):
-    cells = [window.store.item(key, column) for column in range(3)]
+    cells = [window.panels.store.item(key, column) for column in range(3)]
     return [cell and cell.text() for cell in cells]
 
 
@@ -32,13 +32,13 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
         desk.run("flash", "--role", "collector")
         desk.unplug(1, 2, 3, 4, keeps_power=True)
     window = open_window(desk)
-    qtbot.waitUntil(lambda: window.offer.isVisible())
+    qtbot.waitUntil(lambda: window.panels.offer.isVisible())
 
-    window.offer.buttons[ADD].click()
+    window.panels.offer.buttons[ADD].click()
     qtbot.waitUntil(lambda: row_of(window, 4) == ["0"] * 3)
-    window.store.chosen.emit(1, 1)  # the cell of key 1 at node 2
-    window.form.value.setText("34")
-    qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
+    window.panels.store.chosen.emit(1, 1)  # the cell of key 1 at node 2
+    window.panels.form.value.setText("34")
+    qtbot.keyClick(window.panels.form.value, Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: row_of(window, 1) == ["34"] * 3)
     leader = window.model.leader()
     desk.boards.kill(str(leader))
@@ -46,7 +46,7 @@ def test_user_writes_through_node_2_and_sees_the_next_leader(desk, open_window, 
     qtbot.wait(3000)
 
     assert via in window.header.via.text()
-    assert not window.offer.isVisible()
+    assert not window.panels.offer.isVisible()
     assert not window.error_banner.isVisible()
     assert not window.model.alarms
 
@@ -67,14 +67,16 @@ def test_faults_are_greyed_out_but_restart_works(desk, open_window, qtbot, monke
     window = open_window(desk)
     qtbot.waitUntil(lambda: window.model.leader() and len(window.model.nodes) == 3)
     follower = window.model.leader() % 3 + 1
-    window.select(follower)
+    window.navigation.select(follower)
     boots = desk.boards.boots(str(follower))
 
-    window.menus[NODE].aboutToShow.emit()
-    window.actions_by_name["power"].trigger()
+    window.commands.menus[NODE].aboutToShow.emit()
+    window.commands.by_name["power"].trigger()
     window.faults.ask()
 
-    enabled = [action.text() for action in window.menus[NODE].actions() if action.isEnabled()]
+    enabled = [
+        action.text() for action in window.commands.menus[NODE].actions() if action.isEnabled()
+    ]
     assert enabled == ["Restart", "Make it leader", "Other faults…"]
     assert window.faults.hint.isVisible()
     assert window.findChild(FaultDialog).list.topLevelItem(0).isDisabled()

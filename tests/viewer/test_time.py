@@ -27,15 +27,20 @@ def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
     qtbot.waitUntil(lambda: recorded.topology.past is not None)
     at_ms, before = recorded.player.at_ms, state(recorded.model)
-    assert recorded.timeline.isVisible() and recorded.actions_by_name["pause"].text() == "&Play"
+    assert (
+        recorded.panels.timeline.isVisible()
+        and recorded.commands.by_name["pause"].text() == "&Play"
+    )
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
     assert recorded.player.at_ms == at_ms and state(recorded.model) == before
-    assert "Node 1 leads" in recorded.header.label.text() and not recorded.form.isEnabled()
+    assert "Node 1 leads" in recorded.header.label.text() and not recorded.panels.form.isEnabled()
     qtbot.keyClick(recorded, Key.Key_End)
     qtbot.waitUntil(lambda: "Node 2 leads" in recorded.header.label.text())
-    assert recorded.player.live and recorded.form.isEnabled() and recorded.topology.past is None
-    assert not recorded.timeline.isVisible()
+    assert (
+        recorded.player.live and recorded.panels.form.isEnabled() and recorded.topology.past is None
+    )
+    assert not recorded.panels.timeline.isVisible()
 
 
 @pytest.mark.costly
@@ -46,7 +51,7 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     first = recorded.model.nodes[1]
     qtbot.waitUntil(lambda: (first.role, first.term) == (FOLLOWER, 2))
     recorded.docks.show("timeline")
-    lanes = recorded.timeline.lanes
+    lanes = recorded.panels.timeline.lanes
     qtbot.waitUntil(lambda: not lanes.visibleRegion().isEmpty())
     recorded.player.toggle()
     qtbot.keyClick(lanes, Key.Key_Up)
@@ -63,11 +68,11 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
 
 
 def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
-    recorded.actions_by_name["details"].trigger()
-    rows = recorded.events.model
+    recorded.commands.by_name["details"].trigger()
+    rows = recorded.panels.events.model
     qtbot.waitUntil(lambda: len(rows.rows) > 3)
     row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
-    recorded.events.view.clicked.emit(rows.index(row))
+    recorded.panels.events.view.clicked.emit(rows.index(row))
     assert recorded.player.at_ms == rows.rows[row].at_ms and recorded.topology.selected == 1
 
 
@@ -78,7 +83,7 @@ def test_saved_recording_replays_the_same_state(
     chosen = iter([str(tmp_path / "one"), str(tmp_path / "one.raftlog"), ""])
     monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_, **options: (next(chosen), ""))
     for _ in range(3):
-        recorded.actions_by_name["save"].trigger()
+        recorded.commands.by_name["save"].trigger()
     assert len(boxes(recorded)) == 1 and "exists already" in boxes(recorded)[0]
     one = open_window(replay=load_history(tmp_path / "one.raftlog"))
     qtbot.keyClick(one, Key.Key_End)
@@ -102,25 +107,25 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     chosen = iter([path, tmp_path / "two.raftlog", ""])
     monkeypatch.setattr(QFileDialog, "getOpenFileName", lambda *_: (str(next(chosen)), ""))
     for _ in range(3):
-        recorded.actions_by_name["open"].trigger()
+        recorded.commands.by_name["open"].trigger()
     assert len(boxes(recorded)) == 1 and "not a recording" in boxes(recorded)[0]
     one = recorded.others[-1]
     assert one.isVisible() and one.windowTitle() == "one.raftlog"
     qtbot.waitUntil(lambda: one._is_read)
-    one.actions_by_name["live"].trigger()
+    one.commands.by_name["live"].trigger()
     qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
     assert recorded.player.live
     recorded.close()
     assert not one.isVisible()
 
 
-def test_only_the_first_alarm_saves_a_recording(recorded, qtbot):
+def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
     recorded.history.model.alarms += 1
     notes = lambda: [event.text for event in recorded.model.events if "recorded" in event.text]  # noqa: E731
     qtbot.waitUntil(lambda: bool(notes()))
     recorded.history.model.alarms += 1
     qtbot.wait(200)
-    [path] = recorded.recordings.iterdir()
+    [path] = (tmp_path / "recordings").iterdir()
     assert notes() == [f"alarm: recorded in {path}"] and load_history(path).model.leader() == 1
 
 
@@ -131,6 +136,6 @@ def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
 
 
 def test_menu_sets_the_time_of_day(recorded, qtbot):
-    recorded.actions_by_name["clock"].trigger()
+    recorded.commands.by_name["clock"].trigger()
     done = "set the time of day: node 1 has it"
     qtbot.waitUntil(lambda: any(done in event.text for event in recorded.model.events))

@@ -26,7 +26,7 @@ from tests.support.demo_cluster import DemoCluster, is_forward
 
 def column(window, column):
     """Return {key: value} for one column of the Store panel."""
-    table = window.store
+    table = window.panels.store
     heads = [table.verticalHeaderItem(row) for row in range(table.rowCount())]
     cells = [table.item(row, column) for row in range(table.rowCount())]
     return {h.text().strip(): c.text() for h, c in zip(heads, cells, strict=True) if h and c}
@@ -35,7 +35,7 @@ def column(window, column):
 def node_fact(window, node, name):
     """Return the text in the row `name` of the Nodes panel for `node`."""
     window.docks.show("nodes")
-    item = window.nodes.item([fact[0] for fact in FACTS].index(name), node - 1)
+    item = window.panels.nodes.item([fact[0] for fact in FACTS].index(name), node - 1)
     return item and item.text()
 
 
@@ -45,7 +45,7 @@ def boxes(window):
 
 
 def fill(window, node, key, *values):
-    form = window.form
+    form = window.panels.form
     fields = (form.expected, form.value)[-len(values) :] if values else ()
     for field, text in zip((form.node, form.key, *fields), (node, key, *values), strict=True):
         field.setText(str(text))
@@ -53,7 +53,7 @@ def fill(window, node, key, *values):
 
 def do(window, qtbot, what, key, *values):
     """Submit the operation `what` through node 3, and return the result text."""
-    form = window.form
+    form = window.panels.form
     form.what.setCurrentText(what)
     fill(window, 3, key, *values)
     form.submit()
@@ -64,16 +64,16 @@ def do(window, qtbot, what, key, *values):
 
 def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):
     fill(window, "", 2, 34)
-    qtbot.keyClick(window.form.value, Qt.Key.Key_Return)
-    assert window.form.command.node == 1, "no node named: the leader"
-    qtbot.waitUntil(lambda: "committed as entry 5" in window.form.result.text())
+    qtbot.keyClick(window.panels.form.value, Qt.Key.Key_Return)
+    assert window.panels.form.command.node == 1, "no node named: the leader"
+    qtbot.waitUntil(lambda: "committed as entry 5" in window.panels.form.result.text())
     for node in range(5):
         values = ["0", "0", "34", "0", "0"]
         qtbot.waitUntil(lambda b=node, v=values: list(column(window, b).values()) == v)
-    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.form.result.text())
+    qtbot.waitUntil(lambda: "applied by 5 of 5" in window.panels.form.result.text())
     do(window, qtbot, "set", 2, 35)
     said = "set key 2 to 35 (entry"
-    qtbot.waitUntil(lambda: any(said in event.text for event in window.events.model.rows))
+    qtbot.waitUntil(lambda: any(said in event.text for event in window.panels.events.model.rows))
 
 
 def test_form_supports_add_and_compare_and_set(window, qtbot):
@@ -98,9 +98,12 @@ def test_form_supports_add_and_compare_and_set(window, qtbot):
 @pytest.mark.costly(fast_cases=2)
 def test_form_highlights_and_explains_an_invalid_field(window, node, index, value, field, words):
     fill(window, node, index, value)
-    window.form.submit()
-    assert words in window.form.result.text() and window.form.command is None
-    assert getattr(window.form, field).property("wrong") and window.form.key.text() == index
+    window.panels.form.submit()
+    assert words in window.panels.form.result.text() and window.panels.form.command is None
+    assert (
+        getattr(window.panels.form, field).property("wrong")
+        and window.panels.form.key.text() == index
+    )
 
 
 @pytest.mark.costly
@@ -116,14 +119,19 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         assert "does not hold an integer" in do(one, qtbot, "add", "lamp", 1)
         assert "the store is full" in do(one, qtbot, "set", "third", "x" * 90)
         assert "committed" in do(one, qtbot, "delete", "lamp")
-        one.form.what.setCurrentText("set")
+        one.panels.form.what.setCurrentText("set")
         for key, value, wrong, words in (
-            ("k" * 33, 1, one.form.key, "must have 1 to 32 bytes"),
-            ("guests", "two", one.form.value, "must be a number, like the current value (2)"),
+            ("k" * 33, 1, one.panels.form.key, "must have 1 to 32 bytes"),
+            (
+                "guests",
+                "two",
+                one.panels.form.value,
+                "must be a number, like the current value (2)",
+            ),
         ):
             fill(one, 3, key, value)
-            one.form.submit()
-            assert words in one.form.result.text() and wrong.property("wrong")
+            one.panels.form.submit()
+            assert words in one.panels.form.result.text() and wrong.property("wrong")
 
 
 @pytest.mark.costly
@@ -133,11 +141,11 @@ def test_retry_of_an_indeterminate_write_is_applied_once(window, qtbot, cluster,
     with monkeypatch.context() as patch:
         patch.setattr(client_module, "COMMAND_TIMEOUT_MS", 600)
         assert "indeterminate" in do(window, qtbot, "add", 2, 4)
-    key = window.form.command.session, window.form.command.sequence
+    key = window.panels.form.command.session, window.panels.form.command.sequence
     cluster.network.loses = lambda datagram: False
-    qtbot.mouseClick(window.form.again, Qt.MouseButton.LeftButton)
-    qtbot.waitUntil(lambda: "committed" in window.form.result.text())
-    assert (window.form.command.session, window.form.command.sequence) == key
+    qtbot.mouseClick(window.panels.form.again, Qt.MouseButton.LeftButton)
+    qtbot.waitUntil(lambda: "committed" in window.panels.form.result.text())
+    assert (window.panels.form.command.session, window.panels.form.command.sequence) == key
     qtbot.waitUntil(lambda: column(window, 3)["2"] == "4")
 
 
@@ -149,7 +157,7 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     assert node_fact(window, 2, "role") == "♛ leader" and node_fact(window, 3, "term") == "2"
     do(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "0 (old)")
-    cell = window.store.item(0, 0)
+    cell = window.panels.store.item(0, 0)
     assert cell.background().color().name() == theme.DARK.differs
     assert "has 9" in cell.toolTip()
     cluster.revive(1)
@@ -163,9 +171,12 @@ def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster)
     cluster.kill(1)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
     fill(window, "", 2, 34)
-    window.form.submit()
-    qtbot.waitUntil(lambda: window.form.command.finished)
-    assert window.form.command.state == "committed" and window.form.command.elapsed_ms < 3000
+    window.panels.form.submit()
+    qtbot.waitUntil(lambda: window.panels.form.command.finished)
+    assert (
+        window.panels.form.command.state == "committed"
+        and window.panels.form.command.elapsed_ms < 3000
+    )
 
 
 @pytest.mark.slow

@@ -1,0 +1,111 @@
+"""What the user can do to the nodes: the Node menu, their buttons, and their time."""
+
+import time
+from collections.abc import Callable
+
+from PyQt6.QtCore import QPoint
+
+from raftnow.host_ui.client.simulated import first_button
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.viewer.actions import Actions
+from raftnow.host_ui.viewer.faults import IN_THE_PAST, FaultBanner
+from raftnow.host_ui.viewer.feed import Feed
+from raftnow.host_ui.viewer.keys import NODE, TIME, Row
+from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.topology import TopologyView
+
+SLOW = 0.1  # slow motion: simulated seconds per real second
+
+
+class ClusterControls:
+    """Adds the actions that affect the nodes to `actions`, and carries them out.
+
+    Args:
+        feed: The live cluster, or None for a replay, in which these actions are disabled.
+        player: Tells whether the present is displayed.
+        topology: The view with the nodes' switches and buttons.
+        faults: Injects faults.
+        actions: The window's actions.
+        show_error: Displays an error message.
+    """
+
+    def __init__(
+        self,
+        feed: Feed | None,
+        player: Player,
+        topology: TopologyView,
+        faults: FaultBanner,
+        actions: Actions,
+        show_error: Callable[[str], None],
+    ) -> None:
+        self._feed = feed
+        self._player = player
+        self._topology = topology
+        self._faults = faults
+        self._show_error = show_error
+
+        actions.add(self._rows(), is_enabled=feed is not None)
+        self._menu = actions.menus[NODE]
+        links = not_null(self._menu.insertMenu(actions.by_name["fault"], faults.links))
+        links.setEnabled(feed is not None)
+        self._menu.addAction(faults.hint)
+        self._menu.aboutToShow.connect(lambda: faults.update_labels(actions.by_name))
+        self._menu.aboutToHide.connect(lambda: faults.enable_shortcuts(actions.by_name))
+        topology.switched.connect(faults.switch)
+        topology.menu_wanted.connect(self._open_menu)
+        if feed is not None:
+            topology.touched.connect(feed.simulated.set_input)
+
+    def _rows(self) -> list[Row]:
+        faults = self._faults
+        return [
+            Row("slow", TIME, "Nodes in slow &motion", "S", lambda: self._run_nodes_at(SLOW)),
+            Row("still", TIME, "Stop the nodes' &time", "Shift+S", lambda: self._run_nodes_at(0)),
+            Row("clock", TIME, "Set the time of &day from this computer", "", self._set_time),
+            Row("power", NODE, "Switch off", "K", lambda: faults.offered("power")),
+            Row("split", NODE, "Split off", "P", lambda: faults.offered("split")),
+            Row("stall", NODE, "Pause for 2 s", "U", lambda: faults.offered("stall")),
+            Row("lead", NODE, "Make it leader", "L", lambda: faults.offered("lead")),
+            Row("fault", NODE, "Other faults…", "O", faults.ask),
+            Row("press", "", "Press the selected node's button", "T", self._press),
+            Row("menu", "", "Open the selected node's menu", "Menu; Shift+F10", self._open_menu),
+            Row("heal", "", "End all faults", "B", faults.heal),
+        ]
+
+    def _open_menu(self, where: QPoint | None = None) -> None:
+        """Open the Node menu as a context menu."""
+        if not self._player.live:
+            self._show_error(IN_THE_PAST if self._feed else "A recording cannot be changed.")
+        else:
+            middle = self._topology.mapToGlobal(self._topology.rect().center())
+            self._menu.popup(where or middle)
+
+    def _run_nodes_at(self, speed: float) -> None:
+        """Toggle the speed of simulated time between `speed` and normal."""
+        assert self._feed is not None  # else the action is disabled
+        simulated = self._feed.simulated
+        if simulated.state is None:
+            self._show_error("Only simulated nodes can be slowed down or stopped.")
+        else:
+            simulated.run_at(1 if simulated.state.speed == speed else speed)
+
+    def _set_time(self) -> None:
+        """Give the cluster this host's time of day. The result appears among the events."""
+        assert self._feed is not None  # else the action is disabled
+        link = self._feed.link
+        try:
+            link.client.set_time(time.time(), link.now_ms())
+        except ValueError as error:
+            self._show_error(str(error))
+        link.flush()
+
+    def _press(self) -> None:
+        """Press the first button of the selected node, or else of the leader."""
+        node = self._faults.node
+        seen = None if node is None else self._topology.scene.nodes.get(node)
+        pin = first_button(seen.parts) if seen else None
+        if pin is None:
+            self._show_error("This node has no button: select another node.")
+            return
+        self._topology.touched.emit(node, pin, 1)
+        self._topology.touched.emit(node, pin, 0)

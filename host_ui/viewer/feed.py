@@ -1,0 +1,62 @@
+"""The path from a live cluster into a window's history."""
+
+from pathlib import Path
+
+from raftnow.host_ui.client.link import Link
+from raftnow.host_ui.client.requests import DONE
+from raftnow.host_ui.client.simulation_control import SimulationControl
+from raftnow.host_ui.model.node_actions import is_news
+from raftnow.host_ui.model.timeline import Live
+from raftnow.host_ui.viewer.recordings import save_alarm
+from raftnow.host_ui.viewer.status import StatusMonitor
+
+OPENING_MS = 1500  # grace period before connection errors are shown
+
+
+class Feed:
+    """Adds what `link` receives to a history. Call `tick` regularly.
+
+    Args:
+        link: The connection to the cluster.
+        recordings: The directory in which the history is saved at the first alarm.
+
+    Attributes:
+        history: Everything that has been received.
+        simulated: Controls simulated nodes. It is falsy for real boards.
+    """
+
+    def __init__(self, link: Link, recordings: Path) -> None:
+        self.link = link
+        self.history = Live(link.cluster, link.now_ms())
+        self.simulated = SimulationControl(link)
+        self._status = StatusMonitor(link, self.simulated)
+        self._recordings = recordings
+        self._is_alarm_saved = False
+        self._opened_ms = link.now_ms()
+
+    def tick(self, now_ms: int) -> None:
+        """Process what the link has received."""
+        history = self.history
+        history.follow(self.link, now_ms)
+        history.output.follow(self.link)
+        for command in self.link.client.finished():
+            # A committed write has its event already, from the leader's log.
+            is_logged = command.state == DONE and not command.is_admin_request
+            if is_news(command) and not is_logged:
+                history.note(now_ms, command.node, f"{command.words}: {command.text}")
+        # The history only covers ten minutes, so the evidence for an alarm is saved at once.
+        if history.model.alarms and not self._is_alarm_saved:
+            self._is_alarm_saved = True
+            self.note(save_alarm(self._recordings, history))
+        self._status.tick(history.model, now_ms)
+
+    def note(self, text: str) -> None:
+        """Add a note to the events."""
+        self.history.note(self.link.now_ms(), None, text)
+
+    def problems(self) -> list[str]:
+        """Return what is wrong with the connection or the nodes, as sentences for the user."""
+        if self.link.now_ms() - self._opened_ms <= OPENING_MS:
+            return []
+        texts = self._status.diagnosis(), self.history.warning.capitalize()
+        return [text for text in texts if text]

@@ -1,0 +1,124 @@
+"""Where a click in one panel leads in the others."""
+
+from collections.abc import Callable
+
+from raftnow.host_ui.model.events import Event, Mark
+from raftnow.host_ui.model.examples import NO_APP
+from raftnow.host_ui.model.player import Player
+from raftnow.host_ui.viewer.actions import Actions
+from raftnow.host_ui.viewer.demo_panels import DemoBanner
+from raftnow.host_ui.viewer.docks import Docks
+from raftnow.host_ui.viewer.faults import IN_THE_PAST
+from raftnow.host_ui.viewer.keys import VIEW, Row
+from raftnow.host_ui.viewer.panels import Panels
+from raftnow.host_ui.viewer.qt import not_null
+from raftnow.host_ui.viewer.topology import TopologyView
+
+
+class Navigation:
+    """Connects the topology view and the panels, and opens and closes the form.
+
+    Args:
+        player: Plays the cluster's history.
+        topology: The view in which a node is selected.
+        panels: The panels.
+        docks: Brings a panel on screen.
+        actions: The window's actions, with "details". The keys that navigate are added to them.
+        demo: The demo's banner, or None. Only the demo hides the form until it is needed.
+        show_error: Displays an error message.
+    """
+
+    def __init__(
+        self,
+        player: Player,
+        topology: TopologyView,
+        panels: Panels,
+        docks: Docks,
+        actions: Actions,
+        demo: DemoBanner | None,
+        show_error: Callable[[str], None],
+    ) -> None:
+        self._player = player
+        self._topology = topology
+        self._panels = panels
+        self._docks = docks
+        self._details = actions.by_name["details"]
+        self._demo = demo
+        self._show_error = show_error
+        self._is_form_wanted = False
+
+        write = Row("write", VIEW, "&Change the store", "W", self._to_form)
+        actions.add([write], is_enabled=panels.form is not None)
+        actions.add_digits(self.select)
+        topology.picked.connect(self.select)
+        topology.mark_picked.connect(self._to_frame)
+        panels.nodes.chosen.connect(lambda _, column: self.select(player.model.node_ids()[column]))
+        panels.store.chosen.connect(self._to_cell)
+        panels.logs.chosen.connect(self._to_entry)
+        panels.events.chosen.connect(self._to_event)
+        panels.timeline.lanes.moved.connect(player.hold_at)
+        panels.plot.curve.moved.connect(player.hold_at)
+        if panels.form is not None:
+            panels.form.escaped.connect(self.leave_form)
+            if demo is not None:
+                demo.menu.triggered.connect(panels.form.clear)
+
+    def select(self, node: int | None) -> None:
+        """Select `node` as the target of the Node menu."""
+        if node is not None and node in self._player.model.nodes:
+            self._topology.select(node)
+
+    def refresh_form(self) -> None:
+        """Show or hide the form, and update it."""
+        form = self._panels.form
+        if form is not None:
+            is_permanent = self._demo is None or self._demo.example == NO_APP
+            form.setVisible(is_permanent or self._is_form_wanted)
+            form.setEnabled(self._player.live)
+            form.refresh()
+
+    def leave_form(self) -> None:
+        """Take the focus from the form, so that single-key shortcuts work again."""
+        self._is_form_wanted = False
+        self._topology.setFocus()
+
+    def _to_form(self) -> None:
+        form = self._panels.form
+        if not self._player.live:
+            self._show_error(IN_THE_PAST)
+        elif form is not None:
+            self._is_form_wanted = True
+            self.refresh_form()  # keys may arrive before the next refresh
+            self._docks.show("store")
+            field = form.value if form.key.text() else form.key
+            field.setFocus()
+
+    def _to_cell(self, row: int, column: int) -> None:
+        model = self._player.model
+        node = model.nodes[model.node_ids()[column]]
+        self.select(node.node_id)
+        form = self._panels.form if self._player.live else None
+        if row >= 0 and form is not None:
+            self._to_form()
+        keys = model.keys()
+        if 0 <= row < len(keys):
+            self._panels.plot.choose(keys[row])
+            if form is not None:
+                can_answer = not node.silent and not self._topology.is_gone(node)
+                form.fill(keys[row], node.node_id if can_answer else None)
+
+    def _to_entry(self, row: int, column: int) -> None:
+        if row >= 0 and self._details.isChecked():
+            index = not_null(self._panels.logs.horizontalHeaderItem(column)).text()
+            self._show_frames(f"entry:{index}")
+
+    def _to_frame(self, mark: Mark) -> None:
+        self._show_frames(f"src:{mark.author or mark.src} seq:{mark.seq} term:{mark.term}")
+
+    def _show_frames(self, which: str) -> None:
+        self._docks.show("frames")
+        self._panels.frames.show_only(which, self._player.number)
+
+    def _to_event(self, event: Event) -> None:
+        self._player.hold_at(event.at_ms)
+        self.select(event.node)
