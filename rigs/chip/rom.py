@@ -38,15 +38,27 @@ def _compare(unordered, one, other):
     return unordered if math.isnan(one) or math.isnan(other) else (one > other) - (one < other)
 
 
+def _swap_bytes(value):
+    return int.from_bytes(value.to_bytes(4, "little"), "big")
+
+
+def _leading_zeros(value):
+    return 32 - value.bit_length()
+
+
+def _trailing_zeros(value):
+    return (value & -value).bit_length() - 1
+
+
 # GCC's helpers for arithmetic that the CPU lacks: (argument and result types as struct format
 # characters, function). The ROM has more floating-point helpers; a script that needs one stops with
 # an error.
 ARITHMETIC = {
     0x40000770: ("ff>f", operator.add),  # __addsf3
     0x4000077C: ("QI>Q", operator.lshift),  # __ashldi3
-    0x40000788: ("I>I", lambda n: int.from_bytes(n.to_bytes(4, "little"), "big")),  # __bswapsi2
-    0x4000079C: ("I>I", lambda n: 32 - n.bit_length()),  # __clzsi2
-    0x400007A8: ("I>I", lambda n: (n & -n).bit_length() - 1),  # __ctzsi2
+    0x40000788: ("I>I", _swap_bytes),  # __bswapsi2
+    0x4000079C: ("I>I", _leading_zeros),  # __clzsi2
+    0x400007A8: ("I>I", _trailing_zeros),  # __ctzsi2
     0x400007B4: ("qq>q", _divide),  # __divdi3
     0x400007BC: ("ff>f", operator.truediv),  # __divsf3
     0x400007C8: ("ff>I", operator.ne),  # __eqsf2
