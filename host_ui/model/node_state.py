@@ -89,10 +89,18 @@ class NodeState:
 
     @property
     def role_name(self) -> str | None:
+        return self.reported_state or self._observed_role
+
+    @property
+    def reported_state(self) -> str | None:
+        """Why the node has no role, if a simulator has reported that, as in a lesson."""
         if self.is_off:
             return "crashed" if self.is_member else "removed"
-        if not self.is_member:
-            return "joining"
+        return None if self.is_member else "joining"
+
+    @property
+    def _observed_role(self) -> str | None:
+        """The role that the node's frames show, which is all that a live cluster tells."""
         if self.role == FOLLOWER and not self.votes:
             return "learner"
         return None if self.role is None else ROLE_NAMES[self.role]

@@ -174,15 +174,10 @@ def _with_term(word: str, term: int | None) -> str:
 
 
 class SceneBuilder:
-    """A builder of Scenes that keeps track of faults from one Scene to the next.
+    """A builder of Scenes that keeps track of faults from one Scene to the next."""
 
-    Args:
-        shows: That of a Lesson; empty for anything else.
-    """
-
-    def __init__(self, shows: Collection[str] = ()) -> None:
+    def __init__(self) -> None:
         self.groups: list[list[int]] = []
-        self._shows = shows
         self._now_ms = 0.0
         self._off: dict[int, float] = {}  # {node: when it lost power, in ms}
         self._whole_ms = 0.0  # when all nodes last followed one leader
@@ -293,8 +288,7 @@ class SceneBuilder:
             word, parts = ASLEEP, parts[:-1]
         elif self.is_gone(node):
             style, sign = GONE, "✕"
-            word = "switched off" if node_id in self._off else "silent"
-            word = node.is_off and node.role_name or word
+            word = node.reported_state or self._why_gone(node_id)
         elif node.is_distant:
             word = DISTANT
         else:
@@ -304,28 +298,53 @@ class SceneBuilder:
             if len(route := model.route(node_id)) > 1:
                 word = "%s via %s" % (word, model.label(route[1]))
         title = f"{node.label} ({node_id})" if node.name else node.label
-        lines = [_with_term(word, term)]
-        timer = None
-        if self._shows:
-            lines, timer = self._lesson_lines(model, node, word)
+        lines = self._lines(model, node, word, term)
         is_on = simulated[node_id] is not None if node_id in simulated else None
         if len(model.nodes) > CROWD:
             title, lines = node.label.removeprefix("node "), []
         warning = APP_ERROR if node.app_error and style != GONE else ""
         texts = "bad" if warning else _COLOURS[style], sign, title, word, lines
-        return SceneNode(node_id, style, *texts, parts, warning, is_on, timer, place)
+        return SceneNode(node_id, style, *texts, parts, warning, is_on, self._timer(node), place)
 
-    def _lesson_lines(
-        self, model: Model, node: NodeState, word: str
-    ) -> tuple[list[str], float | None]:
-        """Return the `lines` and the `timer` of a node in a lesson."""
-        lines = [_with_term(word, node.term)]
-        timer = None
+    def _why_gone(self, node_id: int) -> str:
+        return "switched off" if node_id in self._off else "silent"
+
+    def _lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
+        """Return the text of a node's card. `term` is None unless this host receives the node."""
+        return [_with_term(word, term)]
+
+    def _timer(self, node: NodeState) -> float | None:
+        """Return SceneNode.timer. No frame of a live cluster tells of an election timer."""
+        return None
+
+
+class LessonSceneBuilder(SceneBuilder):
+    """A builder for a lesson, which knows each node's true state. `shows` is that of the Lesson."""
+
+    def __init__(self, shows: Collection[str]) -> None:
+        super().__init__()
+        self._shows = shows
+
+    def _lines(self, model: Model, node: NodeState, word: str, term: int | None) -> list[str]:
+        lines = [_with_term(word, node.term)]  # a crashed node still has its term in flash
         if "votes" in self._shows:
             lines.append(f"voted for {model.label(node.vote)}" if node.vote else "has not voted")
         if "timers" in self._shows:
-            is_running = node.election_at_ms is not None and node.role != LEADER
-            left_ms = max(0, (node.election_at_ms or 0) - self._now_ms) * is_running
-            lines.append(f"times out in {left_ms:.0f} ms" if is_running else "no election timer")
-            timer = min(left_ms / ELECTION.election_max_ms, 1.0)
-        return lines, timer
+            left_ms = self._left_ms(node)
+            if left_ms is None:
+                lines.append("no election timer")
+            else:
+                lines.append(f"times out in {left_ms:.0f} ms")
+        return lines
+
+    def _timer(self, node: NodeState) -> float | None:
+        if "timers" not in self._shows:
+            return None
+        left_ms = self._left_ms(node) or 0
+        return min(left_ms / ELECTION.election_max_ms, 1.0)
+
+    def _left_ms(self, node: NodeState) -> float | None:
+        """Return the time until the node's election timer expires, or None if that does not run."""
+        if node.election_at_ms is None or node.role == LEADER:
+            return None
+        return max(0, node.election_at_ms - self._now_ms)

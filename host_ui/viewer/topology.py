@@ -21,6 +21,7 @@ from raftnow.host_ui.model.scene import (
     CROWD,
     FOLLOWS,
     GONE,
+    LessonSceneBuilder,
     Scene,
     SceneBuilder,
     SceneNode,
@@ -69,7 +70,7 @@ class TopologyView(QWidget):
         self._is_lesson = bool(shows)
         self._taken = 0  # number of the model's marks that have been started
         self._now_ms = 0.0
-        self._builder = SceneBuilder(shows)
+        self._builder = LessonSceneBuilder(shows) if shows else SceneBuilder()
         self.scene: Scene = self._builder.show(model, 0)
         self._parts = Parts(self.touched.emit)
         self._sizes: dict[int, QSizeF] = {}  # of the cards, before `_zoom`

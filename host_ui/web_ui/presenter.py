@@ -21,6 +21,7 @@ from raftnow.host_ui.model.player import Player
 from raftnow.host_ui.model.progress import write
 from raftnow.host_ui.model.scene import (
     GONE,
+    LessonSceneBuilder,
     SceneBuilder,
     SceneNode,
     caption_of,
@@ -69,7 +70,7 @@ class Presenter:
 
     def _watch(self, player: Player) -> None:
         self._player = player
-        self._builder = SceneBuilder(self._lesson.shows if self._lesson else ())
+        self._builder = LessonSceneBuilder(self._lesson.shows) if self._lesson else SceneBuilder()
         self._journeys = Journeys()
         self._model = None  # the Model of the last view state
         self._events = self._marks = 0  # number of that Model's events and marks already sent
