@@ -180,34 +180,74 @@ _Which = SimulationNode | int | str  # a node, its id or its name
 
 
 class _Watcher(Observer[AppNode]):
-    """Tells a simulation about output, about failures, and about changes."""
+    """Collects the output of a simulation's nodes, and finds its first failure.
 
-    def __init__(self, simulation: "Simulation") -> None:
+    Failures are recorded where they occur and raised later, so that no app can catch them.
+    """
+
+    def __init__(
+        self, simulation: "Simulation", allow: type[BaseException] | tuple[type[BaseException], ...]
+    ) -> None:
         self._simulation = simulation
+        self._allow = allow
+        self._console: list[str] = []
+        self.conditions: list[Callable[[], object]] = []  # those of `always`
+        self.failure: SimulationFailure | None = None
         self.applied: dict[int, int] = {}  # node id -> its applied index
         self.storages: dict[int, set[WearCounters]] = {}  # node id -> that of each boot
 
-    def printed(self, node: AppNode, text: str) -> None:
-        self._simulation._on_output(node.id, text)
+    def fail(self, reason: str) -> SimulationFailure:
+        """Return a failure with `reason`, the seed, the time and the latest output."""
+        head = "%s (seed %d, at %.3f s)" % (reason, self._simulation.seed, self._simulation.now)
+        return SimulationFailure("\n  ".join([head, *self._console[-_LINES_SHOWN:]]))
+
+    def record(self, reason: str, cause: BaseException | None = None) -> None:
+        """Keep a failure, unless there has been one before."""
+        if self.failure is None:
+            self.failure = self.fail(reason)
+            self.failure.__cause__ = cause
+
+    def check_conditions(self) -> None:
+        """Record a failure if one of `conditions` is false or raises."""
+        for condition in self.conditions:
+            try:
+                if not condition():
+                    self.record("%s is not always true" % _describe(condition))
+            except Exception as error:
+                self.record("%s raised %r" % (_describe(condition), error), error)
 
     def app_failed(self, node: AppNode, error: BaseException) -> None:
-        self._simulation._on_app_error(node.id, error)
+        if isinstance(error, Violation):
+            self.record(_bug_report(error), error)
+        elif not isinstance(error, self._allow):
+            what = "raised %r" % error
+            if isinstance(error, Blocked):
+                what = BLOCKED + ": use `await asyncio.sleep(0)` in long loops"
+            elif isinstance(error, Reset):
+                what = "had to be ended by force: %s" % error
+            self.record("the app on %s %s" % (self._simulation.node(node.id).name, what), error)
+
+    def printed(self, node: AppNode, text: str) -> None:
+        printer = self._simulation.node(node.id)
+        for line in text.split("\n"):
+            printer.output.append(line)
+            self._console.append("%.3f s %s: %s" % (self._simulation.now, printer.name, line))
 
     def hardware_failed(self, node: AppNode, error: Exception) -> None:
         name = self._simulation.node(node.id).name
-        self._simulation._record("the hardware of %s raised %r" % (name, error), error)
+        self.record("the hardware of %s raised %r" % (name, error), error)
 
     def output_changed(self, node: AppNode) -> None:
-        self._simulation._check_conditions()
+        self.check_conditions()
 
     def stepped(self, node: AppNode) -> None:
         if self.applied.get(node.id) != node.raft.applied_index:
             self.applied[node.id] = node.raft.applied_index
             self.storages.setdefault(node.id, set()).add(node.storage)
-            self._simulation._check_conditions()
+            self.check_conditions()
 
     def died(self, node: AppNode, how: str) -> None:
-        self._simulation._check_conditions()
+        self.check_conditions()
 
 
 class Simulation:
@@ -263,13 +303,9 @@ class Simulation:
         check_names({node_id: its["name"] for node_id, its in own.items() if "name" in its})
         footprint = Footprint(Path(app))
         self.seed: int = seed
-        self._allow = allow
-        self._conditions: list[Callable[[], object]] = []
-        self._failure: SimulationFailure | None = None
-        self._console: list[str] = []
         self._chaos_calls = 0
         self._own_writes = 0  # by `set` and `delete`
-        self._watcher = _Watcher(self)
+        self._watcher = _Watcher(self, allow)
         self._stamps = count()  # of the writes with a TTL; a node's stamp is larger
         self._date = date(2026, 1, 1)  # of the last `set_time`
         self._world = World(
@@ -378,9 +414,11 @@ class Simulation:
                 self._own_writes += 1
                 return
             if proposal.code == FULL:
-                raise self._fail("the write was " + RESULT_TEXTS[FULL])
+                raise self._watcher.fail("the write was " + RESULT_TEXTS[FULL])
             self.run(0.05)
-        raise self._fail("the write was not committed within %g s: is there a quorum?" % timeout)
+        raise self._watcher.fail(
+            "the write was not committed within %g s: is there a quorum?" % timeout
+        )
 
     # Time
 
@@ -418,8 +456,8 @@ class Simulation:
         The condition must only read the simulation's state.
         """
         _check_callable(condition)
-        self._conditions.append(condition)
-        self._do(self._check_conditions)
+        self._watcher.conditions.append(condition)
+        self._do(self._watcher.check_conditions)
 
     def run(self, seconds: float) -> None:
         """Run for `seconds` of simulated time."""
@@ -433,7 +471,9 @@ class Simulation:
         """
         _check_callable(condition)
         if not self._run(condition, timeout):
-            raise self._fail("%s is still false after %g s" % (_describe(condition), timeout))
+            raise self._watcher.fail(
+                "%s is still false after %g s" % (_describe(condition), timeout)
+            )
 
     def chaos(self, seconds: float) -> None:
         """Run for `seconds` under random faults, then heal all links and restart all dead nodes.
@@ -451,12 +491,12 @@ class Simulation:
 
     def kill(self, node: _Which) -> None:
         """Cut the node's power until `restart`."""
-        self._do(self.node(node)._node.kill)
+        self._do(self._world.nodes[self.node(node).id].kill)
 
     def restart(self, node: _Which) -> None:
         """Power the node on. If it is running or asleep, cut its power first."""
         self.kill(node)
-        self._do(self.node(node)._node.start)
+        self._do(self._world.nodes[self.node(node).id].start)
 
     def partition(self, *groups: _Which | Iterable[_Which]) -> None:
         """Split the network into `groups`, each a node or a list. All other nodes form one more."""
@@ -514,12 +554,14 @@ class Simulation:
         """Undo every `partition`, `cut` and `row`."""
         self._world.heal()
 
-    # Failures are recorded where they occur and raised by `_do`, so that no app can catch them.
+    # Running the world, and raising the failure that the watcher has recorded
 
     def _run(self, condition: Callable[[], object], seconds: float) -> bool:
         world = self._world
         end_ms = world.now_ms + 1000 * max(0, seconds)
-        if self._do(world.run_until_true, lambda: self._failure or condition(), 1000 * seconds):
+        if self._do(
+            world.run_until_true, lambda: self._watcher.failure or condition(), 1000 * seconds
+        ):
             return True
         world.run_until(end_ms)  # no event is left before then
         return bool(condition())
@@ -530,44 +572,10 @@ class Simulation:
         try:
             result = action(*arguments)
         except Violation as violation:
-            self._record(_bug_report(violation), violation)
-        if self._failure is not None:
-            raise self._failure
+            self._watcher.record(_bug_report(violation), violation)
+        if self._watcher.failure is not None:
+            raise self._watcher.failure
         return result
-
-    def _fail(self, reason: str) -> SimulationFailure:
-        head = "%s (seed %d, at %.3f s)" % (reason, self.seed, self.now)
-        return SimulationFailure("\n  ".join([head, *self._console[-_LINES_SHOWN:]]))
-
-    def _record(self, reason: str, cause: BaseException | None = None) -> None:
-        if self._failure is None:
-            self._failure = self._fail(reason)
-            self._failure.__cause__ = cause
-
-    def _check_conditions(self) -> None:
-        for condition in self._conditions:
-            try:
-                if not condition():
-                    self._record("%s is not always true" % _describe(condition))
-            except Exception as error:
-                self._record("%s raised %r" % (_describe(condition), error), error)
-
-    def _on_app_error(self, node_id: int, error: BaseException) -> None:
-        if isinstance(error, Violation):
-            self._record(_bug_report(error), error)
-        elif not isinstance(error, self._allow):
-            what = "raised %r" % error
-            if isinstance(error, Blocked):
-                what = BLOCKED + ": use `await asyncio.sleep(0)` in long loops"
-            elif isinstance(error, Reset):
-                what = "had to be ended by force: %s" % error
-            self._record("the app on %s %s" % (self.node(node_id).name, what), error)
-
-    def _on_output(self, node_id: int, text: str) -> None:
-        node = self.node(node_id)
-        for line in text.split("\n"):
-            node.output.append(line)
-            self._console.append("%.3f s %s: %s" % (self.now, node.name, line))
 
 
 def _settings_of(what: str, nodes: int | Sequence[str], **settings: object) -> list[dict]:

@@ -142,12 +142,21 @@ class Client:
         cluster: The cluster's network name.
         secret: The cluster secret.
         random_bytes: A source of randomness, like `os.urandom`.
+        secret_number: How often the secret has been rotated, until a frame has told that.
+        names: {node: its name}, until the nodes have told their own.
 
     Raises:
         ValueError: If the secret is shorter than 16 or longer than 64 bytes.
     """
 
-    def __init__(self, cluster: str, secret: bytes, random_bytes: Callable[[int], bytes]) -> None:
+    def __init__(
+        self,
+        cluster: str,
+        secret: bytes,
+        random_bytes: Callable[[int], bytes],
+        secret_number: int = 0,
+        names: dict[int, str] | None = None,
+    ) -> None:
         self._random_bytes = random_bytes
         incarnation = 1 + int.from_bytes(random_bytes(2), "little") % 0xFFFF
         # A session is identified by (id, incarnation, epoch), which must be unique among clients.
@@ -158,13 +167,14 @@ class Client:
         self._secret = b""
         self.subscription = Subscription(secret, random_bytes(protocol.NAME_SIZE))
         self.use_secret(secret)
+        self.codec.secrets.secret_number = secret_number
         self._request = self._draw_number()
         self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
         self._reads = ClientReads(self._send, self._new_request, self.label)
         self.polls_in_background = True  # keeps `stores` and the nodes' status up to date
         self.frames = 0  # number of frames that the collector has delivered
         self.other_versions: dict[int, int] = {}  # {node: its protocol version, if that differs}
-        self.names: dict[int, str] = {}  # {node: its name, or "" if it has none}
+        self.names = dict(names or {})  # {node: its name, or "" if it has none}
         self.leader: tuple[int, int] | None = None  # (term, node) of the newest AppendEntries
         self._leads: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
         self._led_ms = -REACHABLE_MS  # last contact with a leader, or with one of its followers

@@ -107,8 +107,8 @@ class TraceChecker:
             return ()
         self.frames += 1
         self._is_in(message.term, source)
-        if message.type in _CLAIMS:
-            _CLAIMS[message.type](self, message, source)
+        if message.type in self._CLAIMS:
+            self._CLAIMS[message.type](self, message, source)
         new = self.alarm_count - before
         return list(self.alarms)[-new:] if new else ()
 
@@ -333,17 +333,17 @@ class TraceChecker:
         self.alarm_count += 1
         self.alarms.append(Alarm(self.now_ms, name, text, one, other))
 
-
-_CLAIMS = {
-    APPEND: TraceChecker._append,
-    ACK: TraceChecker._applied,
-    VOTE_REQUEST: TraceChecker._vote_request,
-    VOTE: TraceChecker._vote,
-    STATUS: TraceChecker._status,
-    SNAPSHOT: TraceChecker._snapshot,
-    CATCH_UP: TraceChecker._catch_up,
-    RESULT: TraceChecker._result,
-}
+    # {frame type: the method that checks what such a frame claims}
+    _CLAIMS = {
+        APPEND: _append,
+        ACK: _applied,
+        VOTE_REQUEST: _vote_request,
+        VOTE: _vote,
+        STATUS: _status,
+        SNAPSHOT: _snapshot,
+        CATCH_UP: _catch_up,
+        RESULT: _result,
+    }
 
 
 def _vote_text(candidate: int, term: int) -> str:

@@ -84,10 +84,9 @@ def window_of(look=theme.DARK, size=SIZE, app=None):
 
 
 def _open_window(look, size, app):
-    demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml")
+    demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml", awaits_client=True)
     if app is None:
         demo.live.run_example(FIRST)
-    demo.live.awaits_client = True
     with demo, Link.to(demo.cluster) as link:
         window = Window(link, "raftnow demo", look, offers_examples=True, run_scenario=run_scenario)
         window.resize(*size)

@@ -11,7 +11,7 @@ from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules, packing, subset
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.sim.board.circuit import Circuit
-from raftnow.tools.sim.board.fake_chip import FAKES, FakeChip, Modules
+from raftnow.tools.sim.board.fake_chip import FAKES, FakeChip, Modules, Surroundings
 from rigs import libraries, snippets, subset_table
 from tests.support.app_folder import MAIN, write
 from tests.support.cli import run_cli
@@ -90,8 +90,8 @@ def test_table_is_that_of_the_official_images():
 
 
 def test_fakes_have_no_function_class_or_method_that_boards_lack():
-    chip = FakeChip(bytes(6), Circuit(), lambda: 0, lambda ms, call: None)
-    load, found = Modules(chip, {}, print).load, set()
+    chip = FakeChip(bytes(6), Circuit(), Surroundings())
+    load, found = Modules(chip, print).load, set()
     for name in (file.stem for file in FAKES.glob("[!_]*.py")):
         module = load(name)
         defined = {key for key, v in vars(module).items() if getattr(v, "__module__", "") == name}

@@ -18,9 +18,8 @@ from tests.viewer.test_viewer import column, node_fact
 @pytest.fixture
 def window(open_window, qtbot, tmp_path):
     """Return the window of a demo whose nodes had a leader before it opened."""
-    demo = Demo(file=tmp_path / "cluster.toml")
+    demo = Demo(file=tmp_path / "cluster.toml", awaits_client=True)
     demo.live.run_example(FIRST)
-    demo.live.awaits_client = True
     demo.world.run(1000)
     with demo:
         window = open_window(demo, offers_examples=True)

@@ -169,6 +169,7 @@ def demo(
         app=modules,
         seed=seed or None,
         file=CLUSTER_FILE,
+        awaits_client=viewer is not None,
         gateway=gateway,
         settings={"app_wifi": True} if footprint and footprint.wifi_import else {},
     )
@@ -184,7 +185,6 @@ def demo(
         running.world.row()
     for link in links:
         running.world.cut_link(*link)
-    running.live.awaits_client = viewer is not None
     with running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))

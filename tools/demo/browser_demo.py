@@ -28,13 +28,13 @@ class End:
     """One end of an in-memory datagram pipe, with the interface of a UDP socket.
 
     Args:
-        ends: The list shared by both ends, to which this one adds itself.
+        received: The datagrams on their way to this end.
+        sent: The datagrams on their way to the other end.
     """
 
-    def __init__(self, ends: list["End"]) -> None:
-        self._ends = ends
-        self._received: deque[bytes] = deque()
-        ends.append(self)
+    def __init__(self, received: deque[bytes], sent: deque[bytes]) -> None:
+        self._received = received
+        self._sent = sent
 
     def recvfrom(self, size: int) -> tuple[bytes, str]:
         if not self._received:
@@ -45,12 +45,17 @@ class End:
         self.send(datagram)
 
     def send(self, datagram: bytes) -> None:
-        for end in self._ends:
-            if end is not self:
-                end._received.append(bytes(datagram))
+        self._sent.append(bytes(datagram))
 
     def close(self) -> None:
         pass
+
+
+def pipe() -> tuple[End, End]:
+    """Return the two ends of a new datagram pipe."""
+    there: deque[bytes] = deque()
+    back: deque[bytes] = deque()
+    return End(back, there), End(there, back)
 
 
 class BrowserDemo:
@@ -58,14 +63,15 @@ class BrowserDemo:
 
     def __init__(self) -> None:
         self.cluster = ClusterConfig.create("demo", range(1, NODES + 1), faults=True)
-        self._nodes = LiveCluster(self.cluster, SEED)
-        self._nodes.awaits_client = True
+        self._nodes = LiveCluster(self.cluster, SEED, awaits_client=True)
         self.world = self._nodes.world
-        cable: list[End] = []
-        self._collector = SimulatedCollector(self.cluster, self._nodes, End(cable))
-        network_name, secret = self.cluster.network_name, self.cluster.secret
-        self._link = Link("here", 0, network_name, secret, udp=cast(socket.socket, End(cable)))
-        self._link.listed_nodes = self.cluster.node_ids
+        collector_end, host_end = pipe()
+        self._collector = SimulatedCollector(self.cluster, self._nodes, collector_end)
+        network_name = self.cluster.network_name
+        udp = cast(socket.socket, host_end)
+        self._link = Link(
+            "here", 0, network_name, self.cluster.secret, config=self.cluster, udp=udp
+        )
         self._live = Live(network_name, self._link.now_ms())
         self._presenter = Presenter(self._link, self._live, run_scenario)
         self._refresh_s = 0.0

@@ -56,6 +56,7 @@ class Demo:
         special: See LiveCluster.
         names: The names of the first nodes, which `check_names` must have accepted.
         learners: The names of further nodes that never vote. A name may be empty.
+        awaits_client: See LiveCluster.
         **settings: Passed to ClusterConfig.create.
 
     Raises:
@@ -72,6 +73,7 @@ class Demo:
         special: dict | None = None,
         names: Sequence[str] = (),
         learners: Sequence[str] = (),
+        awaits_client: bool = False,
         **settings: Any,
     ) -> None:
         self._udp = bound(port)
@@ -82,10 +84,16 @@ class Demo:
             "demo", range(1, nodes + 1), port=port, faults=True, **settings
         )
         for node_id, name in enumerate([*names, *[""] * (nodes - len(names)), *learners], 1):
-            board = BoardEntry(mac_of(node_id).hex(), "node", node_id, is_ready=True, name=name)
-            board.vote = node_id <= nodes
+            board = BoardEntry(
+                mac_of(node_id).hex(),
+                "node",
+                node_id,
+                is_ready=True,
+                name=name,
+                vote=node_id <= nodes,
+            )
             self.cluster.boards.append(board)
-        self.live = LiveCluster(self.cluster, seed, special)
+        self.live = LiveCluster(self.cluster, seed, special, awaits_client=awaits_client)
         self.world = self.live.world
         self._network = self.world.network = HostNetwork(self.world)
         self.world.own_app = app or {}

@@ -66,11 +66,11 @@ class LiveCluster(Observer[DemoNode]):
         seed: With the same seed, the nodes become leader in the same order. None is random.
         special: Maps a node id to (class, settings) for nodes that differ from the rest.
         observers: Further observers of the world.
+        awaits_client: Whether to hold the first values back until a client can see them written.
 
     Attributes:
         radio: The collector's radio.
         speed: Simulated seconds per real second. 0 stops time.
-        awaits_client: Set it to hold the first values back until a client can see them written.
         heals, app_start: As in host_ui.client.simulated.SimulationState.
     """
 
@@ -80,6 +80,7 @@ class LiveCluster(Observer[DemoNode]):
         seed: int | None = None,
         special: dict[int, tuple[type[DemoNode], dict]] | None = None,
         observers: Iterable[Observer] = (),
+        awaits_client: bool = False,
     ) -> None:
         settings = replace(cluster, boards=[]).node_config(cluster.nodes[0])
         del settings["id"], settings["voters"]
@@ -112,7 +113,7 @@ class LiveCluster(Observer[DemoNode]):
             world.nodes[node_id].random_range = random_range
         self.radio = CollectorRadio(world)
         self.speed = 1.0
-        self.awaits_client = False
+        self.awaits_client = awaits_client
         self.heals = 0
         self.app_start: dict[int, int] = {}
         self._followed_s: float | None = None  # the caller's clock at the last call of advance()

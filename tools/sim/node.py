@@ -102,8 +102,9 @@ class SimulatedNode:
         self.flash(settings)
         self.id = self.config.id
         self.mac = mac_of(self.id)
-        self.radio = SimulatedRadio(world, self.clock, self.mac, self._on_send)
-        self.radio.channel, self.radio.rate = self.config.channel, self.config.rate
+        self.radio = SimulatedRadio(
+            world, self.clock, self.mac, self._on_send, self.config.channel, self.config.rate
+        )
         self.identity = MemoryIdentity(chip_of(self.mac))
         self.crashes = crashes.Crashes(self.identity.numbers)
         self.random = Random("%d/board %d" % (world.seed, self.id))  # renaming changes all runs

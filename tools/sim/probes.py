@@ -129,7 +129,7 @@ def attach(driver: "Driver", mark: "Mark") -> None:
 
 def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
     proposals = replica.proposals
-    propose, send, collect = replica.propose, proposals.send_batch, proposals._complete_applied
+    propose, send, collect = replica.propose, proposals.send_batch, proposals.complete_applied
 
     def marked_propose(
         command: bytes, answer: "Answer", fence: bytes = b""
@@ -145,15 +145,15 @@ def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
         mark(LEAVE, None, 0, 0)
 
     def marked_collect() -> None:
-        pending = len(proposals._pending)
+        pending = len(proposals.pending)
         mark(ENTER, None, 0, 0)
         collect()
         # An answer may have proposed again.
-        mark(LABEL, "results", 0, max(0, pending - len(proposals._pending)))
+        mark(LABEL, "results", 0, max(0, pending - len(proposals.pending)))
         mark(LEAVE, None, 0, 0)
 
     replica.propose, proposals.send_batch = marked_propose, marked_send
-    proposals._complete_applied = marked_collect
+    proposals.complete_applied = marked_collect
 
 
 def _attach_spool(spool: "Spool", mark: "Mark") -> None:

@@ -29,15 +29,21 @@ class SimulatedRadio:
     """
 
     def __init__(
-        self, world: Environment, clock: NodeClock, mac: bytes, on_send: Callable[[bytes], None]
+        self,
+        world: Environment,
+        clock: NodeClock,
+        mac: bytes,
+        on_send: Callable[[bytes], None],
+        channel: int,
+        rate: str,
     ) -> None:
         self.frame = bytearray(FRAME_MAX)
         self.original = b""
         self.read_us = 0
         self.rssi = 0
         self.received = 0
-        self.channel = 0
-        self.rate = ""
+        self.channel = channel
+        self.rate = rate
         self.rxbuf_limit = RXBUF_BYTES
         self.rxbuf_drops = 0
         self.is_silent = False

@@ -63,14 +63,24 @@ class Recorder(Observer[SimulatedNode]):
         elif command not in _UNLISTED:
             self.note(line)
 
+    def note(self, text: str) -> None:
+        """Add a line of text to the event list."""
+        self.live.note(self._world.now_us // 1000, None, text)
+
+
+class StateRecorder(Recorder):
+    """A Recorder that also records the nodes' true state whenever it changes, for lessons."""
+
+    def stepped(self, node: SimulatedNode) -> None:
+        self.report()
+
+    def died(self, node: SimulatedNode, how: str) -> None:
+        self.report()
+
     def report(self) -> None:
         """Record the true state of each node of which the frames have given a different picture."""
         for node in self._world.nodes.values():
             self.live.report(report_of(self._world, node))
-
-    def note(self, text: str) -> None:
-        """Add a line of text to the event list."""
-        self.live.note(self._world.now_us // 1000, None, text)
 
 
 def report_of(world: World, node: SimulatedNode) -> Report:

@@ -30,7 +30,7 @@ from raftnow.host_ui.client.usb.ports import Port
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID
 from raftnow.tools.boards import BoardError, flash, provision
 from raftnow.tools.boards.serial import SerialBoard
-from raftnow.tools.demo.browser_demo import End
+from raftnow.tools.demo.browser_demo import pipe
 from raftnow.tools.sim.board.app_node import BOOT_MS
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from rigs.fuzz.household.house import Board, House
@@ -194,10 +194,9 @@ class Host:
         identity = own.clusters, own.discovery_key, own.secret_number
         tunings = [lambda channel: None] * 2  # its radio is always on the cluster's channel
         finder = ChannelFinder(*identity, radio, random_bytes, int(self._world.now_ms), *tunings)
-        cable: list[End] = []
-        udp = End(cable)
+        udp, host_end = pipe()
         self._collector = Collector(radio, udp, identity[1], identity[0], random_bytes, finder)
-        return cast(socket.socket, End(cable))
+        return cast(socket.socket, host_end)
 
     def _wait(self, readers: list, writers: list, errors: list, timeout_s: float) -> None:
         for _ in range(max(1, round(1000 * timeout_s / _POLL_MS))):

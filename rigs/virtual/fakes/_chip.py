@@ -34,7 +34,9 @@ link = None
 heap_of_fakes = 0  # bytes in use before the firmware starts
 ballast = None  # fills the part of the heap that a chip does not have
 in_frames = 0  # bytes of ESP-IDF memory held by frames in the transmit queue
-timers = {}  # id -> machine.Timer
+ticks_us = utime.ticks_us
+_timers = {}  # the number of a running timer -> (its activation, its callback, the machine.Timer)
+_starts = 0  # of all timers
 i2c = {}  # address -> a further I2C device
 pads = {}  # pin -> (the level that the chip drives or None, the level of its pull)
 wake_sources = {}  # only the timer ends a virtual board's deep sleep
@@ -89,20 +91,25 @@ def explain(text, advice):
     return text
 
 
-def count(timer, run):
-    """Have the supervisor schedule `_ring` when a machine.Timer expires.
+def start_timer(number, period_ms, is_periodic, callback, timer):
+    """Have the supervisor schedule `callback(timer)` whenever the timer `number` expires."""
+    global _starts
+    _starts += 1
+    activation = _starts * _TIMERS + number
+    _timers[number] = activation, callback, timer
+    call = id(_ring), activation
+    tell({"timer": number, "ms": period_ms, "is_periodic": is_periodic, "call": call})
 
-    `run` identifies this activation: the callback is skipped if the timer has since been restarted.
-    """
-    timers[timer._id] = timer
-    call = id(_ring), run * _TIMERS + timer._id
-    tell({"timer": timer._id, "ms": timer._period, "is_periodic": timer._mode, "call": call})
+
+def stop_timer(number):
+    _timers.pop(number, None)
 
 
 def _ring(activation):
-    timer = timers[activation % _TIMERS]
-    if timer._run == activation // _TIMERS:
-        timer._callback(timer)
+    """Run a timer's callback, unless that timer has since been stopped or restarted."""
+    latest, callback, timer = _timers.get(activation % _TIMERS, (None, None, None))
+    if latest == activation:
+        callback(timer)
 
 
 def memory_left():

@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from raftnow.tools.sim.board.circuit import Circuit
-from raftnow.tools.sim.board.fake_chip import FakeChip, Modules
+from raftnow.tools.sim.board.fake_chip import FakeChip, Modules, Surroundings
 
 ADDRESS = 0x3C
 ON = b"\x8d\x14\xaf\xa1\xc8"  # charge pump, display, and the upright orientation
@@ -14,12 +14,12 @@ CORNER = b"\x40\x01\x02"  # data: the pixels (0, 0) and (1, 1)
 
 @pytest.fixture
 def chip():
-    return FakeChip(bytes(6), Circuit(), lambda: 0, lambda ms, call: None)
+    return FakeChip(bytes(6), Circuit(), Surroundings())
 
 
 @pytest.fixture
 def machine(chip):
-    return Modules(chip, {}, print).load("machine")
+    return Modules(chip, print).load("machine")
 
 
 def lit(chip):

@@ -23,8 +23,7 @@ from raftnow.host_ui.client.apps import split_app
 from raftnow.tools.sim.board import stack, stdlib
 from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
 from raftnow.tools.sim.board.circuit import Circuit
-from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset
-from raftnow.tools.sim.board.networking import Networking
+from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset, Surroundings
 from raftnow.tools.sim.histories import recorded
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.world import World
@@ -66,15 +65,16 @@ class Loop(asyncio.BaseEventLoop):
     def step(self) -> None:
         """Run what is due. After a round that has taken a step's time, the node is due instead."""
         began_s = self.time()
-        outer = asyncio._get_running_loop()  # in a browser, another loop is already running
-        asyncio._set_running_loop(None)
+        # In a browser, another loop is already running.
+        outer = asyncio._get_running_loop()  # noqa: SLF001  no public call nests loops
+        asyncio._set_running_loop(None)  # noqa: SLF001  no public call nests loops
         try:
             for _ in range(_ROUNDS):
                 self.run_forever()
                 if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
                     return
         finally:
-            asyncio._set_running_loop(outer)
+            asyncio._set_running_loop(outer)  # noqa: SLF001  no public call nests loops
 
 
 class SimulatedPlatform:
@@ -366,7 +366,8 @@ class SimulatedPlatform:
 
         def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
             coroutine.close()  # avoids a warning if the task was cancelled before it started
-            is_unawaited = not task.cancelled() and task._log_traceback
+            is_unread = task._log_traceback  # noqa: SLF001  asyncio tells this in no other way
+            is_unawaited = is_unread and not task.cancelled()
             if is_unawaited and (error := task.exception()) is not None:
                 run.fail(error)
 
@@ -379,22 +380,24 @@ class SimulatedPlatform:
         self._can_pause = HAS_THREADS and any(map(_MAY_SLEEP.search, self._sources.values()))
         self._handlers = {}
         self._has_warned_of_stack = False
-        self.chip = FakeChip(node.mac, circuit, lambda: node.clock.began_us, self._later)
-        self.chip.sleep_ms, self.chip.files = self._sleep_ms, node.files
-        radio = node.radio
-        self.chip.networking = Networking(
-            node.mac, lambda: radio.channel, radio.router, self.chip.sleep_us
+        surroundings = Surroundings(
+            sources=self._sources,
+            files=node.files,
+            random=self._random,
+            now_us=lambda: node.clock.began_us,
+            uptime_us=node.clock.began_us - circuit.woke_us,
+            unix_offset_us=lambda: node.world.unix_offset_us,
+            later=self._later,
+            run_handlers=lambda: self._run_handlers(run),
+            sleep_ms=self._sleep_ms,
+            on_output=self._set_output,
+            channel=lambda: node.radio.channel,
+            router=node.radio.router,
+            runner=self._runner,
+            holds_lock=lambda: run.backend.held_lock() is not None,
         )
-        self.chip.networking.sleep_ms = self._sleep_ms
-        self.chip.networking.holds_lock = lambda: run.backend.held_lock() is not None
-        self.chip.runner, self.chip.run_handlers = self._runner, lambda: self._run_handlers(run)
-        self.chip.unix_offset_us = lambda: node.world.unix_offset_us
-        self.chip.settings["uptime_us"] = node.clock.began_us - circuit.woke_us
-        self.chip.random, self.chip.on_output = self._random, self._set_output
-        self.chip.settings["high_pins"] = [
-            pin for pin, output in circuit.outputs.items() if output.get("level") == 1
-        ]
-        self._modules = Modules(self.chip, self._sources, self.print_line)
+        self.chip = FakeChip(node.mac, circuit, surroundings)
+        self._modules = Modules(self.chip, self.print_line)
         vars(self._modules.load("machine")).update(run.power_functions())
 
     def close(self) -> None:
@@ -457,9 +460,8 @@ class SimulatedPlatform:
         self.report(text)
 
     def rtc_memory(self, *data: bytes) -> bytes | None:
-        chip = FakeChip(self._node.mac, Circuit(), lambda: 0, lambda ms, call: None)
-        chip.rtc = self._circuit.rtc
-        return Modules(chip, {}, self.print_line).load("machine").RTC().memory(*data)
+        chip = FakeChip(self._node.mac, self._circuit, Surroundings())
+        return Modules(chip, self.print_line).load("machine").RTC().memory(*data)
 
     def force_restart(self, why: str) -> None:
         self._chip.halted = Reset(why)

@@ -9,10 +9,12 @@ import __future__
 import ast
 import calendar
 import importlib.util
+import inspect
 import linecache
 import sys
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import cache, lru_cache, partial
 from pathlib import Path
 from random import Random
@@ -31,6 +33,7 @@ from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.filesystem import FileSystem
 from raftnow.tools.sim.board.networking import WLAN, Networking
 from raftnow.tools.sim.board.part_names import name_in_caller
+from raftnow.tools.sim.memory_router import MemoryRouter
 from raftnow.tools.sim.memory_storage import MemoryFiles
 
 FAKES = Path(__file__).parent / "fakes"
@@ -51,49 +54,75 @@ class Reset(KeyboardInterrupt):
     """Raised, with the reason, when an app is ended by force. It propagates through asyncio."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class Surroundings:
+    """What a FakeChip gets from its node. The defaults are those of a chip that runs no app.
+
+    Attributes:
+        sources: The app as {module path: source}, with paths like "microdot/__init__".
+        files: The node's files.
+        random: The source of the app's `random` module.
+        now_us: Returns the node's clock.
+        uptime_us: The time since the node has booted.
+        unix_offset_us: Returns the true Unix time minus `ticks_us`.
+        later: `later(ms, call)` schedules `call()` between two steps of the app.
+        run_handlers: Runs the pin and timer handlers that are due, unless one is running.
+        sleep_ms: The app's time.sleep_ms, as in Networking. With None, a sleep blocks the node.
+        on_output: Called with the message of `tell` after an output has changed.
+        channel: Returns the channel of the node's radio.
+        router: The node's connection to the router, or None if it may not have one.
+        runner: The supervisor of the app, if there is one.
+        holds_lock: Returns True while the app is inside a lock.
+    """
+
+    sources: dict[str, bytes] = field(default_factory=dict)
+    files: MemoryFiles = field(default_factory=MemoryFiles)
+    random: Random = field(default_factory=Random)
+    now_us: Callable[[], int] = lambda: 0
+    uptime_us: int = 0
+    unix_offset_us: Callable[[], int] = lambda: 0
+    later: Callable[[float, Callable], object] = lambda ms, call: None
+    run_handlers: Callable[[], object] = lambda: None
+    sleep_ms: Callable[..., object] | None = None
+    on_output: Callable[[dict], object] = lambda message: None
+    channel: Callable[[], int] = lambda: 1
+    router: MemoryRouter | None = None
+    runner: Runner | None = None
+    holds_lock: Callable[[], bool] = lambda: False
+
+
 class FakeChip:
     """The `_chip` module on which the fakes of one simulated node are built.
 
     Args:
         mac: The node's MAC address.
         circuit: The pins, and the user's hardware.
-        now_us: Returns the node's clock.
-        later: `later(ms, call)` schedules `call()` between two steps of the app.
-
-    Attributes:
-        random: The source of the app's `random` module.
-        files: The node's files.
-        networking: The node's network.
-        on_output: Called with the message of `tell` after an output has changed.
-        sources: The app, in which parts get their names.
-        run_handlers: Runs the pin and timer handlers that are due, unless one is running.
-        unix_offset_us: Returns the true Unix time minus `ticks_us`.
-        runner: The supervisor of the app, if there is one.
-        sleep_ms: Implements time.sleep_ms and time.sleep.
+        node: Everything else that the chip needs of its node.
     """
 
-    def __init__(
-        self,
-        mac: bytes,
-        circuit: Circuit,
-        now_us: Callable[[], int],
-        later: Callable[[float, Callable], Any],
-    ) -> None:
+    def __init__(self, mac: bytes, circuit: Circuit, node: Surroundings) -> None:
+        self.node = node
+        self.circuit = circuit
         self.link = SimpleNamespace(mac=mac)
-        self.rtc, self.rtc_time = circuit.rtc, circuit.rtc_time
-        self.random = Random()
-        self.files = MemoryFiles()
-        self.networking = Networking(mac, lambda: 1, None, self.sleep_us)
-        self.on_output: Callable[[dict], object] = lambda message: None
-        self.sources: dict[str, bytes] = {}
-        self.circuit, self.i2c, self.wake_sources = circuit, circuit.i2c, circuit.wake_sources
-        self.read_pin, self.watch = circuit.level, circuit.watch
-        self.run_handlers: Callable[[], object] = lambda: None
-        self.unix_offset_us: Callable[[], int] = lambda: 0
-        self.runner: Runner | None = None
-        self.sleep_ms: Callable[[int], object] = lambda ms: self.sleep_us(1000 * ms)
-        self.settings: dict = {"chip": circuit.chip}
-        self.settings |= {"reset_cause": circuit.reset_cause, "wake_reason": circuit.wake_reason}
+        self.rtc = circuit.rtc
+        self.rtc_time = circuit.rtc_time
+        self.i2c = circuit.i2c
+        self.wake_sources = circuit.wake_sources
+        self.read_pin = circuit.level
+        self.watch = circuit.watch
+        self.runner = node.runner
+        self.unix_offset_us = node.unix_offset_us
+        self.sleep_ms = node.sleep_ms or (lambda ms, calls=0: self.sleep_us(1000 * ms))
+        self.networking = Networking(
+            mac, node.channel, node.router, self.sleep_us, self.sleep_ms, node.holds_lock
+        )
+        self.settings = {
+            "chip": circuit.chip,
+            "reset_cause": circuit.reset_cause,
+            "wake_reason": circuit.wake_reason,
+            "uptime_us": node.uptime_us,
+            "high_pins": [pin for pin, out in circuit.outputs.items() if out.get("level") == 1],
+        }
         self.words: dict = {}
         self.parts: dict[int, dict] = {}  # pin -> the peripheral (lamp, button, ...) at that pin
         self.held_us = 0  # how long this step has blocked the node
@@ -106,8 +135,7 @@ class FakeChip:
         self.busy_us = 0  # what the step would have taken on a chip so far
         self.busy_at: list[tuple[str, int]] = []  # the app's `frames` when it was last checked
         self._slice_began_us = 0  # the value of `busy_us` then
-        self._now_us = now_us
-        self._later = later
+        self._timers: dict[int, Callable] = {}  # the number of a running timer -> its handler
         self._waiting = 0  # the number of pin handlers that have not begun
 
     def tell(self, message: dict) -> None:
@@ -115,13 +143,13 @@ class FakeChip:
         if "pin" in message:
             kind = "lights" if "colours" in message else "display" if "rows" in message else "lamp"
             self._put(kind, **message)
-            self.on_output(message)
+            self.node.on_output(message)
 
     def _put(self, kind: str, pin: int, **how: object) -> None:
         part = self.parts.get(pin)
         if part is None:
             # The app names only the bus of a display.
-            part = {"name": kind if kind == "display" else name_in_caller(self.sources)}
+            part = {"name": kind if kind == "display" else name_in_caller(self.node.sources)}
         self.parts[pin] = {"kind": kind, "pin": pin, "name": part["name"], **how}
 
     def read_input(self, pin: int, kind: str, usual: float) -> float:
@@ -138,7 +166,7 @@ class FakeChip:
         self.circuit.pads[pin] = output, pull
         self.circuit.settle()
         if self._waiting:
-            self.run_handlers()
+            self.node.run_handlers()
 
     def interrupt(self, handler: Callable[[Any], object], pin: Any) -> None:
         """Schedule `handler(pin)`, unless the scheduler's queue is full."""
@@ -149,25 +177,31 @@ class FakeChip:
 
         if self._waiting < _SCHEDULER_DEPTH:
             self._waiting += 1
-            self._later(0, run)
+            self.node.later(0, run)
 
     def explain(self, text: str, advice: str) -> str:
         """Return a chip's error `text`, with the `advice` on how to change the simulation."""
         return "%s: %s %s" % (text, advice, stdlib.HOW_TO_SUPPLY)
 
-    def count(self, timer: Any, run: int) -> None:
-        """Schedule a machine.Timer's callback. It is skipped if the generation `run` is stale."""
+    def start_timer(
+        self, number: int, period_ms: int, is_periodic: bool, callback: Callable, timer: object
+    ) -> None:
+        """Start or restart the timer `number`, which calls `callback(timer)` when it expires."""
 
         def ring() -> None:
-            if run == timer._run:
-                if timer._mode:  # PERIODIC
-                    self.count(timer, run)
-                timer._callback(timer)
+            if self._timers.get(number) is ring:
+                if is_periodic:
+                    self.node.later(period_ms, ring)
+                callback(timer)
 
-        self._later(timer._period, ring)
+        self._timers[number] = ring
+        self.node.later(period_ms, ring)
+
+    def stop_timer(self, number: int) -> None:
+        self._timers.pop(number, None)
 
     def ticks_us(self) -> int:
-        return self._now_us() + self.held_us
+        return self.node.now_us() + self.held_us
 
     def sleep_us(self, us: int) -> None:
         """Block the entire node for `us` microseconds."""
@@ -206,7 +240,7 @@ class FakeChip:
         if self.halted is not None:
             raise self.halted
         self.resume_counting()
-        sys._getframe(1).f_trace = self._on_line
+        sys._getframe(1).f_trace = self._on_line  # noqa: SLF001  documented, despite its name
 
     def _on_call(self, frame: FrameType, event: str, argument: object) -> Callable | None:
         return self._on_line if frame.f_code.co_filename in self._app_files else None
@@ -223,7 +257,8 @@ class FakeChip:
 
     def frames(self) -> list[tuple[str, int]]:
         """Return the (file, line) of each of the app's calls that is running, outermost first."""
-        calls = [(frame.f_code.co_filename, line) for frame, line in walk_stack(sys._getframe())]
+        stack = walk_stack(inspect.currentframe())
+        calls = [(frame.f_code.co_filename, line) for frame, line in stack]
         return [call for call in reversed(calls) if call[0] in self._app_files]
 
     def _until_watch_us(self) -> int:
@@ -276,20 +311,17 @@ class Modules:
     """The import system of one app: its own modules, and those that a board provides.
 
     Args:
-        chip: The node's fake chip.
-        sources: The app as {module path: source}, with paths like "microdot/__init__".
+        chip: The node's fake chip, which has the app's sources.
         on_output: Called with each line that the app prints.
     """
 
-    def __init__(
-        self, chip: FakeChip, sources: dict[str, bytes], on_output: Callable[[str], object]
-    ) -> None:
-        self.names = {name + ".py" for name in sources}
-        self._sources = chip.sources = sources
+    def __init__(self, chip: FakeChip, on_output: Callable[[str], object]) -> None:
+        self._sources = chip.node.sources
+        self.names = {name + ".py" for name in self._sources}
         self._chip = chip
         self._stdout = StandardOutput(on_output)
         self._supplied = chip.circuit.modules
-        self._files = FileSystem(chip.files, chip.sleep_us, lambda: chip.halted is None)
+        self._files = FileSystem(chip.node.files, chip.sleep_us, lambda: chip.halted is None)
         own = {"__import__": self._import, "print": self._print, "open": self._files.open}
         own[_CHECKPOINT] = chip.checkpoint
         self._builtins = stdlib.builtins_of_app() | own | self._supplied_in(subset.BUILTINS)
@@ -340,13 +372,13 @@ class Modules:
             return {"WLAN": runner.guard_wlan(new_wlan, self._chip.sleep_ms)}
         if name == "os":
             names = {each: getattr(self._files, each) for each in dir(self._files)}
-            names |= {"urandom": self._chip.random.randbytes, "uname": lambda: stdlib.UNAME}
+            names |= {"urandom": self._chip.node.random.randbytes, "uname": lambda: stdlib.UNAME}
             return stdlib.offered(name, names)
-        names = stdlib.contents(name, self._chip.random, self._schedule, self._builtins)
+        names = stdlib.contents(name, self._chip.node.random, self._schedule, self._builtins)
         return names | {"stdout": self._stdout, "stderr": self._stdout} if name == "sys" else names
 
     def _schedule(self, call: Callable[[Any], object], argument: object) -> None:
-        self._chip._later(0, lambda: call(argument))
+        self._chip.node.later(0, lambda: call(argument))
 
     def _supplied_in(self, name: str) -> dict[str, Any]:
         """Return the user's fakes of single names in the module `name`."""
@@ -393,7 +425,8 @@ class Modules:
         level: int = 0,
     ) -> ModuleType:
         if level:
-            package = (globals or sys._getframe(1).f_globals).get("__package__")
+            caller = sys._getframe(1)  # noqa: SLF001  documented, despite its name
+            package = (globals or caller.f_globals).get("__package__")
             name = importlib.util.resolve_name("." * level + name, package)
         module = self.load(name)
         # MicroPython also takes True, as its own lazy loaders pass.

@@ -85,7 +85,7 @@ class FileSystem:
             raise os_error(errno.ENOENT)
         elif self._has_power():
             self._files.put(name, b"")
-        return File(self, name, mode)
+        return File(self._files, name, mode, self._save)
 
     def getcwd(self) -> str:
         return self._cwd
@@ -147,11 +147,19 @@ class FileSystem:
 
 
 class File:
-    """An open file. As in MicroPython, it takes strings and bytes in any mode."""
+    """An open file. As in MicroPython, it takes strings and bytes in any mode.
 
-    def __init__(self, system: FileSystem, name: str, mode: str) -> None:
-        self._system, self._name, self._mode = system, name, mode
-        self._data = io.BytesIO(b"" if "w" in mode else system._files.contents.get(name, b""))
+    `save(name, data, written)` stores its contents, of which `written` bytes are new.
+    """
+
+    def __init__(
+        self, files: MemoryFiles, name: str, mode: str, save: Callable[[str, bytes, int], None]
+    ) -> None:
+        self._files = files
+        self._name = name
+        self._mode = mode
+        self._save = save
+        self._data = io.BytesIO(b"" if "w" in mode else files.contents.get(name, b""))
         self._written = int("w" in mode)  # bytes since the last flush; truncating counts
         self.seek, self.tell, self.readinto = self._data.seek, self._data.tell, self._data.readinto
         if "a" in mode:
@@ -184,7 +192,7 @@ class File:
         data = data.encode() if isinstance(data, str) else bytes(memoryview(data))
         if not set(self._mode) & set("wax+"):
             raise os_error(errno.EBADF)
-        if self._written + len(data) > self._system._files.space():
+        if self._written + len(data) > self._files.space():
             raise os_error(errno.ENOSPC)
         if "a" in self._mode:
             self.seek(0, io.SEEK_END)
@@ -194,7 +202,7 @@ class File:
     def flush(self) -> None:
         written, self._written = self._written, 0
         if written:
-            self._system._save(self._name, self._data.getvalue(), written)
+            self._save(self._name, self._data.getvalue(), written)
 
     def close(self) -> None:
         self.flush()
@@ -209,4 +217,4 @@ class File:
     def __del__(self) -> None:
         """Save a file that was not closed, as a board does at its next garbage collection."""
         if self._written:
-            self._system._save(self._name, self._data.getvalue(), 0)
+            self._save(self._name, self._data.getvalue(), 0)

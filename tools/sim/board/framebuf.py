@@ -119,7 +119,9 @@ def _divide(a: int, b: int) -> int:
 
 
 def _canvas_of(source: Any) -> _Canvas:
-    return source._framebuf_canvas if isinstance(source, FrameBuffer) else _Canvas(*source)
+    if isinstance(source, FrameBuffer):
+        return source._framebuf_canvas  # noqa: SLF001  a board shows apps no such attribute
+    return _Canvas(*source)
 
 
 class FrameBuffer:

@@ -48,8 +48,6 @@ class Networking:
         channel: Returns the channel of its radio.
         router: Its connection to the router, or None if it may not have one.
         block: `block(us)` blocks the node.
-
-    Attributes:
         sleep_ms: `sleep_ms(ms, calls)` is the app's time.sleep_ms, that many calls below its code.
         holds_lock: Returns True while the app is inside a lock.
     """
@@ -60,10 +58,15 @@ class Networking:
         channel: Callable[[], int],
         router: MemoryRouter | None,
         block: Callable[[int], object],
+        sleep_ms: Callable[[int, int], object],
+        holds_lock: Callable[[], bool],
     ) -> None:
-        self.mac, self.channel, self.router, self.block = mac, channel, router, block
-        self.sleep_ms: Callable[[int, int], object] = lambda ms, calls: block(1000 * ms)
-        self.holds_lock: Callable[[], bool] = lambda: False
+        self.mac = mac
+        self.channel = channel
+        self.router = router
+        self.block = block
+        self.sleep_ms = sleep_ms
+        self.holds_lock = holds_lock
 
     def is_connected(self) -> bool:
         return self.router is not None and self.router.has_address()

@@ -4,7 +4,7 @@ The figures were measured on the official image in an emulated ESP32. `main` the
 bytes. Three calls above it have been removed since, and one of those is kept as a margin.
 """
 
-import sys
+import inspect
 from collections.abc import Collection
 from pathlib import Path
 from traceback import walk_stack
@@ -31,7 +31,7 @@ def is_too_deep(app_files: Collection[str], library_calls: int) -> bool:
         library_calls: The calls that only a board makes, because a fake replaces them here.
     """
     calls = library_calls  # counting `main` makes up for not counting `sleep_ms` itself
-    for frame, _ in walk_stack(sys._getframe()):
+    for frame, _ in walk_stack(inspect.currentframe()):
         code = frame.f_code
         if code.co_filename in app_files or code.co_filename in _ALSO_ON_BOARDS:
             calls += _IMPORT_CALLS if code.co_name == "<module>" else 1

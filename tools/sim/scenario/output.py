@@ -69,7 +69,7 @@ class ScenarioOutput(ABC):
     """The output commands of ScenarioRunner. Each returns the lines to print."""
 
     _frames: list[SentFrame]
-    _proposed: list[tuple[str, list[Proposal]]]
+    proposed: list[tuple[str, list[Proposal]]]
 
     @property
     @abstractmethod
@@ -139,7 +139,7 @@ class ScenarioOutput(ABC):
     def results(self) -> list[str]:
         """Print the result of each proposal."""
         lines = []
-        for label, several in self._proposed:
+        for label, several in self.proposed:
             counts = Counter(proposal.code for proposal in several)
             for code, count in counts.items():
                 share = "%d of them " % count if len(counts) > 1 else ""

@@ -63,14 +63,9 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
 
 
 class _Events(Observer[SimulatedNode]):
-    """A log of node events: campaigns, elections won, step-downs and power cuts in a write.
-
-    Attributes:
-        on_change: Called whenever the state of a node may have changed.
-    """
+    """A log of node events: campaigns, elections won, step-downs and power cuts in a write."""
 
     def __init__(self) -> None:
-        self.on_change: Callable[[], None] = lambda: None
         self._lines = []
         self._before = {}  # node -> (role, term), once it has changed
 
@@ -79,7 +74,6 @@ class _Events(Observer[SimulatedNode]):
         return lines
 
     def stepped(self, node: SimulatedNode) -> None:
-        self.on_change()
         now = (node.raft.role, node.raft.term)
         before = self._before.get(node.id, (FOLLOWER, 0))
         self._before[node.id] = now
@@ -96,7 +90,6 @@ class _Events(Observer[SimulatedNode]):
             self._lines.append("%d steps down" % node.id)
 
     def died(self, node: SimulatedNode, how: str) -> None:
-        self.on_change()
         self._before.pop(node.id, None)
         if how != "power off":
             self._lines.append("%d: %s" % (node.id, how))
@@ -128,9 +121,7 @@ class _Rule:
 # The conditions of `until` and `answer`.
 _CONDITIONS = {
     "leader": lambda runner: runner.world.leader() is not None,
-    "answered": lambda runner: all(
-        a.code is not None for _, all_ in runner._proposed for a in all_
-    ),
+    "answered": lambda runner: all(a.code is not None for _, all_ in runner.proposed for a in all_),
     "equal": lambda runner: _all_equal(runner.world),
     "A leads": lambda runner, a: _has_role(runner.world.nodes[a], LEADER),
     "A campaigns": lambda runner, a: _has_role(runner.world.nodes[a], CANDIDATE),
@@ -169,7 +160,7 @@ class ScenarioRunner(ScenarioOutput):
         self._shown = 0  # how many of _frames the command `frames` has printed
         self._held = []  # (SentFrame, receiver), the oldest first
         self._rules = []
-        self._proposed = []  # ("node, command", a Proposal for each value)
+        self.proposed = []  # ("node, command", a Proposal for each value)
         self._client: SimulatedClient | None = None  # the one for `write`
 
     @property
@@ -310,9 +301,7 @@ class ScenarioRunner(ScenarioOutput):
             for step in range(count)
         ]
         text = "%d, %s" % (self._alive(node_id).id, " ".join(words))
-        self._proposed.append(
-            (text, [self.world.propose(node_id, command) for command in commands])
-        )
+        self.proposed.append((text, [self.world.propose(node_id, command) for command in commands]))
 
     @form("write A WORDS")
     def write(self, node_id: int, words: Sequence[str]) -> None:
@@ -323,7 +312,7 @@ class ScenarioRunner(ScenarioOutput):
             self._client.keeps_running, self._client.loss = False, 0
             self.world.clients.append(self._client)
         proposal = self._client.write(node_id, update_command(read_settings(words)))
-        self._proposed.append(("client, " + " ".join(words), [proposal]))
+        self.proposed.append(("client, " + " ".join(words), [proposal]))
 
     # The radio.
 

@@ -21,7 +21,7 @@ from raftnow.host_ui.model.timeline import Live
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.forms import CommandError
-from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.recorder import StateRecorder
 from raftnow.tools.sim.scenario.runner import METHODS, ScenarioRunner, run_line
 
 LESSONS_FOLDER = pathlib.Path(__file__).with_name("lessons")
@@ -126,10 +126,9 @@ class Scenario:
         def before_line(runner: ScenarioRunner, line: str) -> None:
             nonlocal recorder
             if recorder is None and runner.given is not None and not line.startswith("flash"):
-                recorder = Recorder(runner.world)
+                recorder = StateRecorder(runner.world)
                 recorder.note(self.title)
                 recorder.note(SHOWS + " ".join(self.shows))
-                runner.events.on_change = recorder.report
             if recorder is None or not line:
                 return
             command, *words = line.split()
@@ -148,7 +147,7 @@ class Scenario:
         return recorder.live
 
     def _note_command(
-        self, recorder: Recorder, runner: ScenarioRunner, command: str, words: Sequence[str]
+        self, recorder: StateRecorder, runner: ScenarioRunner, command: str, words: Sequence[str]
     ) -> None:
         """Add a command to the recorded events."""
         if command == "guess":

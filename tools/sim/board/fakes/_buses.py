@@ -8,7 +8,7 @@ import errno
 import time
 
 import _chip
-from _pin import _MODEL, Pin
+from _pin import MODEL, Pin, number_of
 from _ssd1306 import SSD1306
 
 _DISPLAY_ADDRESS = 0x3C
@@ -19,7 +19,7 @@ _displays = {}  # SDA pin -> the display on that bus
 
 
 def _number(pin: Pin | int) -> int:
-    return (pin if isinstance(pin, Pin) else Pin(pin))._id
+    return number_of(pin if isinstance(pin, Pin) else Pin(pin))
 
 
 def _block(bits: int, hz: int) -> None:
@@ -114,9 +114,9 @@ class I2C(SoftI2C):
         freq: int = 400000,
         timeout: int = 50000,
     ) -> None:
-        if id not in range(len(_MODEL.i2c)):
+        if id not in range(len(MODEL.i2c)):
             raise ValueError("I2C(%d) doesn't exist" % id)
-        usual_scl, usual_sda = _MODEL.i2c[id]
+        usual_scl, usual_sda = MODEL.i2c[id]
         self.init(usual_scl if scl is None else scl, usual_sda if sda is None else sda, freq=freq)
 
 

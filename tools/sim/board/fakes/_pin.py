@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 DEEPSLEEP = 4
 
 _CHIP = _chip.settings.get("chip", "ESP32")
-_MODEL = MODELS[_CHIP]
+MODEL = MODELS[_CHIP]
 
 
-def _pin_error(text: str, pin: object, problem: str) -> ValueError:
+def pin_error(text: str, pin: object, problem: str) -> ValueError:
     advice = "pin %r %s on an %s. Change it, or call `board.set_chip`" % (pin, problem, _CHIP)
     return ValueError(_chip.explain(text, advice))
 
@@ -40,8 +40,8 @@ class Pin:
             return id
         pin = cls._pins.get(id)
         if pin is None:
-            if not isinstance(id, int) or id not in _MODEL.pins:
-                raise _pin_error("invalid pin", id, "does not exist")
+            if not isinstance(id, int) or id not in MODEL.pins:
+                raise pin_error("invalid pin", id, "does not exist")
             pin = object.__new__(cls)
             pin._id = id
             pin._level = 1 if id in _chip.settings.get("high_pins", ()) else 0
@@ -67,7 +67,7 @@ class Pin:
         **strength: object,
     ) -> None:
         mode = None if mode == -1 else mode
-        if mode in _OUTPUTS and self._id in _MODEL.input_only:
+        if mode in _OUTPUTS and self._id in MODEL.input_only:
             raise ValueError("pin can only be input")
         if mode is None and pull == -1 and value is None:
             return
@@ -127,8 +127,8 @@ class Pin:
         """Call `handler(pin)` on the edges that `trigger` selects, or set the pin of ext0."""
         ext0_pins = _chip.wake_sources.get("ext0", ((), False))[0]
         if wake is not None and trigger in (Pin.WAKE_LOW, Pin.WAKE_HIGH):
-            if self._id not in _MODEL.ext0:
-                raise _pin_error("invalid pin for wake", self._id, "is no ext0 pin")
+            if self._id not in MODEL.ext0:
+                raise pin_error("invalid pin for wake", self._id, "is no ext0 pin")
             if ext0_pins and self._id not in ext0_pins:
                 raise ValueError("no resources")
             if wake & DEEPSLEEP:
@@ -146,3 +146,8 @@ class Pin:
 
 
 _OUTPUTS = (Pin.OUT, Pin.OPEN_DRAIN)
+
+
+def number_of(pin: Pin) -> int:
+    """Return the GPIO number of `pin`, for the other fakes."""
+    return pin._id  # noqa: SLF001  a board's Pin shows apps no such attribute

@@ -1,6 +1,7 @@
 """Fake `dht`: temperature and humidity sensors."""
 
 import _chip
+import _pin
 from machine import Pin
 
 
@@ -11,7 +12,7 @@ class DHTBase:
         self._feel()
 
     def _feel(self) -> float:
-        return _chip.read_input(self.pin._id, "thermometer", 21.0)
+        return _chip.read_input(_pin.number_of(self.pin), "thermometer", 21.0)
 
     def measure(self) -> None:
         self._celsius = self._feel()

@@ -3,6 +3,7 @@
 import time
 
 import _chip
+import _pin
 from onewire import OneWire
 
 _CONVERSION_MS = 750
@@ -18,7 +19,7 @@ class DS18X20:
         self._feel()
 
     def _feel(self) -> float:
-        return _chip.read_input(self.ow.pin._id, "thermometer", 21.0)
+        return _chip.read_input(_pin.number_of(self.ow.pin), "thermometer", 21.0)
 
     def scan(self) -> list[bytearray]:
         return self.ow.scan()

@@ -1,6 +1,7 @@
 """Fake `esp32`: the pins that end a deep sleep. Virtual boards have another module of this name."""
 
 import _chip
+import _pin
 import machine
 
 WAKEUP_ALL_LOW = False
@@ -13,28 +14,30 @@ def _wake_on(
     source: str, pins: list[machine.Pin | int] | None, level: bool | None, valid: tuple[int, ...]
 ) -> None:
     old_pins, old_level = _chip.wake_sources.get(source, ((), False))
-    numbers = old_pins if pins is None else tuple([machine.Pin(pin)._id for pin in pins])
+    numbers = (
+        old_pins if pins is None else tuple([_pin.number_of(machine.Pin(pin)) for pin in pins])
+    )
     for number in numbers:
         if number not in valid:
-            raise machine._pin_error("invalid pin", number, "is no wake-up pin")
+            raise _pin.pin_error("invalid pin", number, "is no wake-up pin")
     _chip.wake_sources[source] = numbers, bool(old_level if level is None else level)
 
 
-if machine._MODEL.ext0:
+if _pin.MODEL.ext0:
 
     def wake_on_ext0(pin: object = _UNCHANGED, level: bool | None = None) -> None:
         pins = None if pin is _UNCHANGED else [] if pin is None else [pin]
-        _wake_on("ext0", pins, level, machine._MODEL.ext0)
+        _wake_on("ext0", pins, level, _pin.MODEL.ext0)
 
 
-if machine._MODEL.ext1:
+if _pin.MODEL.ext1:
 
     def wake_on_ext1(
         pins: list[machine.Pin | int] | None = None, level: bool | None = None
     ) -> None:
-        _wake_on("ext1", pins, level, machine._MODEL.ext1)
+        _wake_on("ext1", pins, level, _pin.MODEL.ext1)
 
 
 def wake_on_gpio(pins: list[machine.Pin | int] | None = None, level: bool | None = None) -> None:
     """As on a chip, it is `machine.deepsleep` that rejects an unsuitable pin."""
-    _wake_on("gpio", pins, level, machine._MODEL.pins)
+    _wake_on("gpio", pins, level, _pin.MODEL.pins)

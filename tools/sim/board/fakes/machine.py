@@ -7,6 +7,7 @@ implements the watchdog, which, like the real one, cannot be disabled.
 import time
 
 import _chip
+import _pin
 from _models import (  # noqa: F401
     DEEPSLEEP_RESET,
     EXT0_WAKE,
@@ -19,7 +20,7 @@ from _models import (  # noqa: F401
     ULP_WAKE,
     WDT_RESET,
 )
-from _pin import _MODEL, DEEPSLEEP, Pin, _pin_error  # noqa: F401
+from _pin import DEEPSLEEP, Pin  # noqa: F401
 
 TYPE_CHECKING = False  # MicroPython has no module `typing`
 if TYPE_CHECKING:
@@ -139,12 +140,12 @@ class Timer:
     _timers = {}
 
     def __new__(cls, id: int, **options: object) -> Self:
-        if not 0 <= id < _MODEL.timers:
+        if not 0 <= id < _pin.MODEL.timers:
             raise ValueError("invalid Timer number")
         if id not in cls._timers:
             timer = cls._timers[id] = object.__new__(cls)
             timer._id = id
-            timer._mode = timer._period = timer._run = 0
+            timer._mode = timer._period = 0
         return cls._timers[id]
 
     def __init__(self, id: int, **options: object) -> None:
@@ -160,12 +161,10 @@ class Timer:
     ) -> None:
         self._mode = mode
         self._period = period
-        self._callback = callback
-        self._run += 1
-        _chip.count(self, self._run)
+        _chip.start_timer(self._id, period, mode == Timer.PERIODIC, callback, self)
 
     def deinit(self) -> None:
-        self._run += 1
+        _chip.stop_timer(self._id)
 
 
 class RTC:
@@ -188,7 +187,8 @@ class RTC:
 
     def datetime(self, new: tuple[int, ...] | None = None) -> tuple[int, ...] | None:
         if new is not None:
-            time._set_rtc(time.mktime(tuple(new[:3]) + tuple(new[4:7]) + (0, 0)) * 1000000 + new[7])
+            seconds = time.mktime(tuple(new[:3]) + tuple(new[4:7]) + (0, 0))
+            _chip.rtc_time["offset_us"] = seconds * 1000000 + new[7] - _chip.ticks_us()
             return None
         now = time.gmtime()
         return now[:3] + (now[6],) + now[3:6] + (time.time_ns() // 1000 % 1000000,)
@@ -247,8 +247,8 @@ class PWM:
     """A PWM output, such as a dimmed lamp or a buzzer."""
 
     def __init__(self, dest: Pin | int, freq: int = _PWM_HZ, **duty: int) -> None:
-        self._pin = dest._id if isinstance(dest, Pin) else Pin(dest, Pin.OUT)._id
-        if self._pin in _MODEL.input_only:
+        self._pin = _pin.number_of(dest if isinstance(dest, Pin) else Pin(dest, Pin.OUT))
+        if self._pin in _pin.MODEL.input_only:
             raise ValueError("invalid pin")
         self._duty = _FULL // 2 + 1
         self._hz = 0
@@ -315,9 +315,9 @@ class ADC:
     WIDTH_12BIT = 12
 
     def __init__(self, pin: Pin | int, atten: int = ATTN_0DB) -> None:
-        self._pin = pin._id if isinstance(pin, Pin) else Pin(pin)._id
-        if self._pin not in _MODEL.analog:
-            raise _pin_error("invalid pin", self._pin, "has no ADC that works with the radio")
+        self._pin = _pin.number_of(pin if isinstance(pin, Pin) else Pin(pin))
+        if self._pin not in _pin.MODEL.analog:
+            raise _pin.pin_error("invalid pin", self._pin, "has no ADC that works with the radio")
         self._bits = ADC.WIDTH_12BIT
         self._share()
 

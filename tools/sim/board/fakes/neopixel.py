@@ -1,6 +1,7 @@
 """Fake `neopixel`: a strip of addressable LEDs."""
 
 import _chip
+import _pin
 from machine import Pin
 
 
@@ -33,4 +34,6 @@ class NeoPixel:
 
     def write(self) -> None:
         """Show the colours that were set."""
-        _chip.tell({"pin": self.pin._id, "colours": [list(colour) for colour in self._colours]})
+        _chip.tell(
+            {"pin": _pin.number_of(self.pin), "colours": [list(colour) for colour in self._colours]}
+        )

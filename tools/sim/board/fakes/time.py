@@ -72,10 +72,6 @@ def time_ns() -> int:
     return (_host.ticks_us() + _chip.rtc_time.get("offset_us", -_start_us)) * 1000
 
 
-def _set_rtc(us: int) -> None:
-    _chip.rtc_time["offset_us"] = us - _host.ticks_us()
-
-
 def gmtime(seconds: int | None = None) -> tuple[int, ...]:
     return _host.gmtime((time() if seconds is None else seconds) + _EPOCH_2000)[:8]
 
