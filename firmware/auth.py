@@ -172,8 +172,8 @@ class SecretRing:
     def __init__(self, secret: bytes, secret_number: int = 0, only_discovery: bool = False) -> None:
         self.secret_number = secret_number
         self._only_discovery = only_discovery
-        self._secrets = {}
-        self._seals = {}  # secret number (+ _DISCOVERY) -> _Seal, created on first use
+        self.secrets = {}
+        self.seals = {}  # secret number (+ _DISCOVERY) -> _Seal, created on first use
         self._scratch = memoryview(bytearray(FRAME_MAX))
         self.add(secret_number, secret)
 
@@ -185,27 +185,27 @@ class SecretRing:
         """
         if not 16 <= len(secret) <= _HASH_BLOCK:
             raise ValueError("a cluster secret has 16 to 64 bytes, this one has %d" % len(secret))
-        self._secrets[secret_number] = secret
-        self._seals.pop(secret_number, None)
-        self._seals.pop(secret_number + _DISCOVERY, None)
+        self.secrets[secret_number] = secret
+        self.seals.pop(secret_number, None)
+        self.seals.pop(secret_number + _DISCOVERY, None)
 
     def has(self, secret_number: int) -> bool:
         """Return True if the ring holds a secret with this number."""
-        return secret_number in self._secrets
+        return secret_number in self.secrets
 
     def discovery_key(self, secret_number: int) -> bytes:
         """Return the 32-byte discovery key of a secret, which is what a collector is given."""
-        return derive(self._secrets[secret_number], b"discovery")
+        return derive(self.secrets[secret_number], b"discovery")
 
     def _seal_for(self, kind: int, secret_number: int) -> _Seal:
         """Return the seal for frame type `kind`, creating it on first use."""
         is_discovery = kind in (DISCOVER, ANNOUNCE)
         slot = secret_number + _DISCOVERY if is_discovery else secret_number
-        if slot not in self._seals:
+        if slot not in self.seals:
             derived = is_discovery and not self._only_discovery
-            secret = self.discovery_key(secret_number) if derived else self._secrets[secret_number]
-            self._seals[slot] = _Seal(secret)
-        return self._seals[slot]
+            secret = self.discovery_key(secret_number) if derived else self.secrets[secret_number]
+            self.seals[slot] = _Seal(secret)
+        return self.seals[slot]
 
     def seal(self, buf: bytearray | memoryview, end: int) -> None:
         """Encrypt the whole blocks `buf[:end]` in place, and write their 8-byte tag after them."""

@@ -46,8 +46,8 @@ class RotatingSecretRing(SecretRing):
 
     def _change(self) -> None:
         """Delete the old secret, and send with the next one."""
-        secret = self._secrets[self._next]
-        self._secrets.clear()
-        self._seals.clear()
+        secret = self.secrets[self._next]
+        self.secrets.clear()
+        self.seals.clear()
         self.secret_number = self._next
         self.add(self._next, secret)

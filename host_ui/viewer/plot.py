@@ -26,7 +26,7 @@ class Curve(TimeChart):
 
     def steps(self) -> list[tuple[float, float, float]]:
         """Return (start ms, end ms, value) for each value in view."""
-        series = self._player.history.series
+        series = self.player.history.series
         return [] if self.key is None else series.steps(self.key, *self.time_range())
 
     def refresh(self) -> None:

@@ -26,7 +26,7 @@ class TimeChart(QWidget):
 
     def __init__(self, player: Player, name: str, span_s: int) -> None:
         super().__init__()
-        self._player = player
+        self.player = player
         self._span = SPANS_S.index(span_s)
         self.setFocusPolicy(Qt.FocusPolicy.StrongFocus)
         self.setMinimumHeight(80)
@@ -49,7 +49,7 @@ class TimeChart(QWidget):
 
     def time_range(self) -> tuple[float, float]:
         """Return the visible time range (first, last) in ms."""
-        player, history = self._player, self._player.history
+        player, history = self.player, self.player.history
         kept_ms = max(1, history.last_ms - history.first_ms)
         span_ms = min(SPANS_S[self._span] * 1000, kept_ms)
         last_ms = min(max(player.at_ms + span_ms // 3, history.first_ms + span_ms), history.last_ms)
@@ -70,7 +70,7 @@ class TimeChart(QWidget):
 
     def ticks(self) -> list[tuple[float, str]]:
         """Return (x position, time of day) for each label of the axis. All of them fit."""
-        (first_ms, last_ms), wall_ms = self.time_range(), self._player.history.wall_ms
+        (first_ms, last_ms), wall_ms = self.time_range(), self.player.history.wall_ms
         wide = self.fontMetrics().horizontalAdvance("00:00:00")
         apart_s = 1.6 * wide / self._space() * (last_ms - first_ms) / 1000
         step_ms = 1000 * next((s for s in TICKS_S if s >= apart_s), TICKS_S[-1])
@@ -92,8 +92,8 @@ class TimeChart(QWidget):
             left = x - letters.horizontalAdvance(text) / 2
             painter.drawText(QPointF(left, bottom + TICK + letters.ascent()), text)
         self.paint(painter)
-        x = self.x_of(self._player.at_ms)
-        painter.setPen(QPen(QColor(look.good if self._player.live else look.warn), 2))
+        x = self.x_of(self.player.at_ms)
+        painter.setPen(QPen(QColor(look.good if self.player.live else look.warn), 2))
         painter.drawLine(QPointF(x, 0), QPointF(x, bottom))
 
     def wheelEvent(self, event: QWheelEvent) -> None:

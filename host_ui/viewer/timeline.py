@@ -32,7 +32,7 @@ class Lanes(TimeChart):
     # Geometry.
 
     def left_px(self) -> float:
-        labels = map(self._player.history.model.label, self._roles.lanes)
+        labels = map(self.player.history.model.label, self._roles.lanes)
         widths = (self.fontMetrics().horizontalAdvance(f"♛ {label} ") for label in labels)
         return max(widths, default=0) + theme.MARGIN
 
@@ -51,7 +51,7 @@ class Lanes(TimeChart):
 
     def _events(self) -> list[Event]:
         first_ms, last_ms = self.time_range()
-        events = self._player.history.events
+        events = self.player.history.events
         return [event for event in events if first_ms <= event.at_ms <= last_ms]
 
     # Painting.
@@ -75,13 +75,13 @@ class Lanes(TimeChart):
 
     def _paint_lane(self, painter: QPainter, node: int, top: float, high: float) -> None:
         middle = top + high / 2
-        leads = node == self._player.model.leader()
+        leads = node == self.player.model.leader()
         letters = QFontMetricsF(self.font())
         if leads or high > 0.7 * letters.height():  # else the names would overlap
             painter.setPen(QColor(look.text))
             right = Qt.AlignmentFlag.AlignRight | Qt.AlignmentFlag.AlignVCenter
             box = QRectF(0, middle - 20, self.left_px() - theme.GAP, 40)
-            painter.drawText(box, right, "♛ " * leads + self._player.history.model.label(node))
+            painter.drawText(box, right, "♛ " * leads + self.player.history.model.label(node))
         for start_ms, end_ms, role, term in self.segments(node):
             left, wide = self.x_of(start_ms), max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
             if role == LEADER and term is not None:
@@ -114,7 +114,7 @@ class Lanes(TimeChart):
             if top <= point.y() < top + high:
                 for start_ms, end_ms, role, term in self.segments(node):
                     if start_ms <= at_ms <= end_ms:
-                        label = self._player.history.model.label(node)
+                        label = self.player.history.model.label(node)
                         lines.append(f"{label}: {_described(role, term)}")
         near = [e for e in self._events() if abs(self.x_of(e.at_ms) - point.x()) < NEAR_PX]
         return "\n".join([*lines, *(event.text for event in near[:8])])

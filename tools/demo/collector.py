@@ -4,7 +4,7 @@ import json
 import os
 from typing import Any, Protocol
 
-from raftnow.collector.bridge import Collector, _Subscriber
+from raftnow.collector.bridge import Collector, Subscriber
 from raftnow.firmware.auth import cluster_hash
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.simulated import ACT, EVERY_MS, SimulationState
@@ -52,20 +52,20 @@ class SimulatedCollector(Collector):
             self._shown = shown
             self._show_at_s = now_s + EVERY_MS / 1000
             state = SimulationState(int(self._live.world.now_ms), *shown)
-            for subscriber in self._subscribers:
-                self._send_to(
-                    state.datagram(self._authenticator, subscriber.name), subscriber.address
+            for subscriber in self.subscribers:
+                self.send_to(
+                    state.datagram(self.authenticator, subscriber.name), subscriber.address
                 )
 
-    def _subscribe(self, subscriber: _Subscriber, stays: int, now_ms: int) -> None:
-        if subscriber not in self._subscribers:
+    def subscribe(self, subscriber: Subscriber, stays: int, now_ms: int) -> None:
+        if subscriber not in self.subscribers:
             self._show_at_s = 0.0  # send the state to a new subscriber immediately
-        super()._subscribe(subscriber, stays, now_ms)
+        super().subscribe(subscriber, stays, now_ms)
 
-    def _handle(self, kind: int, payload: memoryview, subscriber: _Subscriber, now_ms: int) -> None:
+    def handle(self, kind: int, payload: memoryview, subscriber: Subscriber, now_ms: int) -> None:
         if kind != ACT:
-            super()._handle(kind, payload, subscriber, now_ms)
-        elif subscriber in self._subscribers:  # otherwise an attacker could replay an old datagram
+            super().handle(kind, payload, subscriber, now_ms)
+        elif subscriber in self.subscribers:  # otherwise an attacker could replay an old datagram
             try:
                 action, *args = json.loads(bytes(payload))
                 if action in _ACTIONS:

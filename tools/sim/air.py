@@ -218,7 +218,7 @@ class Air(Links):
         medium = frame.medium = sender.medium
         stations = self.stations.values()
         listeners = [s for s in stations if s.on and s.medium is medium and s is not sender]
-        listeners = [s for s in listeners if self._passes(sender.mac, s.mac)]
+        listeners = [s for s in listeners if self.passes(sender.mac, s.mac)]
         if self.reach is not None:
             listeners = self.reach(frame, listeners)
         frame.listeners = listeners
@@ -309,7 +309,7 @@ class Air(Links):
             if reason is None:
                 received.append((station, level))
             else:
-                self._lose(frame.sender.mac, station.mac, reason)
+                self.lose(frame.sender.mac, station.mac, reason)
         frame.medium.active.remove(frame)
         self._output.append((self._now_us, frame, self._delivered(frame, received), True))
         sender = frame.sender

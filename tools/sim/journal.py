@@ -48,7 +48,7 @@ class SimulatedStorage(MemoryStorage):
 
     def sync(self) -> None:
         # If the power is cut, raw flash keeps what was programmed until then.
-        self._cut_if_due(self._faults.tears and len(self._pending))
+        self._cut_if_due(self._faults.tears and len(self.pending))
         super().sync()
         self._take_time()
 
@@ -61,7 +61,7 @@ class SimulatedStorage(MemoryStorage):
         if self._faults.cut_at_sync:
             self._faults.cut_at_sync -= 1
             if not self._faults.cut_at_sync:
-                self.image += self._pending[: self._random.randrange(torn_max + 1)]
+                self.image += self.pending[: self._random.randrange(torn_max + 1)]
                 raise PowerCut()
 
     def _take_time(self) -> None:

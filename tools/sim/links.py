@@ -58,18 +58,18 @@ class Links:
             for mac in group:
                 self._groups[mac] = self._groups.get(mac, frozenset()) | {number}
 
-    def _passes(self, src: bytes, dst: bytes) -> bool:
+    def passes(self, src: bytes, dst: bytes) -> bool:
         """Return True if a frame gets through on this link; otherwise count the loss."""
         if (src, dst) in self._cuts or not self._share_a_group(src, dst):
-            self._lose(src, dst, "cut")
+            self.lose(src, dst, "cut")
             return False
         loss = self._loss.get((src, dst), self._loss_of_all)
         if loss and self.rng.random() < loss:
-            self._lose(src, dst, "loss")
+            self.lose(src, dst, "loss")
             return False
         return True
 
-    def _lose(self, src: bytes, dst: bytes, reason: str) -> None:
+    def lose(self, src: bytes, dst: bytes, reason: str) -> None:
         self.lost[reason] += 1
         if reason not in ("collision", "deaf"):
             self.faulty_us[src, dst] = self._now_us

@@ -39,7 +39,7 @@ class MemoryStorage(WearCounters):
         super().__init__()
         self.spool = MemorySpool()
         self.image = bytearray(image)
-        self._pending = bytearray()
+        self.pending = bytearray()
         self._at = self._whole = 0
         self.failing = False
 
@@ -67,23 +67,23 @@ class MemoryStorage(WearCounters):
         if self.failing:
             raise OSError(28)
         super().append(record, sequence)
-        self._pending.extend(bytes(record))
+        self.pending.extend(bytes(record))
 
     def sync(self) -> None:
         if self.failing:
             raise OSError(5)
-        self.image.extend(self._pending)
-        self._pending = bytearray()
+        self.image.extend(self.pending)
+        self.pending = bytearray()
 
     def begin(self) -> None:
-        self._pending = bytearray()
+        self.pending = bytearray()
 
     def finish(self) -> None:
         if self.failing:
             raise OSError(5)
-        self.image = self._pending
+        self.image = self.pending
         self._whole = len(self.image)
-        self._pending = bytearray()
+        self.pending = bytearray()
 
     def discard(self) -> None:
         pass
