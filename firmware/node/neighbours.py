@@ -7,7 +7,7 @@ u16. A frame that arrives only through a relay node counts as missed.
 from struct import pack_into
 
 from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
-from raftnow.raft.message import const
+from raftnow.raft.message import FIRST_CLIENT_ID, const
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,10 +31,12 @@ class Neighbours:
         """Record an authentic frame that was received at `rssi` dBm, or as a relay node's copy."""
         if message.type == DISCOVER or message.type == ANNOUNCE:
             return  # these have a separate `count` (raft.wire.Codec)
+        if message.src >= FIRST_CLIENT_ID:
+            return
         stats = self._senders.get(message.src)
         if stats is None:
             if len(self._senders) == _MAX:
-                return
+                self._senders.clear()  # A cluster has fewer nodes, so some of these are gone.
             stats = self._senders[message.src] = [-1, 0, 0, 0, 0]
         gap = message.count - stats[1] - 1 & 0xFF
         if message.epoch != stats[0]:

@@ -2,7 +2,7 @@
 
 from raftnow.firmware.node.neighbours import Neighbours
 from raftnow.host_ui.client.counters import decode_neighbours as decode
-from raftnow.raft.message import ACK
+from raftnow.raft.message import ACK, FIRST_CLIENT_ID
 from tests.portable.network import make_message
 
 
@@ -27,15 +27,26 @@ def test_the_rssi_is_smoothed():
     assert -81 <= decode(table.encode())[3][0] <= -78
 
 
-def test_neither_the_table_nor_its_numbers_grow_without_limit():
+def test_clients_are_not_counted():
+    table = Neighbours()
+    receive(table, FIRST_CLIENT_ID, 1)
+    assert table.encode() == b""
+
+
+def test_new_node_is_counted_however_many_came_before_it():
     table = Neighbours()
     for src in range(1, 100):
         receive(table, src, 1)
+        assert src in decode(table.encode())
+        assert len(table.encode()) <= 180
+
+
+def test_the_numbers_do_not_grow_without_limit():
+    table = Neighbours()
     message = make_message(ACK, 1)
     for seq in range(1, 70000):
         message.count = 2 * seq & 0xFF
         table.note(message, -50)
     found = decode(table.encode())
-    assert len(found) == 24 and len(table.encode()) <= 180
     _, received, missed = found[1]
     assert 30000 < received + missed <= 65535 and abs(received - missed) < 10
