@@ -337,15 +337,19 @@ def change_role(raft: "Raft", member: int, role: int) -> int:
 def adjust_voters(raft: "Raft") -> None:
     """Move the number of voters towards `planned_voters`, one change at a time.
 
-    The leader calls this with every fourth heartbeat. A learner is ready if it may vote, and has
-    been caught up for `promote_ms`. The first rule that applies is used:
+    The core never calls this: the firmware does, on the leader. A learner is ready if it may vote,
+    and has been caught up for `promote_ms`. The first rule that applies is used:
 
     - Demote a voter that may no longer vote (`RaftState.may_vote`).
-    - If a learner is ready, remove a voter that has been silent for `remove_ms`.
+    - If a learner is ready, demote a voter that has been silent for `replace_ms`. It stays a
+      member, so that it is reported as missing until a person removes it.
     - If the number of voters is even, or the others cannot spare a voter that may no longer vote,
       promote a ready learner, even beyond `planned_voters`.
     - If it is odd and below `planned_voters`, promote one only if two are ready: an even number
       tolerates no more failures than the odd number below it.
+
+    Voters behind relay nodes may need seconds for an election. So a learner in the leader's direct
+    range is preferred, and the last rule needs one.
 
     Both timers survive leader changes (`raft.member_timers`).
     """
@@ -357,31 +361,45 @@ def adjust_voters(raft: "Raft") -> None:
             _try_change_role(raft, peer, LEARNER)
     if not configuration.learners or not may_change(raft):
         return
-    ready = []
-    for peer in configuration.learners:
-        if _is_ready(raft, peer):
-            ready.append(peer)
+    ready = _ready_learners(raft)
     if not ready:
         return
-    remove_ms = raft.settings.remove_ms
+    replace_ms = raft.settings.replace_ms
     for peer in configuration.voters:
-        if peer != raft.identity and member_timers.is_silent_for(raft, peer, remove_ms):
-            _try_change_role(raft, peer, REMOVED)
+        if peer != raft.identity and member_timers.is_silent_for(raft, peer, replace_ms):
+            _try_change_role(raft, peer, LEARNER)
             return
     voters = len(configuration.voters)
-    may_grow = voters < raft.settings.planned_voters and len(ready) > 1
+    may_grow = voters < raft.settings.planned_voters and len(ready) > 1 and _is_near(raft, ready[0])
     if voters % 2 == 0 or needs_successor or may_grow:
         _try_change_role(raft, ready[0], VOTER)
+
+
+def _ready_learners(raft: "Raft") -> list[int]:
+    """Return the identities of the learners that are ready, the near ones first."""
+    ready = []
+    near_count = 0
+    for peer in raft.configuration.learners:
+        if not _is_ready(raft, peer):
+            continue
+        if _is_near(raft, peer):
+            ready.insert(near_count, peer)
+            near_count += 1
+        else:
+            ready.append(peer)
+    return ready
+
+
+def _is_near(raft: "Raft", peer: int) -> bool:
+    return raft.now_ms - raft.followers[peer].last_direct_ms <= raft.settings.quorum_ms
 
 
 def _is_ready(raft: "Raft", peer: int) -> bool:
     follower = raft.followers[peer]
     if not follower.may_vote or follower.caught_up_ms is None or follower.is_behind():
         return False
-    # Distant voters would need seconds for an election (firmware.node.relay).
-    is_near = raft.now_ms - follower.last_direct_ms <= raft.settings.quorum_ms
     is_proven = raft.now_ms - follower.caught_up_ms >= raft.settings.promote_ms
-    return is_near and is_proven and _has_acked_recently(raft, peer)
+    return is_proven and _has_acked_recently(raft, peer)
 
 
 def _try_change_role(raft: "Raft", peer: int, role: int) -> None:

@@ -1,7 +1,8 @@
 """The deep sleep that an app has requested. Few apps do, so this module is loaded on first use.
 
 A node that always sleeps before it learns of a newer app could never be fixed by radio. So it first
-catches up with the leader, through a linearizable read.
+catches up with the leader, through a linearizable read. A download does not survive the sleep, so
+the node stays awake for as long as one advances.
 """
 
 from raftnow.firmware.api.restart_policy import describe
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
     from raftnow.firmware.node.replica import Replica
     from raftnow.firmware.services.apps import AppManager
 
-_UPDATE_MS = const(30_000)  # how long a node postpones deep sleep for a newer app or settings
+_UPDATE_MS = const(30_000)  # how long a node waits for the next chunk of a newer app or settings
 _FOLLOWED_MS = const(1000)  # a client that follows the logs polls more often than this
 
 
@@ -31,6 +32,8 @@ class DeepSleep:
         self._replica = replica
         self._apps = apps
         self._read_ms: int | None = None  # when the read ended
+        self._most_chunks = 0  # A download that keeps starting over must not drain the battery.
+        self._advanced_ms = 0  # when `_most_chunks` last grew
         replica.read(self._on_read)
 
     def _on_read(self, code: int) -> None:
@@ -45,8 +48,13 @@ class DeepSleep:
             polled_ms = self._replica.logs_polled_ms
             if max(0, now_ms - _FOLLOWED_MS) < polled_ms < self._read_ms:
                 return False  # somebody follows the logs, and has yet to fetch the last lines
-            is_outdated = self._apps.is_outdated() or settings.is_outdated()
-            return now_ms >= self._read_ms + _UPDATE_MS or not is_outdated
+            if not (self._apps.is_outdated() or settings.is_outdated()):
+                return True
+            chunks = self._apps.deployment().saved_chunks()
+            if chunks > self._most_chunks:
+                self._most_chunks = chunks
+                self._advanced_ms = now_ms
+            return now_ms >= max(self._read_ms, self._advanced_ms) + _UPDATE_MS
         # The time since the boot counts as waiting for a leader, or an app would wait twice.
         raft = self._replica.raft
         has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms

@@ -19,7 +19,8 @@ app is stopped first. The details are in `run`, `lock_guard`, `restart_policy` a
     the app cannot be loaded, --> DISABLED --ten minutes have passed--> RETIRED
     or keeps crashing the node
 
-An app that has files passes through UNPACKING and UNPACKED before each run, while they are written.
+Before each run, an app passes through UNPACKING and UNPACKED if it has files to be written, or an
+earlier app has left some to be deleted.
 Between two runs, a diverged store leads to SUSPENDED, which lasts until the repair restarts the
 node. From any state, a new app leads to RETIRED. That state is final: a run that is still going on
 is stopped, and then a new Runner takes over.
@@ -47,6 +48,7 @@ from raftnow.firmware import unload
 from raftnow.firmware.api import lock_guard
 from raftnow.firmware.api.restart_policy import RestartPolicy, describe
 from raftnow.firmware.api.run import ResetRequest, Run, SleepRequest
+from raftnow.firmware.storage.base import UNPACKED_FILES
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -169,7 +171,7 @@ class Runner:
             self._begin_sleep()
         elif self._state == _DISABLED and now_ms >= self._until_ms:
             self.retire()
-        elif self._state == _WAITING and now_ms >= self._until_ms and self._has_files:
+        elif self._state == _WAITING and now_ms >= self._until_ms and self._must_unpack():
             self._enter(_UNPACKING)
             self._replica.defer(self._unpack())
         elif self._state in (_WAITING, _UNPACKED) and now_ms >= self._until_ms:
@@ -181,13 +183,16 @@ class Runner:
             self.run.create_task(self.run.main(self._policy.modules[0]))
         return self.run
 
+    def _must_unpack(self) -> bool:
+        return self._has_files or self._apps.files.size(UNPACKED_FILES) > 0
+
     def _unpack(self) -> "Iterator[None]":
         """Write the app's files. This is a job, so the node does not miss a heartbeat."""
         try:
             from raftnow.firmware.storage.app_unpack import unpack
 
             unload("storage.app_unpack")
-            yield from unpack(self._apps.files, self._number)
+            yield from unpack(self._apps.files, self._number if self._has_files else None)
         except Exception as error:
             if not self.is_replaced():
                 text = "the files of %s cannot be written: %s"

@@ -157,7 +157,7 @@ def load(path: str = "raftnow-config.json") -> Config:
         ConfigError: The file is missing, is not JSON, or has an invalid setting.
     """
     try:
-        with open(path) as file:
+        with open(path, "rb") as file:
             values = json.load(file)
     except OSError:
         raise ConfigError("there is no %s: set up the board with 'raftnow flash'" % path)

@@ -11,6 +11,7 @@ from raftnow.firmware.node.corruption import CHECK_ENTRIES
 from raftnow.firmware.node.replica import IDLE_MS
 from raftnow.firmware.node.transport import HANDLED, NO_FRAME
 from raftnow.raft import message as codes
+from raftnow.raft.membership import adjust_voters
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from raftnow.raft.interfaces import Entry
 
 _ROUNDS_PER_STEP = const(8)
+_ADJUST_BEATS = const(4)  # heartbeats between two checks of all members, which takes milliseconds
 _AWAKE_MS = const(3)  # a sleep would miss a deadline this close
 _SLEEP_MAX_MS = const(5)  # within a step
 _FRESH_MS = const(5)  # before a job, a leader repeats a heartbeat that is older
@@ -127,6 +129,9 @@ class Driver:
             if replica.has_pending():
                 self._retry_ms = now_ms + _RETRY_MS
                 replica.proposals.tick()
+            is_heartbeat_due = raft.role == codes.LEADER and raft.now_ms >= raft.heartbeat_at_ms
+            if is_heartbeat_due and raft.ack_schedule.beat % _ADJUST_BEATS == 0:
+                adjust_voters(raft)
             if self.joining.is_participating:
                 raft.tick(raft.now_ms)
 

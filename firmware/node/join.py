@@ -314,7 +314,7 @@ class Joining:
             # Another chip has this id, and keeps it while it is reachable. Chip 0 means unknown:
             # that node was absent at bootstrap, so its timeout is shorter.
             timeout_ms = (
-                raft.settings.remove_ms if chip else _ABSENT * raft.settings.election_max_ms
+                raft.settings.replace_ms if chip else _ABSENT * raft.settings.election_max_ms
             )
             if not is_silent_for(raft, present, timeout_ms):
                 return

@@ -278,6 +278,10 @@ class Deployment:
         chunk.data = data
         app.close()
 
+    def saved_chunks(self) -> int:
+        """Return how many chunks the current download has saved, or 0 if there is none."""
+        return 0 if self._download is None else self._download.saved_chunks
+
     def progress(self) -> tuple[int, bytes, int]:
         """Return the progress of the current download.
 

@@ -31,7 +31,7 @@ class Download:
         self._number = number
         self._slots = bytearray(bytes([_MISSING]) * count_chunks(total))
         self._total = total
-        self._count = 0
+        self.saved_chunks = 0
         self._uses_reserve = False
         self._file = files.open(_NEW, "wb")
 
@@ -65,9 +65,9 @@ class Download:
         if size <= 0 or len(data) != size or offset % APP_CHUNK_MAX or not self.needs_chunk(offset):
             return False
         self._write(data)
-        self._slots[offset // APP_CHUNK_MAX] = self._count
-        self._count += 1
-        if self._count < len(self._slots):
+        self._slots[offset // APP_CHUNK_MAX] = self.saved_chunks
+        self.saved_chunks += 1
+        if self.saved_chunks < len(self._slots):
             self._write(bytes(APP_CHUNK_MAX - size))
             return False
         self._write(self._slots)

@@ -10,7 +10,7 @@ Simulated nodes get source files. Each of the app's other files follows with a l
 
     "5 9c1185a5c5e9fc54 www/index.html" newline | its 5 bytes
 
-The second word is its stamp: the digests of its path and of its contents (app_unpack).
+The second word is its stamp: the beginning of the SHA-256 of its contents (app_unpack).
 
 Chunks are stored in their order of arrival, so that none is buffered in memory or written twice:
 
@@ -40,7 +40,7 @@ READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged f
 FLASHED = "raftnow-app.bundle"  # the file of app 0
 FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
 PREFIX = APP_FOLDER + "/"  # of an app's path, which ends with its number
-STAMP_DIGITS = const(8)  # of each of the two digests
+STAMP_DIGITS = const(16)
 _GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
 _IS_FILE = const(0x8000)
 _IS_FOLDER = const(0x4000)

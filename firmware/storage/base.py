@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
 FULL = const(28)  # the errno of a full flash: ENOSPC, for which MicroPython has no name
 APP_FOLDER = "raftnow-pushed"  # the folder of the apps that were deployed by radio
+UNPACKED_FILES = "raftnow-pushed/files"  # the list of the files that came with those apps
 # In bytes, with header and checksum. Time goes by the record, and eight of these fill a sector.
 RECORD_MAX = const(508)
 HEAD = const(9)

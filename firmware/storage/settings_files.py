@@ -181,7 +181,7 @@ def comparable(values: dict) -> dict:
 def report(files: "Files", number: int) -> bytes:
     """Return the sealed `comparable` values of a node that runs the pushed settings `number`."""
     values = _merged(_read(files, FLASHED), files, number)
-    return seal(newest_secret(values), comparable(values))
+    return seal(newest_secret(values), json.dumps(comparable(values)).encode())
 
 
 def newest_secret(values: dict) -> bytes:
@@ -189,9 +189,9 @@ def newest_secret(values: dict) -> bytes:
     return unhexlify(values.get("next_secret") or values["secret"])
 
 
-def seal(secret: bytes, value: object) -> bytes:
-    """Encode `value` as JSON, and encrypt and authenticate that."""
-    data = bytearray(json.dumps(value).encode())
+def seal(secret: bytes, text: bytes) -> bytes:
+    """Encrypt and authenticate the JSON `text`."""
+    data = bytearray(text)
     data.extend(b" " * (-len(data) % _BLOCK))
     iv = tag(secret, data)
     _cipher(secret, iv).encrypt(data, data)
@@ -199,7 +199,7 @@ def seal(secret: bytes, value: object) -> bytes:
 
 
 def unseal(secret: bytes, sealed: bytes) -> "Any":
-    """Return the value that `seal` was given. Raises ValueError if it was not sealed so."""
+    """Decode the JSON that `seal` was given. Raises ValueError if it was not sealed so."""
     iv, data = sealed[:_BLOCK], bytearray(sealed[_BLOCK:])
     if data:
         _cipher(secret, iv).decrypt(data, data)

@@ -105,13 +105,20 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     The only voter of a cluster keeps its data, and trusts them again.
 
     Raises:
-        LinkError: If the node is not a member, the leader has diverged too, or the node is not
-            repaired within `timeout_s`.
+        LinkError: If the node is not a member, another has diverged instead, the leader has
+            diverged too, or the node is not repaired within `timeout_s`.
     """
     _check_member(link, node)
     leader = link.wait_leader(timeout_s)
     if leader != node and link.is_diverged(leader):
         raise LinkError("the leader's store has diverged: see 'raftnow status' first")
+    if not link.is_diverged(node):  # Of two nodes that differ, neither knows that it is wrong.
+        for other in sorted(link.present().keys() - {node}):
+            if link.is_diverged(other):
+                raise LinkError(
+                    f"{link.client.label(node)} reports no diverged store, but"
+                    f" {link.client.label(other)} does, so nothing was changed: repair that one"
+                )
     request = link.client.admin_request(node, ADMIN_REPAIR, node, link.now_ms())
     if link.wait_result(request, timeout_s).state != DONE:
         raise LinkError(request.text)

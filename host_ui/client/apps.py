@@ -45,7 +45,7 @@ def split_app(app: Mapping[str, bytes]) -> tuple[dict[str, bytes], bytes]:
     for name, data in app.items():
         if name.startswith("/"):
             path = name[1:].encode()
-            stamp = "".join(sha256(part).hexdigest()[:STAMP_DIGITS] for part in (path, data))
+            stamp = sha256(data).hexdigest()[:STAMP_DIGITS]
             files += b"%d %s %s\n%s" % (len(data), stamp.encode(), path, data)
         else:
             modules[name] = data

@@ -40,6 +40,14 @@ class SettingsStatus(NamedTuple):
         return cls(*unpack(STATUS, data)) if data else None
 
 
+def json_for_board(value: object) -> bytes:
+    """Encode `value` as JSON in UTF-8.
+
+    An escaped emoji is a surrogate pair, which MicroPython would decode as two characters.
+    """
+    return json.dumps(value, ensure_ascii=False).encode()
+
+
 def digests(config: dict) -> dict[str, int]:
     """Return the keys `digest` and `usb_digest` for a node's `config`. They are never 0.
 
@@ -64,4 +72,5 @@ def bundle_of(configs: Mapping[int, dict]) -> bytes:
     for setting, node_ids in owners.items():
         groups.setdefault(tuple(node_ids), {}).update(json.loads(setting))
     first = next(iter(configs.values()))
-    return b"settings %d\n" % first["revision"] + seal(newest_secret(first), list(groups.items()))
+    sealed = seal(newest_secret(first), json_for_board(list(groups.items())))
+    return b"settings %d\n" % first["revision"] + sealed

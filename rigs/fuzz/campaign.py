@@ -211,7 +211,7 @@ def _limits(seed, nodes):
         # Short timers, so that a run has many membership changes.
         "planned_voters": min(VOTERS_MAX, random.choice((nodes, nodes, max(1, nodes - 2))) | 1),
         "promote_ms": random.choice((100, 500, 2000)),
-        "remove_ms": random.choice((1000, 3000, 60_000)),
+        "replace_ms": random.choice((1000, 3000, 60_000)),
         "bootstrap_ms": 1000,
     }
 

@@ -17,11 +17,11 @@ do all boards.
 """
 
 import contextlib
-import json
 import sys
 import time
 from pathlib import Path
 
+from raftnow.host_ui.client.node_settings import json_for_board
 from rigs import clock
 from rigs.interpreter import library
 from rigs.virtual import image, process
@@ -126,7 +126,7 @@ class VirtualBoards:
         board = VirtualBoard(directory, mac, options, self._clock, self.air, self._router)
         contents = dict(files or {})
         if config is not None:
-            contents["/raftnow-config.json"] = json.dumps(config)
+            contents["/raftnow-config.json"] = json_for_board(config)
         if not board.image.exists():
             image.create(board.image, contents, layout)
         elif contents:

@@ -13,6 +13,7 @@ import tty
 from contextlib import suppress
 from typing import NamedTuple
 
+from raftnow.host_ui.client.node_settings import json_for_board
 from rigs.clock import NEVER
 from rigs.interpreter import library
 from rigs.virtual import image
@@ -127,7 +128,7 @@ class VirtualBoard:
             if self._is_raw:
                 os.write(self._terminal, _CTRL_A)
         path = self._directory / "settings.json"
-        path.write_text(json.dumps(settings))
+        path.write_bytes(json_for_board(settings))
         self._channel, channel = (end.detach() for end in socket.socketpair())
         self._polled = select.epoll()  # the process registers the files that it waits for
         shared = channel, self._polled.fileno()

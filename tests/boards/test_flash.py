@@ -231,7 +231,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
             assert link.run(lambda: roles(link)[3] == LEARNER, WAIT_S)
         words = ["cluster", "destroy", "--yes", "--cluster", str(file)]
         output = output_of(*words, "--port", connected_ports[0].name, code=1)
-        assert "nodes 2, 3, the collector still hold its data" in output
+        assert "its data are still on node 2, node 3, collector" in output
         monkeypatch.setattr(ports, "find", lambda: connected_ports[1:])
         output_of(*words)
         assert not file.exists()

@@ -2,12 +2,14 @@
 
 import hashlib
 import json
+import subprocess
 
 import pytest
 
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.boards import BoardError
 from raftnow.tools.boards.provision import CONFIG, compiled_app, provision
+from rigs.interpreter import micropython
 
 START = {"/boot.py": b"begin()", "/main.py": b"start()"}
 
@@ -51,6 +53,15 @@ def test_config_is_written_only_after_all_other_files(app_file):
     board.steps = -1
     assert provision(board, files, {"id": 2}) == 1, "only changed files are sent"
     assert json.loads(board.content[CONFIG]) == {"id": 2}
+
+
+@pytest.mark.needs("virtual boards")
+@pytest.mark.real_time
+def test_micropython_reads_an_emoji_in_the_config_unchanged():
+    board = Cable({})
+    provision(board, {}, {"ssid": "Café 🏠"})
+    code = f"import json; print(json.loads({board.content[CONFIG]!r})['ssid'])"
+    assert subprocess.check_output(micropython("-c", code)).strip() == "Café 🏠".encode()
 
 
 def test_missing_or_oversized_app_is_rejected(tmp_path):

@@ -9,6 +9,7 @@ import pytest
 from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.boards.serial import SerialBoard
 from rigs.clock import Thread
 from rigs.virtual.cluster import VirtualCluster
@@ -47,9 +48,9 @@ class BackgroundWriter(Thread):
         self.join()
 
 
-def rotate_secret(demo, *ports, lost=(), code=0):
+def rotate_secret(demo, *ports, is_stolen=False, code=0):
     words = [word for port in ports for word in ("--port", demo.boards.port(port))]
-    words += ["--lost=%s" % node for node in lost]
+    words += ["--yes", "--stolen"] if is_stolen else ["--yes"]
     return output_of("cluster", "rotate-secret", *words, on=demo, code=code)
 
 
@@ -62,7 +63,7 @@ def test_secret_is_rotated_without_downtime():
         old.save(file)
         with BackgroundWriter(ClusterConfig.load(file)) as writer:
             for ports, left in (
-                (["node1"], "new secret yet: 2, 3."),
+                (["node1"], "new secret yet: node 2, node 3."),
                 (["node2", "node3"], "plug in the collector"),
             ):
                 assert left in rotate_secret(demo, *ports, code=1)
@@ -81,7 +82,8 @@ def test_secret_is_rotated_without_downtime():
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
 
 
-def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_path):
+def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_path, monkeypatch):
+    monkeypatch.setattr(ConsoleReporter, "ask", lambda _, question: question.startswith("shed"))
     spy = "async def main(cluster):\n    open('loot', 'w').close()\n"
     (tmp_path / "spy.py").write_text(spy + "    print(open('raftnow-config.json').read())\n")
     with VirtualCluster("stolen", 3) as demo:
@@ -95,8 +97,7 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         own.boards[2].name = "shed"
         own.revision = 2**30 - 1  # as after a push on top of the thief's
         own.save(file)
-        assert "new secret yet: 2," in rotate_secret(demo, "node1", lost=["shed"], code=1)
-        assert "leave out --lost" in rotate_secret(demo, "node2", lost=["shed"], code=1)
+        assert "new secret yet: node 2," in rotate_secret(demo, "node1", is_stolen=True, code=1)
         time.sleep(5)  # the others would send their app
         rotate_secret(demo, "node2", "collector")
         cluster = ClusterConfig.load(file)

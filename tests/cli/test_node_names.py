@@ -73,4 +73,4 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
             output = output_of(*words, on=demo, code=1)
             assert "'shed'" in output and "to-do" in output
         if is_in_file:  # a dead node cannot tell its name
-            output_of("cluster", "remove", "house", on=demo)
+            output_of("cluster", "remove", "--yes", "house", on=demo)

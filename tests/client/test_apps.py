@@ -126,7 +126,7 @@ def make_testbed(monkeypatch):
 
     def slow(incoming, offset, data):
         """Model the sector erase before a write, during which the node is blocked."""
-        if incoming.needs_chunk(offset) and incoming._count % CHUNKS_A_SECTOR == 0:
+        if incoming.needs_chunk(offset) and incoming.saved_chunks % CHUNKS_A_SECTOR == 0:
             number = next(b.number for b in made[-1].on() if b.files is incoming._files)
             made[-1].erased_ms[number] = made[-1].now_ms + ERASE_MS
         return take(incoming, offset, data)

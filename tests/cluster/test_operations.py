@@ -15,6 +15,7 @@ from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.raft.membership import NODES_MAX, Configuration
@@ -134,6 +135,11 @@ def test_status_shows_the_memory_of_apps_and_warns_before_it_runs_out():
     text = "\n".join(status.lines(status_of(node2={"lowest_free_kb": 2})))
     assert "20 KB   12 KB" in text
     assert "! node 2 is low on memory: at times, only 2 KB were free for its app: use" in text
+
+
+def test_status_does_not_advise_to_give_a_stolen_board_the_new_secret():
+    (problem,) = status_of(counts=COUNTS | {"wrong_secret_frames": 9})["problems"]
+    assert "If it was stolen, leave it locked out" in problem["do"]
 
 
 def test_a_healthy_cluster_has_no_problems():
@@ -387,7 +393,7 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
             demo.boards.kill(demo.board(node))
         time.sleep(1.5)
         found = recovery.examine(demo.cluster)
-        assert found.missing == [1, 2, 3] and len(list(recovery.warnings(found))) == 4
+        assert found.missing == [1, 2, 3] and len(list(recovery.warnings(found, {}))) == 4
         seed = found.seed[0]
         port = demo.boards.port(demo.board(seed))
         done = run_cli("cluster", "recover", "--yes", "--port", port, on=demo)
@@ -474,6 +480,9 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         [problem] = status.collect(cluster.cluster)["problems"]
         assert "the store of shed differs" in problem["what"]
         assert "'raftnow cluster repair 2'" in problem["do"] and store.get("damage")
+        healthy = min(cluster.cluster.node_ids - {read_node("shed", cluster.cluster.names)})
+        wrong = run_cli("cluster", "repair", healthy, "--yes", on=cluster)
+        assert "shed does, so nothing was changed" in str(wrong.exception)
         assert (
             run_cli("cluster", "repair", "shed", "--yes", on=cluster).stdout == "shed is repaired\n"
         )
@@ -491,7 +500,7 @@ def test_diverged_copy_is_chosen_only_if_there_is_no_other():
         assert recovery.examine(cluster.cluster).seed[0] == 3
         cluster.kill(3)
         found = recovery.examine(cluster.cluster)
-    assert found.seed[0] == 2 and "has diverged" in " ".join(recovery.warnings(found))
+    assert found.seed[0] == 2 and "has diverged" in " ".join(recovery.warnings(found, {}))
 
 
 def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():

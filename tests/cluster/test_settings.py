@@ -187,7 +187,7 @@ def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
     garden.edit(lambda cluster: cluster.settings.update(ephemeral_s=9))
     garden.push()
     garden.cluster.save(garden.cluster.path)
-    assert "rotate-secret --lost" in garden.push(code=1)
+    assert "rotate-secret --stolen" in garden.push(code=1)
     assert ClusterConfig.load(garden.cluster.path).revision == 0
 
 
@@ -237,7 +237,7 @@ def test_every_setting_of_a_node_can_be_pushed_or_needs_usb():
 
 
 def test_sealed_settings_need_their_secret_and_every_bit():
-    sealed = seal(b"1" * 16, {"ä": 1})
+    sealed = seal(b"1" * 16, '{"ä": 1}'.encode())
     assert unseal(b"1" * 16, sealed) == {"ä": 1}
     damaged = [
         sealed[:at] + bytes([sealed[at] ^ 1]) + sealed[at + 1 :] for at in range(len(sealed))

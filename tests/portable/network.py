@@ -8,7 +8,7 @@ from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.store.kvstore import KeyValueStore, delete_command, set_command
 from raftnow.raft.acks import reply_if_due
 from raftnow.raft.core import Raft
-from raftnow.raft.membership import Configuration, change, change_role
+from raftnow.raft.membership import Configuration, adjust_voters, change, change_role
 from raftnow.raft.message import (
     ACK,
     APPEND,
@@ -319,6 +319,9 @@ class Network:
         """Run `rounds` heartbeat intervals in which only the timers of `leader` fire."""
         for _ in range(rounds):
             self.now_ms += ms
+            self[leader].set_time(self.now_ms)
+            if self[leader].role == LEADER:
+                adjust_voters(self[leader])  # The firmware does this, not the core.
             self[leader].tick(self.now_ms)
             for node_id in self.voters:
                 self[node_id].now_ms = self.now_ms

@@ -180,7 +180,7 @@ class DriverNode:
 
 
 # Short timers for tests in which nodes join, which takes minutes with the defaults.
-QUICK = {"bootstrap_ms": 1000, "promote_ms": 500, "remove_ms": 5000, "snapshot_entries": 4}
+QUICK = {"bootstrap_ms": 1000, "promote_ms": 500, "replace_ms": 5000, "snapshot_entries": 4}
 
 
 class Testbed:

@@ -248,11 +248,32 @@ def test_leader_that_needed_relayed_votes_keeps_the_leadership():
         assert world.leader() == leader
 
 
-def test_far_learner_is_not_promoted():
-    world = led_by(1, 4, voters=2, settings={"promote_ms": 4000, "planned_voters": 3})
-    world.cut_link(1, 3)
-    world.run(6000)
-    assert [peer & 0xFF for peer in world.nodes[1].raft.configuration.voters] == [1, 2, 4]
+def voters_of(world):
+    return [peer & 0xFF for peer in world.checks.configuration.voters]
+
+
+@pytest.mark.parametrize(("far", "successor"), [([4], 5), ([4, 5], 4)])
+@pytest.mark.costly(fast_cases=1)
+def test_far_learner_replaces_a_dead_voter_unless_a_near_one_is_ready(far, successor):
+    settings = {"promote_ms": 1000, "replace_ms": 2000, "planned_voters": 3}
+    world = led_by(1, 5, voters=3, settings=settings)
+    for node_id in far:
+        world.cut_link(1, node_id)
+        world.cut_link(3, node_id)
+    world.run(4000)
+    world.crash(3)
+    world.run(4000)
+    assert voters_of(world) == [1, 2, successor]
+
+
+@pytest.mark.parametrize(("far", "voters"), [([5], 5), ([4, 5], 3)])
+@pytest.mark.costly
+def test_voters_grow_only_if_one_of_the_two_learners_is_near(far, voters):
+    world = led_by(1, 5, voters=3, settings={"promote_ms": 5000, "planned_voters": 5})
+    for node_id in far:
+        world.cut_link(1, node_id)
+    world.run(10_000)
+    assert len(voters_of(world)) == voters
 
 
 @pytest.mark.parametrize(

@@ -81,7 +81,7 @@ def test_lock_has_a_new_holder_soon_after_its_ttl():
 
 def test_ready_learner_replaces_a_silent_voter_on_time():
     """The two timers are shortened from one minute and from ten."""
-    cluster = BenchCluster(NODES_MAX, promote_ms=3000, remove_ms=4000)
+    cluster = BenchCluster(NODES_MAX, promote_ms=3000, replace_ms=4000)
 
     def voters():
         return {node.id for node in api(cluster, cluster.leader()).nodes if node.voter}

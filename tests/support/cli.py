@@ -6,14 +6,14 @@ from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.cli.main import app
 
 
-def run_cli(*words: object, on=None) -> Result:
+def run_cli(*words: object, on=None, typed: str = "") -> Result:
     """Run `raftnow WORDS`, with the cluster file of `on`, which is a demo or a virtual cluster."""
     options = ["--cluster", on.cluster.path] if on else []
-    return CliRunner().invoke(app, [str(word) for word in (*words, *options)])
+    return CliRunner().invoke(app, [str(word) for word in (*words, *options)], input=typed)
 
 
-def output_of(*words: object, on=None, code: int = 0) -> str:
+def output_of(*words: object, on=None, code: int = 0, typed: str = "") -> str:
     """Like `run_cli`, for a command that must exit with `code`. Return all that it tells."""
-    done = run_cli(*words, on=on)
+    done = run_cli(*words, on=on, typed=typed)
     assert done.exit_code == code, done.output + str(done.exception)
     return done.output + (str(done.exception) if isinstance(done.exception, UserError) else "")

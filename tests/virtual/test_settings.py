@@ -37,7 +37,7 @@ def push(running, old, new, code=0):
 @pytest.mark.needs("broker")
 def test_new_wifi_password_and_unit_take_effect(broker):
     gateway = broker.settings(t={"component": "sensor", "unit_of_measurement": "°C"})
-    router = {"ssid": gateway["wifi"], "key": "a new password", "channel": 1}
+    router = {"ssid": gateway["wifi"], "key": "a new password 🔑", "channel": 1}
     with VirtualCluster("test-settings-gateway", 3, gateway=gateway, wifi=router) as running:
 
         def await_unit(unit):

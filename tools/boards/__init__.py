@@ -8,6 +8,7 @@ Only this folder opens serial ports for that, with esptool and mpremote.
     summary.py          reports what flashing has made
     update.py           performs a rolling firmware update
     secret_rotation.py  rotates the cluster secret
+    lock_out.py         does so after a theft, and deletes what the thief may have pushed
     recovery.py         recovers from a permanent loss of quorum
     ports.py            chooses the serial ports on which a command works
     chip.py             reads and writes flash through the bootloader (esptool)

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from raftnow.firmware.storage import app_files, nvs, settings_files
 from raftnow.firmware.storage.base import APP_FOLDER
 from raftnow.host_ui.client.apps import read_modules
+from raftnow.host_ui.client.node_settings import json_for_board
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.app import chips, packing
 from raftnow.tools.boards import BoardError
@@ -23,7 +24,8 @@ from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.image import images, partitions
 
 CONFIG = "/" + settings_files.FLASHED
-_APP, _SOURCE = "/" + app_files.FLASHED, "/app.py"
+APP_SOURCE = "/app.py"
+_APP = "/" + app_files.FLASHED
 _PUSHED = "/" + APP_FOLDER
 _LOGS = ("/raftnow-boot.log", "/raftnow-logs/crash.old", "/raftnow-logs/crash.log")
 _UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
@@ -233,10 +235,10 @@ def provision(board: SerialBoard, files: Files, config: dict) -> int:
     """
     present = board.files()
     sent = 0
-    for path, data in (files | {CONFIG: json.dumps(config).encode()}).items():
+    for path, data in (files | {CONFIG: json_for_board(config)}).items():
         if present.get(path) != hashlib.sha256(data).hexdigest():
             board.write(path, data)
             sent += 1
-    if _APP in files and _SOURCE in present:
-        board.delete(_SOURCE)  # the board would run it instead
+    if _APP in files and APP_SOURCE in present:
+        board.delete(APP_SOURCE)  # the board would run it instead
     return sent

@@ -65,6 +65,12 @@ class ConsoleReporter:
             if 1 <= number <= len(ports):
                 return list(ports)[number - 1]
 
+    def ask(self, question: str) -> bool:
+        """Return the answer to a question that only a person may answer; without one, False."""
+        if self._yes or not sys.stdin.isatty():
+            return False
+        return typer.confirm(printable(question), err=True)
+
     def confirm(self, question: str) -> None:
         """Ask `question`, and raise BoardError unless the user confirms."""
         if self._yes:

@@ -4,8 +4,6 @@ import contextlib
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from raftnow.firmware.node.admin import ADMIN_REMOVE
-from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.printing import node_label
@@ -13,9 +11,9 @@ from raftnow.host_ui.client.usb import cable
 from raftnow.host_ui.client.usb.ports import Port, locate
 from raftnow.raft.message import VOTER
 from raftnow.tools.boards import BoardError, Reporter
+from raftnow.tools.cluster.removal import remove_member
 
 _LEADER_S = 5
-_REMOVE_S = 10
 _VOTERS_MIN = 3  # to survive a failure
 
 
@@ -61,7 +59,10 @@ def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
         raise BoardError(
             f"this is {label}, the cluster's only voter: use another board as the collector"
         )
-    question = f"This is {label} of the cluster. Should it leave, and become the collector?"
+    question = (
+        f"This is {label} of the cluster. As a collector, it loses its apps and its copy of the"
+        " store. Should it leave, and become the collector?"
+    )
     others = cluster.node_ids - {node, *cluster.sleepers}
     if node in voters and len(others) < _VOTERS_MIN:
         question = (
@@ -97,9 +98,5 @@ def _voters(cluster: ClusterConfig) -> set[int]:
 
 
 def _remove(cluster: ClusterConfig, node: int) -> None:
-    """Remove `node` from the configuration, and wait until it no longer votes."""
     with Link.to(cluster) as link:
-        if node in link.present():
-            admin.request(link, ADMIN_REMOVE, node, _REMOVE_S)
-        if not link.run(lambda: link.members().get(node) != VOTER, _REMOVE_S):
-            raise LinkError(f"node {node} is still a voter")
+        remove_member(link, node)

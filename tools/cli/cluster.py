@@ -7,11 +7,10 @@ from typing import Annotated
 import typer
 
 from raftnow.firmware.config.collector import ACCESS_POINT, ACCESS_POINT_CHANNELS
-from raftnow.firmware.node.admin import ADMIN_MOVE, ADMIN_REMOVE
+from raftnow.firmware.node.admin import ADMIN_MOVE
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
-from raftnow.host_ui.client.cluster_config import COLLECTOR, ClusterConfig
-from raftnow.host_ui.client.node_names import read_node
+from raftnow.host_ui.client.cluster_config import COLLECTOR, BoardEntry, ClusterConfig
 from raftnow.host_ui.client.printing import echo
 from raftnow.tools.boards.reporter import ConsoleReporter
 from raftnow.tools.cli.common import (
@@ -101,12 +100,14 @@ def set_time(cluster: ClusterFile = "") -> None:
 
 
 @members.command()
-def remove(node: Node, cluster: ClusterFile = "") -> None:
-    """Remove a permanently lost node. If it returns, it rejoins."""
-    with connect(cluster) as link:
-        (node_id,) = node_ids(link, [node])
-        admin.request(link, ADMIN_REMOVE, node_id, ADMIN_TIMEOUT_S)
-    echo("the leader begins to %s" % ADMIN_TEXTS[ADMIN_REMOVE])
+def remove(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
+    """Remove a dead node from the cluster and from the cluster file.
+
+    Asks first. A node that is still running must be switched off.
+    """
+    from raftnow.tools.cluster.removal import remove_node
+
+    echo(remove_node(cluster, node, ConsoleReporter(yes).confirm))
 
 
 @members.command()
@@ -157,7 +158,7 @@ def recover(
 
     loaded = ClusterConfig.load(cluster)
     found = recovery.examine(loaded)
-    for text in recovery.warnings(found):
+    for text in recovery.warnings(found, loaded.names):
         progress(text)
     chosen = ports.choose(port, False, cluster)[0]
     question = "Are the others permanently lost, and should node %d continue without them?"
@@ -170,10 +171,12 @@ def recover(
 @members.command()
 def rotate_secret(
     port: Ports = None,
-    lost: Annotated[
-        list[str] | None,
-        typer.Option(help="The id or name of a lost or stolen node. Can be repeated."),
-    ] = None,
+    stolen: Annotated[
+        bool, typer.Option("--stolen", help="Lock out a thief. This deletes the boards' files.")
+    ] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Do not ask. No absent board is then taken for stolen.")
+    ] = False,
     cluster: ClusterFile = "",
 ) -> None:
     """Rotate the cluster secret, one board at a time, without downtime.
@@ -181,25 +184,32 @@ def rotate_secret(
     Updates the boards that are on USB now. Connect the others later, and run
     it again. Once all boards have the new secret, the old one stops working.
 
-    With --lost, each board first loses its apps and other files, and the
-    cluster is unavailable until most voters are done.
+    With --stolen, it asks which of the absent boards to lock out. All others
+    lose their apps and other files, after a confirmation, and the cluster is
+    unavailable until most voters are done. For a board that has merely died,
+    use 'raftnow cluster remove'.
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
+    from raftnow.tools.boards.lock_out import lock_out
     from raftnow.tools.boards.secret_rotation import run_rotation
     from raftnow.tools.boards.update import UsbTarget
 
     loaded = ClusterConfig.load(cluster)
-    try:
-        lost_ids = [read_node(node, loaded.names) for node in lost or ()]
-    except ValueError as error:
-        hint = ". To continue for a node that you have named before, leave out --lost"
-        fail(str(error) + (hint if loaded.is_compromised else ""))
     chosen = ports.choose(port, True, cluster)
-    with ConsoleReporter() as reporter:
-        run = module.Flasher(cluster, reporter)
-        boards = [UsbTarget(port, loaded, run.update) for port in chosen]
-        run_rotation(cluster, boards, lambda text: reporter.info(loaded.name, text), lost_ids)
+    reporter = ConsoleReporter(yes)
+
+    def is_stolen(board: BoardEntry) -> bool:
+        question = f"{board.label} is not plugged in. Is it gone, and should this lock it out?"
+        return stolen and reporter.ask(question)
+
+    with reporter:
+        if stolen or loaded.is_compromised:
+            lock_out(cluster, chosen, reporter, is_stolen)
+        else:
+            run = module.Flasher(cluster, reporter)
+            boards = [UsbTarget(port, loaded, run.update) for port in chosen]
+            run_rotation(cluster, boards, lambda text: reporter.info(loaded.name, text))
 
 
 @members.command()
@@ -218,13 +228,16 @@ def destroy(
     name = ClusterConfig.load(cluster).name
     chosen = [] if force and not port else ports.choose(port, want_all=True)
     with ConsoleReporter(yes) as reporter:
-        reporter.confirm("Delete cluster %s, and all its data on %d boards?" % (name, len(chosen)))
+        reporter.confirm(
+            f"Delete cluster {name}: its store, apps and settings on {len(chosen)} boards, and"
+            f" then {cluster} with the secret?"
+        )
         left = module.destroy(cluster, reporter, chosen)
     if left and force:
         pathlib.Path(cluster).unlink()
     elif left:
-        nodes = ", ".join(str(board.id or "the collector") for board in left)
-        fail("nodes %s still hold its data: plug them in and try again, or add --force" % nodes)
+        labels = ", ".join(board.label for board in left)
+        fail(f"its data are still on {labels}: plug those in and try again, or add --force")
 
 
 group.add_typer(clock, name="time", help="Set the cluster's time of day.")

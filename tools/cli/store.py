@@ -31,7 +31,7 @@ from raftnow.tools.cluster import table
 group = typer.Typer()
 T = TypeVar("T")
 ANSWER_S = 10
-SHOWN = 10  # the most changes or keys that a message lists
+SHOWN = 10  # the most keys that a message lists
 
 Key = Annotated[str, typer.Argument(help="The name or number of the key.")]
 Value = Annotated[
@@ -251,10 +251,8 @@ def restore(
         if not changes:
             progress("nothing to restore: the store has these values already")
             return
-        for text in changes[:SHOWN]:
+        for text in changes:
             progress(text)
-        if len(changes) > SHOWN:
-            progress("... and %d more" % (len(changes) - SHOWN))
         ConsoleReporter(yes).confirm("Make these changes?")
         with typer.progressbar(length=len(changes), file=sys.stderr) as bar:
             backups.restore(link, wanted, lambda: bar.update(1))

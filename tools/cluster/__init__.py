@@ -3,6 +3,7 @@
 status.py    reports cluster health, with advice
 radio.py     reports link quality between the nodes
 backup.py    backs up and restores the store
+removal.py   removes a dead node from the cluster and its file
 push.py      sends an app or settings to the nodes
 settings.py  compares the nodes' settings with the cluster file, and changes them
 """

@@ -129,7 +129,7 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
         raise UserError(text + ": use the file with which that was flashed")
     if any(report.revision == COUNTER_LIMIT - 1 for report in found.reports.values()):
         text = "somebody with the secret has pushed the last possible revision:"
-        raise UserError(text + " run 'raftnow cluster rotate-secret --lost NODE'")
+        raise UserError(text + " run 'raftnow cluster rotate-secret --stolen'")
     if not _may_vote(cluster, members):
         raise UserError("no node could vote: remove vote = false from the sections of some boards")
     for node, report in found.reports.items():

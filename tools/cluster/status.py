@@ -111,6 +111,7 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
             "is_rotating_secret": bool(cluster.next_secret) or cluster.is_compromised,
             "bytes_max": cluster.bytes_max,
             "may_sleep": cluster.sleepers,
+            "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
             "via": link.via(),
         }
         if not members:
@@ -294,6 +295,10 @@ def build_summary(  # noqa: C901
             problems.append((what, "to see its details, watch through a board nearer to it"))
         elif node["role"] != ASLEEP:
             problems += _node_problems(node, leader)
+    if leader and voters:
+        unlisted = set(counts.get("flashed", ())) - {node["id"] for node in nodes}
+        unlisted -= set(counts.get("may_sleep", ()))
+        problems += [_no_member(node_id, names or {}) for node_id in sorted(unlisted)]
     for each in counts.get("waiting", ()):
         if each["id"] not in [node["id"] for node in odd]:
             problems.append(("%s %s" % (_label(nodes, each["id"]), each["what"]), each["do"]))
@@ -329,9 +334,11 @@ def build_summary(  # noqa: C901
         problems.append((texts[-1], advice))
     if counts["wrong_secret_frames"]:
         what = "%d frames fail authentication" % counts["wrong_secret_frames"]
-        problems.append(
-            (what, "a board has another secret: connect it by USB, and 'raftnow flash'")
+        advice = (
+            "a board has another secret. If it was stolen, leave it locked out. If it has only"
+            " missed a rotation, connect it by USB, and run 'raftnow flash'"
         )
+        problems.append((what, advice))
     gateway = counts.get("gateway")
     if gateway and gateway["what"]:
         problems.append((gateway["what"], gateway["do"]))
@@ -415,6 +422,15 @@ def _other_settings(node: dict, agreed: dict) -> Problem:
     return (
         what % (node_label(node["id"], node["name"]), " and ".join(differences)),
         "give it the same bytes_max and rate as they have, with 'raftnow flash'",
+    )
+
+
+def _no_member(node_id: int, names: dict[int, str]) -> Problem:
+    """Describe a board that has never joined, or has not rejoined after a recovery."""
+    label = node_label(node_id, names.get(node_id))
+    return (
+        f"{label} is in the cluster file, but is silent and no member",
+        f"bring it into range; if it is permanently lost: 'raftnow cluster remove {node_id}'",
     )
 
 

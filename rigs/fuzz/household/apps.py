@@ -20,7 +20,7 @@ BAD = {
 
 _APP = """\
 # version %(version)d
-import asyncio, machine, raftnow%(network)s
+import asyncio, machine, os, raftnow%(network)s
 from machine import Pin
 FEATURES = %(features)r
 
@@ -66,6 +66,8 @@ async def report(cluster):
 def save():
     if {open(name).read().split()[0] for name in ("version", "data/starts")} != {"%(version)d"}:
         print(%(WRONG_FILES)r)
+    if [name for name in os.listdir() if name.startswith("only")] != ["only%(version)d"]:
+        print(%(WRONG_FILES)r)
     with open("data/starts", "a") as file:
         file.write(" again")
 
@@ -109,6 +111,6 @@ def modules(name: str, version: int, features: Sequence[str]) -> dict[str, bytes
     statements = indent((GOOD | BAD)[name], 4 * " ")
     values = {"version": version, "features": features, "statements": statements}
     values["network"] = ", network" * ("wifi" in features)  # it makes steps slower
-    files = dict.fromkeys(("/version", "/data/starts"), b"%d" % version)
+    files = dict.fromkeys(("/version", "/data/starts", f"/only{version}"), b"%d" % version)
     source = _APP % (globals() | values) + (_CALL_SERVER if "wifi" in features else "")
     return {"app": source.encode()} | (files if "files" in features else {})

@@ -243,10 +243,10 @@ class Ending:
         excused = [node for node in house.nodes(with_battery=True) if node.board.is_on_battery]
         if "everything depends on it" in what:  # it is true, unless two more could vote
             leader = self._world.nodes[found["leader"]]
-            near = [node for node in house.nodes() if house.are_in_range(node, leader)]
-            able = [node for node in near if node is not leader and node.config.settings.vote]
+            able = [n for n in house.nodes() if n is not leader and n.config.settings.vote]
+            is_near = any(house.are_in_range(node, leader) for node in able)
             is_planned = leader.config.settings.planned_voters > 1
-            return not (is_planned and len(able) > 1) or "real_timers" in house.features
+            return not (is_planned and is_near and len(able) > 1) or "real_timers" in house.features
         if "restarts often" in what:  # it says so for minutes after a bad push has crashed a node
             excused = [node for node in house.nodes(with_battery=True) if node.has_crashed]
         names = tuple(node_label(node.id, node.config.name) + " " for node in excused)

@@ -12,7 +12,7 @@ import json
 import re
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 from types import SimpleNamespace
 from typing import Any, Self, cast
@@ -121,13 +121,14 @@ class Host:
     """The host of `house`. It is also the Reporter of its USB commands, and declines questions.
 
     Attributes:
-        agreed: A pattern for the questions that it accepts instead.
+        agreed: Patterns for the questions that it accepts instead.
+        accepted: The questions that it has accepted in the last command.
     """
-
-    agreed = ""
 
     def __init__(self, house: House) -> None:
         self._house, self._world = house, house.world
+        self.agreed: list[str] = []
+        self.accepted: list[str] = []
         self._radio = CollectorRadio(house.world)
         self._random = Random("%d/host" % house.world.seed)
         self._collector: Collector
@@ -142,11 +143,18 @@ class Host:
     def unix_s(self) -> float:
         return (self._world.now_us + self._world.unix_offset_us) / 1e6
 
-    def run(self, command: Callable[[], object]) -> str:
-        """Call `command()`. Return "" if it succeeds, else the error that the user reads last."""
+    @contextlib.contextmanager
+    def in_simulation(self) -> Iterator[None]:
+        """Let the commands use the world's time, radio and boards."""
         with contextlib.ExitStack() as stack:
             for owner, names in self._replacements():
                 stack.enter_context(patch.multiple(owner, **names))
+            yield
+
+    def run(self, command: Callable[[], object]) -> str:
+        """Call `command()`. Return "" if it succeeds, else the error that the user reads last."""
+        self.accepted = []
+        with self.in_simulation(), contextlib.ExitStack() as stack:
             output = stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
             errors = stack.enter_context(contextlib.redirect_stderr(io.StringIO()))
             try:
@@ -213,5 +221,6 @@ class Host:
         pass
 
     def confirm(self, question: str) -> None:
-        if not (self.agreed and re.search(self.agreed, question)):
+        if not any(re.search(pattern, question) for pattern in self.agreed):
             raise BoardError(question + " No, so nothing was changed")
+        self.accepted.append(question)

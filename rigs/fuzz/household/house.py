@@ -37,10 +37,11 @@ FEATURES = {
     "files": 0.4,  # the apps have files, and write to them
     "wifi": 0.3,  # the apps join the router's network
     "real_timers": 0.03,  # see run.SHORT_TIMERS
+    "careless": 0.5,  # the owner names a wrong node, repeats a command, or swaps two steps
 }
 ROOMS = 3
 CRASHING, UNHEARD = ("led", 6), ("txpower", 2)  # settings that are valid, but not on these boards
-_SHORT_SETTINGS = {"promote_ms": 3000, "remove_ms": 30_000}
+_SHORT_SETTINGS = {"promote_ms": 3000, "replace_ms": 30_000}
 _SMALL_STORE = 450  # all but the log must fit: 60 bytes for each of six nodes, and 60 for the rest
 _TURN_US = 50_000  # between two turns of an app: with one every 10 ms, a run costs twice as much
 _WEAK_LOSS = 0.3  # of the longest frames, on the weakest link

@@ -5,7 +5,7 @@
     needless restart   The firmware restarts a node only for its app, its settings, a repair or a
                        recovery. So a node that is merely alone keeps its app and the time of day.
     one output         No two nodes have the output of one lock on at the same time.
-    own files          An app starts with the files of its own version.
+    own files          An app starts with the files of its own version, and no others.
 
 A recovery may lose committed entries, so the usual invariants then begin anew from the log of the
 chosen node. They leave out the nodes that have yet to learn of the recovery.
@@ -14,7 +14,7 @@ chosen node. They leave out the nodes that have yet to learn of the recovery.
 from collections.abc import Callable
 
 from raftnow.firmware.frame_types import ADMIN_REQUEST
-from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_RUN
+from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_REPAIR, ADMIN_RUN
 from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS
 from raftnow.firmware.services.gateway import appointer
 from raftnow.firmware.services.gateway.gateway import Gateway
@@ -97,6 +97,8 @@ class _Generation(Checks):
                 self._invariants.check_change(field, before, self.metadata[field])
 
     def broken(self, name: str, template: str, *facts: object) -> None:
+        if name == "no false alarm" and facts[0] in self._invariants.repairing:
+            return
         if not (name in ("store", "no false alarm") and facts[0] in self._invariants.damaged):
             super().broken(name, template, *facts)
 
@@ -109,6 +111,7 @@ class Invariants(Observer[HouseNode]):
         changes: The same for each change that was committed.
         permitted: The requests that may still take effect.
         damaged: The ids of the nodes whose store was damaged, until they discard it.
+        repairing: The same for the nodes that the owner has told to discard it, rightly or not.
     """
 
     def __init__(self, house: House) -> None:
@@ -117,6 +120,7 @@ class Invariants(Observer[HouseNode]):
         self.changes: list[tuple[int, int]] = []
         self.permitted: set[tuple[int, int]] = set()
         self.damaged: set[int] = set()
+        self.repairing: set[int] = set()
         self.checks = _Generation(self, 1)
         self.world.observers.insert(0, self)  # before `checks`, which `booted` may replace
 
@@ -157,8 +161,12 @@ class Invariants(Observer[HouseNode]):
 
     def wiping(self, node: HouseNode) -> None:
         self.damaged.discard(node.id)
+        self.repairing.discard(node.id)
 
     def accepted(self, node: HouseNode, frame: bytes, message: Message) -> None:
+        is_repair = message.type == ADMIN_REQUEST and message.operation == ADMIN_REPAIR
+        if is_repair and message.argument == node.id:
+            self.repairing.add(node.id)
         if message.type == ADMIN_REQUEST and (field := _FIELDS.get(message.operation)):
             self.requests.append((field, message.argument))
             if message.argument != self.checks.metadata[field]:

@@ -2,10 +2,13 @@
 
 Each `do_` method is an action, and returns whether it has succeeded. Faults may make a command
 fail, so the owner leaves some recipes unfinished, and takes them up again in `next_chore`.
+
+A careless owner sometimes names a wrong node, repeats a command, or swaps two steps of a recipe,
+but reads a question before answering it.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -21,6 +24,7 @@ from raftnow.raft.message import REMOVED
 from raftnow.tools.app.packing import pack
 from raftnow.tools.boards import provision, recovery
 from raftnow.tools.boards.flash import Flasher
+from raftnow.tools.boards.lock_out import lock_out
 from raftnow.tools.boards.secret_rotation import run_rotation
 from raftnow.tools.boards.update import UsbTarget
 from raftnow.tools.cli import apps as app_commands
@@ -28,6 +32,7 @@ from raftnow.tools.cli import cluster as cluster_commands
 from raftnow.tools.cli import config as config_commands
 from raftnow.tools.cli import store as store_commands
 from raftnow.tools.cli.common import connect
+from raftnow.tools.cluster.removal import remove_node
 from raftnow.tools.sim.liveness import demand
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.host import Host
@@ -38,6 +43,10 @@ _REJECTED = re.compile(
     "nothing (has|was) changed|nothing to recover|no previous app", re.IGNORECASE
 )
 _SILENT_MS = 1000  # until then, the leader may rely on a lost node in a change of the members
+_SLIP_SHARE = 0.3  # of a careless owner's opportunities
+_UNKNOWN_NODE = 44
+_KEEPSAKE = "meter.csv"  # a file that is on each board when a command begins
+_DELETES_FILES = "all other files"
 _ELECTION_MS = 3000
 _STEP_DOWN_MS = 10_000
 # At about one write a second, the nodes may share only the checkpoints at fixed indexes.
@@ -56,6 +65,7 @@ class Owner:
         self, house: House, invariants: Invariants, folder: Path, note: Callable[[str], object]
     ) -> None:
         self.host, self.random = Host(house), Random(0)
+        self.host.agreed.append(_DELETES_FILES)
         self.file = str(folder / "cluster.toml")
         self._house, self._world, self._invariants = house, house.world, invariants
         self._old_file, self._note = folder / "old.toml", note
@@ -67,13 +77,38 @@ class Owner:
         self._settings: int | None = 0  # the number of the file's settings; None: not pushed yet
 
     def command(self, text: str, function: Callable[[], object]) -> bool:
-        """Run the command `text`, and return whether it succeeds. A rejected one has no effect."""
+        """Run the command `text`, maybe twice, and return whether it has succeeded."""
+        has_succeeded = self._run(text, function)
+        if self._slips():
+            has_succeeded |= self._run(text + " (again)", function)
+        return has_succeeded
+
+    def _slips(self) -> bool:
+        return "careless" in self._house.features and self.random.random() < _SLIP_SHARE
+
+    def _wrong_node(self, right: int) -> int:
+        """Return an unused id, or that of another node that the owner has."""
+        others = [node.id for node in self._house.nodes(with_battery=True) if node.id != right]
+        return self.random.choice([_UNKNOWN_NODE, *others])
+
+    def _follow(self, *steps: Callable[[], bool]) -> bool:
+        """Take the steps of a recipe, two of them maybe swapped. Return whether all succeed."""
+        order = list(steps)
+        if self._slips():
+            at = self.random.randrange(len(order) - 1)
+            order.insert(at, order.pop(at + 1))
+        results = [step() for step in order]
+        return all(results)
+
+    def _run(self, text: str, function: Callable[[], object]) -> bool:
+        """Run a command once. It must lose no data unasked, and a rejected one has no effect."""
         invariants, content = self._invariants, Path(self.file).read_bytes()
         self._copies += [content] * (content not in self._copies)
         configs = self._configs()
         requests, changes = len(invariants.requests), len(invariants.changes)
         self._note("raftnow " + text)
-        error = self.host.run(function)
+        with self._guarding_data():
+            error = self.host.run(function)
         if error:
             self._note("  fails: " + error)
         if _REJECTED.search(error):
@@ -82,6 +117,26 @@ class Owner:
             if self._configs() != configs or asked.intersection(invariants.changes[changes:]):
                 raise self._world.violation("rejected command", "it has an effect: " + error)
         return not error
+
+    @contextmanager
+    def _guarding_data(self) -> Iterator[None]:
+        """Check that the command in this block causes no "data loss".
+
+        It may delete a board's files only after a question that says so, and may never take a
+        board that the owner still has out of the cluster file.
+        """
+        boards = {board.mac: board for board in self._house.boards}
+        entries = [entry for entry in ClusterConfig.load(self.file).boards if entry.chip in boards]
+        for board in boards.values():
+            board.files.put(_KEEPSAKE, b"")
+        yield
+        listed = {entry.chip for entry in ClusterConfig.load(self.file).boards}
+        warning = " ".join(text for text in self.host.accepted if _DELETES_FILES in text)
+        for entry in entries:
+            if entry.chip not in listed:
+                raise self._world.violation("data loss", f"the cluster file loses {entry.label}")
+            if _KEEPSAKE not in boards[entry.chip].files.contents and entry.label not in warning:
+                raise self._world.violation("data loss", f"{entry.label} loses its files unasked")
 
     def _configs(self) -> list[dict]:
         return [provision.config_of(self.host.usb(board.mac)) for board in self._house.boards]
@@ -203,37 +258,40 @@ class Owner:
             self._house.boards.remove(node.board)
         self._world.run(_SILENT_MS)
 
-    def _forget(self, nodes: list[HouseNode]) -> None:
-        with self._editing() as cluster:
-            for node in nodes:
-                cluster.boards.remove(self._entry(cluster, node.board))
-
     def _remove(self, node_id: int) -> bool:
-        remove = partial(cluster_commands.remove, str(node_id), self.file)
-        return self.command("cluster remove %d" % node_id, remove)
+        def confirm(question: str) -> None:
+            if not re.search(rf"(node|id) {node_id}\b", question):
+                self.host.confirm(question)
 
-    def _retire(self, node: HouseNode) -> bool:
-        """Do steps 1 to 3 of the guide on replacing a board."""
-        is_removed = False
+        def remove(typed: int) -> bool:
+            function = partial(remove_node, self.file, str(typed), confirm)
+            return self.command(f"cluster remove {typed}", function)
+
+        if self._slips():
+            remove(self._wrong_node(node_id))
+        return remove(node_id)
+
+    def _restore_quorum(self) -> bool:
         if self._lacks_majority():
-            is_removed = self._recover()
-        elif self._world.run_until_true(self._world.leader, _ELECTION_MS):
-            is_removed = self._remove(node.id)
-        self._forget([node])
-        return is_removed
+            return self._recover()
+        return bool(self._world.run_until_true(self._world.leader, _ELECTION_MS))
+
+    def _replacement(self, node: HouseNode) -> list[Callable[[], bool]]:
+        """Return the steps of the guide on replacing a board."""
+        add = partial(self._add, node.board.room, node.board.is_on_battery)
+        return [self._restore_quorum, partial(self._remove, node.id), add]
 
     def do_remove(self) -> bool:
         for node in self._spare():
             self._lose([node])
             self._house.close_gaps()
-            return self._retire(node)
+            return self._follow(self._restore_quorum, partial(self._remove, node.id))
         return False
 
     def do_replace(self) -> bool:
         for node in self._spare():
             self._lose([node])
-            self._retire(node)
-            return self._add(node.board.room, node.board.is_on_battery)
+            return self._follow(*self._replacement(node))
         return False
 
     def do_erase(self) -> bool:
@@ -254,7 +312,8 @@ class Owner:
         if self.random.random() < 0.7:
             is_accepted = self._flash(self.random.choice(self._house.boards), str(old))
         else:
-            self.host.agreed = r"cluster\.toml .* has newer settings"  # which are those of `old`
+            # The newer settings will be those of `old`.
+            self.host.agreed.append(r"cluster\.toml .* has newer settings")
             push = partial(config_commands.push, True, str(old))
             is_accepted = self.command("config push --cluster old.toml", push)
         if is_accepted:
@@ -289,21 +348,31 @@ class Owner:
             self._house.boards.append(node.board)
             node.is_halted = False
             node.start()
-        self._forget(lost)
         self._house.close_gaps()
         if len(voters) == 1:  # the old voter is a cluster of its own until it learns of this
             self._world.run(_SILENT_MS)
         return is_recovered
 
-    def _rotate(self, boards: list[Board], lost: tuple[int, ...] = ()) -> bool:
-        def rotate() -> None:
-            cluster, update = ClusterConfig.load(self.file), Flasher(self.file, self.host).update
-            targets = [UsbTarget(Port(b.mac, chip=b.mac), cluster, update) for b in boards]
-            run_rotation(self.file, targets, print, lost)
+    def _rotate(self, boards: list[Board], is_theft: bool = False) -> bool:
+        def is_stolen(entry: BoardEntry) -> bool:
+            return is_theft and all(board.mac != entry.chip for board in self._all_boards())
 
-        words = "".join(" --lost %d" % node_id for node_id in lost)
+        def rotate() -> None:
+            cluster = ClusterConfig.load(self.file)
+            ports = [Port(board.mac, chip=board.mac) for board in boards]
+            if is_theft or cluster.is_compromised:
+                self._settings = None
+                lock_out(self.file, ports, self.host, is_stolen)
+            else:
+                update = Flasher(self.file, self.host).update
+                run_rotation(self.file, [UsbTarget(port, cluster, update) for port in ports], print)
+
+        words = "cluster rotate-secret --stolen" if is_theft else "cluster rotate-secret"
         plugged = [board.node.id if board.node else "collector" for board in boards]
-        return self.command("cluster rotate-secret%s (on %s)" % (words, plugged), rotate)
+        return self.command(f"{words} (on {plugged})", rotate)
+
+    def _lock_out(self) -> bool:
+        return self._rotate(self._all_boards(), is_theft=True)
 
     def _all_boards(self) -> list[Board]:
         return [*self._house.boards, self._house.collector]
@@ -318,15 +387,18 @@ class Owner:
         for node in self._spare():
             self._lose([node])
             self._house.close_gaps()
-            if self._lacks_majority():
-                self._recover()
-            self._settings = None
-            return self._rotate(self._all_boards(), (node.id,)) and self.do_push_app()
+            steps = self.random.choice(([self._restore_quorum], self._replacement(node)))
+            return self._follow(*steps, self._lock_out) and self.do_push_app()
         return False
 
     def _repair(self, node_id: int) -> bool:
-        repair = partial(cluster_commands.repair, str(node_id), True, self.file)
-        is_repaired = self.command("cluster repair %d" % node_id, repair)
+        def repair(typed: int) -> bool:
+            function = partial(cluster_commands.repair, str(typed), True, self.file)
+            return self.command(f"cluster repair {typed}", function)
+
+        if self._slips():
+            repair(self._wrong_node(node_id))
+        is_repaired = repair(node_id)
         if is_repaired:
             self._invariants.damaged.discard(node_id)
         return is_repaired
@@ -382,11 +454,13 @@ class Owner:
         if self._lacks_majority():
             return self._recover
         if cluster.is_compromised:
-            return partial(self._rotate, self._all_boards())
+            return self._lock_out
         for member, _, role, chip in checks.configuration.members:
             is_there = any(node.id == member and chip in (0, node.identity.chip) for node in nodes)
             if role != REMOVED and not is_there:
                 return partial(self._remove, member)
+        if gone := cluster.node_ids - {node.id for node in nodes}:
+            return partial(self._remove, min(gone))
         if cluster.next_secret:
             return partial(self._rotate, self._all_boards())
         if checks.metadata[APP] in self._bad_apps:

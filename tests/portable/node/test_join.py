@@ -65,13 +65,13 @@ def test_initial_voter_with_unknown_chip_is_admitted_promptly():
     """If the first leader missed a node's Hello, the configuration records its chip as 0.
 
     The node then looks like another chip with the same id. It must not have to wait for
-    `remove_ms`, which is ten minutes by default.
+    `replace_ms`, which is ten minutes by default.
     """
     testbed = Testbed(3, False, **QUICK)
     testbed.boot(1, 2)
     testbed.run(2500)
     testbed.boot(3)
-    testbed.run(QUICK["remove_ms"] - 2500)
+    testbed.run(QUICK["replace_ms"] - 2500)
     assert testbed[3].state == JOINED
 
 
@@ -80,7 +80,7 @@ def test_new_chip_gets_id_of_dead_node_although_leaders_keep_changing():
     dead = testbed.other_than()
     testbed[dead].wipe()
     testbed.join(4, dead)
-    for _ in range(2 * QUICK["remove_ms"] // 2000):
+    for _ in range(2 * QUICK["replace_ms"] // 2000):
         testbed.run(2000)
         testbed.leader().for_update().transfer_to_successor()
     assert testbed[4].state == JOINED

@@ -115,7 +115,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
 def test_learner_with_vote_false_is_no_spare():
     testbed = started({4: {"vote": False}, 5: {"vote": False}}, **testbeds.QUICK)
     testbed[testbed.other_than(4, 5)].off()
-    testbed.run(testbeds.QUICK["remove_ms"] + 1000)
+    testbed.run(testbeds.QUICK["replace_ms"] + 1000)
     roles = [role for _, (_, role) in sorted(testbed.members().items())]
     assert roles == 3 * [VOTER] + 2 * [LEARNER]
 

@@ -370,7 +370,15 @@ def test_two_incarnations_of_one_id_do_not_share_a_vote():
 
 # Automatic promotion and replacement.
 
-QUICK = Settings(promote_ms=500, remove_ms=2000, planned_voters=5)
+QUICK = Settings(promote_ms=500, replace_ms=2000, planned_voters=5)
+
+
+def test_core_changes_no_member_unasked():
+    network = with_leader(2, QUICK)
+    network.join(1, 3)
+    for _ in range(30):
+        network.run(50)
+    assert name(3) in network[1].configuration.learners
 
 
 def test_learner_is_promoted_to_make_the_voter_count_odd():
@@ -449,7 +457,7 @@ def test_learner_counts_as_caught_up_only_while_reachable():
 
 
 def test_long_silent_voter_is_replaced_by_a_standby_learner():
-    """The silent voter is removed first, and then the learner is promoted."""
+    """The silent voter is demoted first, and then the learner is promoted."""
     network = with_leader(3, QUICK)
     network.isolate(3)
     network.run_heartbeats(1, 50)
@@ -458,9 +466,10 @@ def test_long_silent_voter_is_replaced_by_a_standby_learner():
     network.join(1, 4)
     network.isolate(3)
     network.run_heartbeats(1, 36)
-    assert roles(network, 1)[2] == (3, VOTER), "not before remove_ms"
+    assert roles(network, 1)[2] == (3, VOTER), "not before replace_ms"
     network.run_heartbeats(1, 12)
     assert network[1].configuration.voters == (name(1), name(2), name(4))
+    assert network[1].configuration.learners == (name(3),)
     steps = [decode(e[2]).voters for e in network.entries(1) if e[1] == CONFIGURATION]
     assert (name(1), name(2)) in steps, "one at a time"
 
@@ -479,15 +488,15 @@ def rotate_leadership(network, ids, duration_ms, restart=False):
     return leader
 
 
-SLOW = Settings(promote_ms=5000, remove_ms=10_000)  # both longer than any one leadership
+SLOW = Settings(promote_ms=5000, replace_ms=10_000)  # both longer than any one leadership
 
 
 def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting():
     network = with_leader(3, SLOW)
     network.join(1, 4)
     network.isolate(3)
-    leader = rotate_leadership(network, (1, 2), SLOW.remove_ms - 2000, restart=True)
-    assert name(3) in network[leader].configuration.voters, "not before remove_ms"
+    leader = rotate_leadership(network, (1, 2), SLOW.replace_ms - 2000, restart=True)
+    assert name(3) in network[leader].configuration.voters, "not before replace_ms"
     leader = rotate_leadership(network, (1, 2), 8000, restart=True)
     assert network[leader].configuration.voters == (name(1), name(2), name(4))
 
@@ -495,12 +504,12 @@ def test_a_dead_voter_is_replaced_although_leaders_keep_changing_and_restarting(
 def nearly_replaced():
     """Return a network that is about to replace voter 3 with learner 4.
 
-    The leader has reported 3 as silent for longer than `remove_ms`, and 4 will be ready in less
+    The leader has reported 3 as silent for longer than `replace_ms`, and 4 will be ready in less
     than a second.
     """
     network = with_leader(3, SLOW)
     network.isolate(3)
-    network.run_heartbeats(1, SLOW.remove_ms // 50)
+    network.run_heartbeats(1, SLOW.replace_ms // 50)
     network.join(1, 4)
     network.isolate(3)
     network.run_heartbeats(1, (SLOW.promote_ms - 700) // 50)
@@ -523,9 +532,9 @@ def test_a_new_leader_waits_for_answers_before_it_acts_on_inherited_timers():
     network = nearly_replaced()
     network[1].transfer(2)
     network.run_heartbeats(1, 1)
-    assert not member_timers.is_silent_for(network[2], name(3), SLOW.remove_ms)
+    assert not member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
     network.run_heartbeats(2, 8)
-    assert member_timers.is_silent_for(network[2], name(3), SLOW.remove_ms)
+    assert member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
 
 
 def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
@@ -545,7 +554,7 @@ def test_a_learner_that_has_not_answered_the_new_leader_is_not_promoted():
 def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network = with_leader(3, SLOW)
     network.isolate(3)
-    network.run_heartbeats(1, 2 * SLOW.remove_ms // 50)
+    network.run_heartbeats(1, 2 * SLOW.replace_ms // 50)
     network.cut = set()
     network.run_heartbeats(1, 4)
     network[1].timer_report.data = b""  # as if its one empty report were lost
@@ -554,7 +563,7 @@ def test_timers_that_the_leader_no_longer_reports_are_not_inherited():
     network[1].transfer(2)
     network.run_heartbeats(1, 1)
     network.run_heartbeats(2, 20)
-    assert not member_timers.is_silent_for(network[2], name(3), SLOW.remove_ms)
+    assert not member_timers.is_silent_for(network[2], name(3), SLOW.replace_ms)
 
 
 def test_more_voters_than_planned_return_to_an_odd_number_after_a_death():

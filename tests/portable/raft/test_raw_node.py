@@ -498,3 +498,12 @@ def test_invalid_results_of_the_state_machine_raise():
         setattr(cluster.histories[1], method, lambda *_, result=result: result)
         cluster.nodes[1].propose(b"command")
         assert method in str(raises(ValueError, cluster.run, 1000))
+
+
+def test_demoted_node_stays_a_learner():
+    cluster = Cluster(settings=Settings(promote_ms=100))
+    cluster.run(1000)
+    node_id = cluster.follower_id()
+    cluster.leader().change_member(node_id, LEARNER)
+    cluster.run(2000)
+    assert node_id in cluster.leader().status().learners

@@ -201,7 +201,7 @@ def test_an_empty_block_of_the_reserve_is_filled_again():
         assert sum(FILES.keep_reserve()) == 1 and not sum(FILES.keep_reserve())
 
 
-OLD = {"same.json": b"1", "goal": b"21", "www/a b/index.html": b"old" * 50}
+OLD = {"same.json": b"1", "goal": b"21", "www/a b/index.html": b"old" * 50, "gone": b"0"}
 NEW = {"same.json": b"1", "goal": b"22", "www/a b/index.html": b"new" * 50, "www/empty": b""}
 
 
@@ -209,7 +209,7 @@ def with_files(files):
     """Store an app that has `files`, and return its number."""
     bundle = b"app 0\n"
     for path, data in sorted(files.items()):
-        stamp = "".join([sha256(part).digest()[:4].hex() for part in (path.encode(), data)])
+        stamp = sha256(data).digest()[:8].hex()
         bundle += ("%d %s %s\n" % (len(data), stamp, path)).encode() + data
     return arrive(bundle, Rng(4))
 
@@ -243,12 +243,29 @@ def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones()
             for number, files in apps:
                 folder.mount(after)
                 assert unpacked(number, files) == files, operation
+                assert ("gone" in os.listdir()) == ("gone" in files), operation
+                assert ("empty" in os.listdir("www")) == ("www/empty" in files), operation
         assert unpacked(apps[1][0], NEW) == apps[1][1]
+
+
+def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
+    """The flash is full meanwhile."""
+    with AppFolder("apps") as folder:
+        number = with_files(OLD)
+        unpacked(number, OLD)
+        with open("goal", "wb") as file:
+            file.write(b"19")
+        use_all_space(folder)
+        list(unpack(FILES, None))
+        assert [path for path in OLD if FILES.size(path)] == ["goal"]
+        if folder.disk:
+            os.remove("other")
+        assert unpacked(number, OLD) == OLD | {"goal": b"19"}
 
 
 def test_file_that_does_not_fit_changes_nothing():
     with AppFolder("apps") as folder:
-        old, new = with_files(OLD), with_files({"goal": bytes(3 * _BLOCK)})
+        old, new = with_files(OLD), with_files(OLD | {"goal": bytes(3 * _BLOCK)})
         unpacked(old, OLD)
         if folder.disk:
             use_all_space(folder)

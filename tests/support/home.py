@@ -1,0 +1,70 @@
+"""A simulated house in which a test runs the real commands, by radio and by USB."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.tools.boards import ports, reporter, serial
+from rigs.fuzz.household.host import Host
+from rigs.fuzz.household.house import Board, House
+from tests.support.cli import output_of
+
+NAMES = "hall", "attic", "cellar", "shed"
+_SAVED = "meter.csv"
+_TERMINAL = SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True))
+
+
+class Home(House):
+    """Three voters and a spare, which have the NAMES. An app has saved a file on each."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(1, 3, ["spare"], is_checked=False)
+        self.world.own_app = {}
+        self.file = folder / "cluster.toml"
+        self.first_file.save(self.file)
+        self._host = Host(self)
+        for board in self.boards:
+            board.files.put(_SAVED, b"1")
+        self.world.run(3000)
+
+    def _new_file(self, voters: int) -> ClusterConfig:
+        file = super()._new_file(voters)
+        for entry, name in zip(file.boards[1:], NAMES, strict=True):
+            entry.name = name
+        return file
+
+    @property
+    def cluster(self) -> ClusterConfig:
+        return ClusterConfig.load(self.file)
+
+    def with_saved_file(self) -> list[int]:
+        """Return the nodes that still have the file that their app has saved."""
+        return [node.id for node in self.nodes() if _SAVED in node.board.files.contents]
+
+    def lose(self, *node_ids: int) -> None:
+        for node_id in node_ids:
+            self.world.nodes[node_id].stop()
+            self.boards.remove(self.world.nodes[node_id].board)
+        self.world.run(2000)
+
+    def buy(self) -> Board:
+        self.boards.append(self.new_board())
+        return self.boards[-1]
+
+    def run(self, words: str, answers: str = "", usb: Sequence[Board] = (), code: int = 0) -> str:
+        """Run `raftnow WORDS`, which must exit with `code`, and return its output.
+
+        Args:
+            answers: A "y" or an "n" for each question.
+            usb: The boards that are plugged in; by default, all.
+        """
+        plugged = [ports.Port(board.mac) for board in usb or [*self.boards, self.collector]]
+        with (
+            self._host.in_simulation(),
+            patch.object(ports, "choose", lambda *_, **__: plugged),
+            patch.object(serial, "SerialBoard", lambda port: self._host.usb(port.name)),
+            patch.object(reporter, "sys", _TERMINAL),
+        ):
+            return output_of(*words.split(), on=self, code=code, typed="\n".join(answers))

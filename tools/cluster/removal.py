@@ -1,0 +1,95 @@
+"""Removal of a dead node from the cluster and from the cluster file."""
+
+from collections.abc import Callable
+from os import PathLike
+
+from raftnow.firmware.node.admin import ADMIN_REMOVE
+from raftnow.host_ui.client import admin
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.host_ui.client.errors import UserError
+from raftnow.host_ui.client.link import Link, LinkError
+from raftnow.host_ui.client.node_names import node_names, read_node
+from raftnow.host_ui.client.printing import node_label
+from raftnow.raft.message import VOTER
+from raftnow.tools.cluster import status
+
+_REMOVE_S = 10
+
+
+def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None]) -> str:
+    """Remove a node from the members and from the file, whichever still has it.
+
+    Args:
+        path: The cluster file.
+        node: The node's id or name, as the user has typed it.
+        confirm: Asks a question, and raises unless the user agrees.
+
+    Returns:
+        A sentence that tells the user the result.
+
+    Raises:
+        UserError: The node is unknown or running, or the cluster has no leader.
+    """
+    cluster = ClusterConfig.load(path)
+    report = status.collect(cluster)
+    node_id = _find(node, cluster, report)
+    label = node_label(node_id, cluster.names.get(node_id))
+    if report["leader"] is None:
+        raise UserError("there is no leader, so nothing was changed: see 'raftnow status'")
+    # If a new board waits for this id, both the frames and the file's section are its own.
+    has_successor = any(waiting["id"] == node_id for waiting in report["waiting"])
+    if has_successor:
+        confirm(f"A new board waits for the id {node_id}. Remove the old one from the cluster?")
+    else:
+        _check_silent(node_id, label, report)
+        question = f"Remove {label} from the cluster, and delete its section from {path}?"
+        if node_id in cluster.sleepers:
+            question = f"Warning: {label} may only be asleep. {question}"
+        confirm(question)
+    with Link.to(cluster) as link:
+        remove_member(link, node_id)
+    if has_successor:
+        return f"the old board is removed, and the new one can join as {label}"
+    cluster = ClusterConfig.load(path)  # The file may have changed while the question was open.
+    cluster.boards = [board for board in cluster.boards if board.id != node_id]
+    cluster.save(path)
+    return f"{label} is removed. If its board was stolen: 'raftnow cluster rotate-secret --stolen'"
+
+
+def remove_member(link: Link, node_id: int) -> None:
+    """Remove a node from the configuration if it is a member, and wait until it no longer votes.
+
+    Raises:
+        LinkError: There is no leader, or the other voters cannot do without the node.
+    """
+    if node_id in link.present():
+        admin.request(link, ADMIN_REMOVE, node_id, _REMOVE_S)
+    if not link.run(lambda: link.members().get(node_id) != VOTER, _REMOVE_S):
+        raise LinkError(f"node {node_id} is still a voter")
+
+
+def _find(node: str, cluster: ClusterConfig, report: dict) -> int:
+    """Return the id of `node`, which must be in the file or in the status `report`."""
+    names = {each["id"]: each["name"] or "" for each in report["nodes"]}
+    names |= cluster.names
+    try:
+        node_id = read_node(node, names)
+    except ValueError as error:
+        raise UserError(str(error)) from None
+    known = cluster.node_ids | names.keys()
+    if node_id not in known:
+        raise UserError(f"there is no node {node_id} here, only {node_names(known, 0, names)}")
+    return node_id
+
+
+def _check_silent(node_id: int, label: str, report: dict) -> None:
+    """Raise UserError if the status `report` shows that the node is running."""
+    for node in report["nodes"]:
+        if node["id"] == node_id and not node["silent"]:
+            advice = "switch it off first"
+            if node["member"] == "voter" and not report["may_fail"]:
+                advice = "run 'raftnow flash --no-vote' for it, and then switch it off"
+            raise UserError(
+                f"{label} is running and would rejoin, so nothing was changed."
+                f" If it is the right node, {advice}"
+            )
