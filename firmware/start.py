@@ -39,6 +39,7 @@ _ASSEMBLED_MODULES = (
     "node.requests",
     "node.status",
     "node.transport",
+    "node.uplink",
     "services.restarts",
     "storage.journal",
     "storage.ring_storage",

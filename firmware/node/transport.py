@@ -345,7 +345,7 @@ class Transport:
             message.check_digest = self._corruption.digest
             message.heap = self._status.heap_field()
             message.rssi = self._leader_rssi
-            message.flags |= self.relay.ack_flags
+            message.flags |= self.relay.census.ack_flags
             if not message.flags & codes.SUCCESS:
                 self.pacing.note_gap_report(now_ms)
         elif kind == codes.APPEND:

@@ -43,7 +43,9 @@ def all_follow(world):
 
 def relaying(world):
     """Return the ids of the nodes that relay now."""
-    return [node.id for node in world.alive() if node.id in node.driver.transport.relay.relays]
+    return [
+        node.id for node in world.alive() if node.id in node.driver.transport.relay.repeater.relays
+    ]
 
 
 def writes(world, node_id):
@@ -414,7 +416,7 @@ def test_disabled_node_neither_asks_nor_relays():
     world = led_by(1, 3)
     for disabled in (3, 2):
         for node in world.nodes.values():
-            node.driver.transport.relay._is_enabled = node.id != disabled
+            node.driver.transport.relay.repeater.is_enabled = node.id != disabled
         world.row()
         world.run(1500)
         assert not world.checks.counts["relayed"] and bool(world.relays()) == (disabled == 2)

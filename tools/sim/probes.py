@@ -205,16 +205,16 @@ def _attach_leases(replica: "Replica", mark: "Mark") -> None:
 
 
 def _attach_relay(relay: "Relay", mark: "Mark") -> None:
-    inspect, on_frame, send_copy = relay.inspect, relay.on_frame, relay.send_copy
+    inspect, on_frame, send_copy = relay.inspect, relay.on_frame, relay.repeater.send_copy
 
     def marked_inspect(length: int, now_ms: int) -> bool:
-        mark(ENTER, "relay", 0, len(relay.relays))
+        mark(ENTER, "relay", 0, len(relay.repeater.relays))
         is_new = inspect(length, now_ms)
         mark(LEAVE, None, 0, 0)
         return is_new
 
     def marked_on_frame(message: "Message", length: int, now_ms: int) -> None:
-        mark(ENTER, "relay", 0, len(relay.relays))
+        mark(ENTER, "relay", 0, len(relay.repeater.relays))
         on_frame(message, length, now_ms)
         mark(LEAVE, None, 0, 0)
 
@@ -224,7 +224,7 @@ def _attach_relay(relay: "Relay", mark: "Mark") -> None:
         mark(LEAVE, None, 0, 0)
 
     relay.inspect, relay.on_frame = marked_inspect, marked_on_frame
-    relay.send_copy = marked_send_copy
+    relay.repeater.send_copy = marked_send_copy
 
 
 def _attach_frames(driver: "Driver", mark: "Mark") -> None:

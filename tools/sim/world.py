@@ -213,9 +213,9 @@ class World(Environment, Generic[Node]):
     def relays(self) -> dict[int, int]:
         """Return {far node's id: id of the node that it asks to relay}, for the running nodes."""
         return {
-            node.id: node.running.transport.relay.via
+            node.id: node.running.transport.relay.uplink.via
             for node in self.alive()
-            if node.running.transport.relay.via
+            if node.running.transport.relay.uplink.via
         }
 
     def stores(self) -> dict[int, Any]:

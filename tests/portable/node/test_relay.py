@@ -54,7 +54,7 @@ def test_forged_headers_do_not_put_a_majority_in_range():
     forged = [testbed.recorded(HELLO, number)[-1][:-8] + bytes(8) for number in others]
     testbed.cut = set([(far, number) for number in others] + [(number, far) for number in others])
     testbed.deliver_to(far, *forged * 50)
-    assert testbed[far].driver.transport.relay.ack_flags == OUT_OF_RANGE
+    assert testbed[far].driver.transport.relay.census.ack_flags == OUT_OF_RANGE
 
 
 def test_nobody_asks_if_relaying_is_disabled():

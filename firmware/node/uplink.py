@@ -1,0 +1,243 @@
+"""The far node's side of relaying (firmware.node.relay): finding and keeping a relay node.
+
+                overhears an ack                      is served, and has asked a node
+    DIRECT --------------------------> SEARCHING --------------------------------------> RELAYED
+      ^  ^                              |     ^                                           |  |
+      |  +------------------------------+     +-------------------------------------------+  |
+      |   is served, and has asked nobody                   overhears an ack                 |
+      +--------------------------------------------------------------------------------------+
+                          the relay node has not been needed for a while
+
+An overheard ack shows that there is a leader. A node is *served* if it receives that leader's
+AppendEntries, and has no sign that the leader does not hear it. So the next heartbeat ends most
+searches. If a search lasts an election timeout, the node asks the sender of an ack to relay, and
+then one sender after the other, with growing pauses.
+"""
+
+from raftnow.firmware import frame_types
+from raftnow.firmware.node.peers import find_echo
+from raftnow.raft import member_timers
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+from raftnow.raft.wire import DST_AT, TYPE_AT
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.frame_types import Codec
+    from raftnow.firmware.node.relay import Census, Repeater
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.core import Raft
+    from raftnow.raft.interfaces import Buffer
+    from raftnow.raft.message import Message
+
+_DIRECT = const(0)
+_SEARCHING = const(1)
+_RELAYED = const(2)
+
+# Durations, in heartbeat periods.
+HOLD_BEATS = const(60)  # a request holds this long, so five in a row may be lost
+NEED_BEATS = const(100)  # a far node asks this long after a relay last helped: three reports
+_ASK_BEATS = const(10)  # between two requests
+_RANK_BEATS = const(5)  # head start of a better candidate: an idle voter acks every fourth beat
+_PATIENCE_BEATS = const(200)  # a node that hears the leader waits this long for a crowd to pass
+
+_REPORTS = const(2)  # that must miss our acks before we ask: one may predate our restart
+_BACKOFF_MAX = const(6)  # doublings of the wait before another relay node is tried
+_WORST_RANK = const(3)
+# `_score` rises by _COPY_SCORE for each AppendEntries that arrives only as a copy, and falls by 1
+# for each original. So it stays high while over a quarter of the originals are lost.
+_COPY_SCORE = const(3)
+_SCORE_MAX = const(15)
+_HELLOS_MAX = const(28)  # in `_hellos`: about 40 per second, more than a few far nodes cause
+
+
+class Uplink:
+    """The way from this node to the leader.
+
+    Args:
+        replica: The node's replica.
+        raft: The node's Raft core.
+        repeater: Knows which nodes relay already, and whether relaying is enabled.
+        census: Runs while this or another node is relayed.
+
+    Attributes:
+        via: The id of the node that we ask to relay, or NOBODY.
+    """
+
+    def __init__(
+        self, replica: "Replica", raft: "Raft", repeater: "Repeater", census: "Census"
+    ) -> None:
+        self.via = codes.NOBODY
+        self._state = _DIRECT
+        self._replica = replica
+        self._raft = raft
+        self._repeater = repeater
+        self._census = census
+        # Choosing a relay node.
+        self._choose_ms = 0  # when the search has lasted long enough
+        self._is_leader_near = False  # whether `_choose_ms` has been postponed for that reason
+        self._tries = 0  # relay nodes chosen in a row that did not help
+        self._tried: tuple[int, ...] = ()  # their ids, since no other node was last left to try
+        self._retry_ms = 0  # earliest time of the next choice
+        # Keeping it.
+        self._ask_ms = 0  # when to repeat the request
+        self._need_until_ms = 0
+        self._score = 0
+        # Whether the leader hears us.
+        self._report_ms = 0  # when the last report that we have examined arrived
+        self._unheard = 0  # consecutive reports in which the leader misses our acks
+        self._term = 0  # of the leader from which we expect an identity
+        self._ignored_ms = 0  # when that leader should have assigned it
+        # Whether the leader is only busy.
+        self._hellos = 0  # originals in about the last eight reviews
+        self._near_ms = 0  # when the last original of an AppendEntries arrived
+        self._calm_ms = 0  # when there was last no crowd
+
+    def wants(self, frame: "Buffer", is_copy: bool, now_ms: int) -> bool:
+        """Note the unverified header of `frame`, and return True if the frame must be verified."""
+        kind = frame[TYPE_AT]
+        if kind == codes.ACK and frame[DST_AT] != self._raft.id and self._repeater.is_enabled:
+            if self._state != _SEARCHING:
+                # Time the silence from the first ack, so that a slow election starts no relay.
+                self._state = _SEARCHING
+                self._choose_ms = now_ms + self._raft.settings.election_max_ms
+                self._is_leader_near = False
+            return now_ms >= self._choose_ms and now_ms >= self._retry_ms
+        if kind == frame_types.HELLO and not is_copy:
+            self._hellos += 1
+        elif kind == codes.APPEND and not is_copy:
+            self._near_ms = now_ms
+            # If this frame is not accepted, the handshake with the leader is probably under way.
+            if not self._is_leader_near and self._unheard < _REPORTS:
+                self._choose_ms += self._raft.settings.quorum_ms
+            self._is_leader_near = True
+        return False
+
+    def on_append(self, append: "Message", is_copy: bool, now_ms: int) -> None:
+        """Handle an AppendEntries: end the search, and note whether a relay node was needed."""
+        has_identity = self._raft.identity != self._raft.id
+        if self._unheard < _REPORTS and (has_identity or not self._is_ignored(append, now_ms)):
+            self._end_search()
+        if is_copy:
+            self._score += _COPY_SCORE
+        elif self._score > 0:
+            self._score -= 1
+        if self._score >= _SCORE_MAX:
+            self._score = _SCORE_MAX
+            self._need_until_ms = now_ms + NEED_BEATS * self._raft.settings.heartbeat_ms
+
+    def on_ack(self, ack: "Message", now_ms: int) -> None:
+        """Choose the sender of the original `ack`, unless a better node may still turn up."""
+        if self._state != _SEARCHING or ack.dst == self._raft.id:
+            return
+        settings = self._raft.settings
+        if now_ms - self._retry_ms > 4 * settings.quorum_ms:
+            self._tries = 0
+            self._tried = ()
+        delay_ms = self._rank(ack) * _RANK_BEATS * settings.heartbeat_ms
+        if now_ms < max(self._choose_ms, self._retry_ms) + delay_ms:
+            return
+        self.via = ack.src
+        if self.via in self._tried:
+            self._tried = ()
+        self._tried += (self.via,)
+        self._tries = min(self._tries + 1, _BACKOFF_MAX)
+        self._retry_ms = now_ms + (settings.election_max_ms << self._tries)
+        self._need_until_ms = now_ms + HOLD_BEATS * settings.heartbeat_ms
+        self._unheard = 0
+        self._census.extend(HOLD_BEATS, now_ms, is_far=True)
+        self._ask(now_ms)
+
+    def on_hello(self, hello: "Message", codec: "Codec") -> None:
+        """Ask for no relay if the leader echoes a frame of our `codec`: it is only busy.
+
+        A leader that reads our acks too late reports us as silent, but also challenges us.
+        """
+        if hello.src == self._raft.leader:
+            own_echo = find_echo(hello, codec)
+            if own_echo is not None and own_echo[0]:
+                self._unheard = 0
+
+    def review(self, has_leader: bool, now_ms: int) -> bool:
+        """Run the timers, and return True if this node is served, or is the leader."""
+        raft = self._raft
+        is_leader = raft.role == codes.LEADER
+        if raft.timer_report.at_ms != self._report_ms:
+            self._read_report(now_ms)
+        if is_leader or now_ms - self._report_ms > 2 * raft.settings.quorum_ms:
+            self._unheard = 0
+
+        if self._is_crowded(now_ms):
+            self.via = codes.NOBODY
+            self._retry_ms = max(self._retry_ms, now_ms + raft.settings.quorum_ms)
+        elif is_leader or self.via == raft.leader or now_ms >= self._need_until_ms:
+            self.via = codes.NOBODY
+        elif self.via != codes.NOBODY and now_ms >= self._ask_ms:
+            self._ask(now_ms)
+
+        is_served = has_leader and self._unheard < _REPORTS
+        if is_served:
+            self._end_search()
+        elif self._state == _RELAYED and self.via == codes.NOBODY:
+            self._state = _DIRECT
+        return is_served
+
+    def _end_search(self) -> None:
+        self._state = _DIRECT if self.via == codes.NOBODY else _RELAYED
+
+    def _rank(self, ack: "Message") -> int:
+        """Return how suitable the sender of `ack` is as a relay node: 0 is best."""
+        if ack.src == self.via or ack.src in self._tried:
+            return _WORST_RANK  # it has not helped
+        rank = 0
+        other_relays = set(self._repeater.relays) - {self.via}
+        if other_relays and ack.src not in other_relays:
+            rank += 1  # one more relay node would cost airtime
+        if ack.rssi == 0:
+            rank += 1  # the sender is out of the leader's range too
+        return rank
+
+    def _ask(self, now_ms: int) -> None:
+        self._ask_ms = now_ms + _ASK_BEATS * self._raft.settings.heartbeat_ms
+        self._replica.send(frame_types.RELAY_REQUEST, codes.EVERYONE).via = self.via
+        self._repeater.on_request(self.via, now_ms)
+        self._census.extend(HOLD_BEATS, now_ms)
+
+    def _read_report(self, now_ms: int) -> None:
+        """Learn from the leader's report whether it receives our acks, and how."""
+        raft = self._raft
+        self._report_ms = raft.timer_report.at_ms
+        unheard = 0
+        for peer, kind, _ in member_timers.records(raft.timer_report):
+            if kind == member_timers.RELAYED:
+                self._census.extend(NEED_BEATS, now_ms)
+                if peer == raft.identity:
+                    self._need_until_ms = now_ms + NEED_BEATS * raft.settings.heartbeat_ms
+                    if self.via == codes.NOBODY:
+                        unheard = _REPORTS  # do not rely on another node's request
+            elif peer == raft.identity and kind != member_timers.CAUGHT_UP:
+                unheard = self._unheard + 1
+        self._unheard = unheard
+
+    def _is_ignored(self, append: "Message", now_ms: int) -> bool:
+        """Return True if the leader seems not to hear this node, which has no identity.
+
+        Reports list only members. A leader that is new, or is admitting other nodes, needs time.
+        """
+        settings = self._raft.settings
+        is_admitting = any(kind == codes.CONFIGURATION for _, kind, _ in append.entries)
+        if is_admitting or append.term != self._term:
+            self._term = append.term
+            self._ignored_ms = now_ms + 2 * settings.quorum_ms
+        return now_ms > max(self._ignored_ms, self._replica.started_ms + settings.bootstrap_ms)
+
+    def _is_crowded(self, now_ms: int) -> bool:
+        """Return True while we hear the leader ourselves, and many nodes are in handshakes.
+
+        The leader is then probably too busy to hear us, and copies would make that worse.
+        """
+        settings = self._raft.settings
+        self._hellos = self._hellos * 7 // 8
+        if self._hellos < _HELLOS_MAX or now_ms - self._near_ms > settings.election_max_ms:
+            self._calm_ms = now_ms
+        return 0 < now_ms - self._calm_ms < _PATIENCE_BEATS * settings.heartbeat_ms
