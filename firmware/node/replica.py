@@ -40,6 +40,9 @@ LEADER_CHANGE = const(4)  # the term or the known leader has changed
 UNKNOWN_PEER = const(8)  # `raft.unknown_peer` has been set
 
 IDLE_MS = const(60_000)  # a service without work returns `now_ms + IDLE_MS`
+_YIELD_PAUSE_MS = const(6000)  # after the first attempt; one that fails can cost an election
+_YIELD_DOUBLINGS_MAX = const(9)  # up to 51 minutes
+_YIELD_FORGOTTEN_MS = const(60_000)  # after a pause, this long without an attempt ends the back-off
 _NEVER_MS = const(-1_000_000)  # the clock starts at 0, so 0 would count as recent after a boot
 
 
@@ -113,6 +116,7 @@ class Replica:
         self._core = raft
         self._services: list[Service] = []
         self._awaited = 0  # the events that any of them wakes on
+        self._yields: dict[str, tuple[int, int]] = {}  # reason -> (end of the pause, attempts)
         # What `notice_events` has last seen.
         self._metadata = raft.sessions.metadata
         self._applied_index = self._applied_term = self._term = 0
@@ -363,16 +367,26 @@ class Replica:
         fields = [changes.get(field, value) for field, value in enumerate(self.metadata())]
         self._for_update().propose_metadata(tuple(fields))
 
-    def transfer_leadership(self, node_id: int = NOBODY) -> None:
-        """As leader, begin to transfer the leadership: by default to any voter that can be elected.
+    def yield_leadership(self, reason: str) -> None:
+        """As leader, hand the leadership on. Call this again for as long as `reason` holds.
 
-        Raises:
-            ValueError: The voter `node_id` cannot be elected.
+        The successor is the reachable, electable voter with the longest log, if there is one. A
+        transfer interrupts writes, and may fail, or the leadership may come back. So each attempt
+        doubles the pause before the next one for the same reason (yielding rule).
         """
-        if node_id == NOBODY:
-            self._for_update().transfer_to_successor()
-        else:
-            self._for_update().transfer(node_id)
+        raft = self._core
+        now_ms = self.now_ms()
+        next_ms, attempts = self._yields.get(reason, (0, 0))
+        if raft.role != LEADER or raft.transfer_to != NOBODY or now_ms < next_ms:
+            return
+        raft.transfer_to_successor()
+        if raft.transfer_to == NOBODY:
+            return
+        self.wake()
+        if now_ms - next_ms > _YIELD_FORGOTTEN_MS:
+            attempts = 0
+        pause_ms = _YIELD_PAUSE_MS << min(attempts, _YIELD_DOUBLINGS_MAX)
+        self._yields[reason] = (now_ms + pause_ms, attempts + 1)
 
     def postpone_election(self, until_ms: int) -> None:
         """As follower, restart the election timer from `until_ms`: the leader may be unheard."""

@@ -374,8 +374,7 @@ class Transport:
         self._replica.wake()
         if raft.role == codes.LEADER:
             if codec.clock(now_ms) < EPOCH_MS + _TRANSFER_MS:
-                if raft.transfer_to == codes.NOBODY:
-                    raft.transfer_to_successor()
+                self._replica.yield_leadership("epoch")
                 return now_ms + raft.settings.heartbeat_ms
             raft.withhold_votes(now_ms)
         self._persistence.save_epoch(codec.epoch + 1)

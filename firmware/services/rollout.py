@@ -154,9 +154,9 @@ class Rollout:
         """Restart with the settings of `metadata`, unless the turn or the settings change first."""
         replica, numbers, wanted = self._replica, self._numbers, metadata[SETTINGS]
         if self._raft.role == LEADER and self._raft.configuration.majority > 1:
-            replica.transfer_leadership()
             end_ms = replica.now_ms() + _TRANSFER_MS
             while self._raft.role == LEADER and replica.now_ms() < end_ms:
+                replica.yield_leadership("restart")
                 yield _STEP_MS
         # After a restart or in a minority, a node's metadata may be old.
         is_current = yield from self._catch_up(replica.now_ms() + self._raft.settings.proposal_ms)

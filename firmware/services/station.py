@@ -109,7 +109,6 @@ class Station:
         self._pause_ms = 0  # between two probes: it grows while the leader says so
         self._alone_ms = replica.now_ms()  # since when it has looked for its cluster
         self._transfer_ms = 0  # when a leader that searches alone transfers its leadership
-        self._transfers = 0  # since this node was last joined
         self._reported = IDLE  # its last report
         self._leader = codes.NOBODY  # as of the last tick outside a probe
         self._report_ms = 0
@@ -214,12 +213,9 @@ class Station:
         raft = self.replica.raft
         leads_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
         if not leads_alone or not self._misses:
-            self._transfer_ms = now_ms + (_TRANSFER_MS << self._transfers)
+            self._transfer_ms = now_ms + _TRANSFER_MS
         elif now_ms >= self._transfer_ms:
-            # The wait doubles, because a transfer can fail, or the leadership can come back.
-            self._transfers += 1
-            self._transfer_ms = now_ms + (_TRANSFER_MS << self._transfers)
-            self.replica.transfer_leadership()
+            self.replica.yield_leadership("search")
         if self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS:
             return False
         if raft.role == codes.LEADER:
@@ -272,7 +268,6 @@ class Station:
                 router.stay_awake()
                 self.state = JOINED
                 self.failure = 0
-                self._transfers = 0
                 # Without chance, two lone nodes might never look for each other at the same time.
                 self._until_ms = now_ms + _ALONE_JOINED_MS - raft.random_below(_ALONE_MS)
             elif now_ms >= self._until_ms:

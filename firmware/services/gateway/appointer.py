@@ -10,8 +10,7 @@ appointed, all nodes that may be the gateway look for the router, which needs no
                                        <-- ADMIN_GATEWAY_REPORT with its state, every second
 
 The leader dismisses a gateway that is silent or reports a failure. An ESP32's heap is too small for
-both jobs, so the leader prefers others to itself, and as the gateway tries once to transfer its
-leadership.
+both jobs, so the leader prefers others to itself, and as the gateway yields its leadership.
 
 Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
 effect only while that appointment is the latest one in the log.
@@ -92,7 +91,6 @@ class Appointer:
         self._report = CONNECTING  # its last report, or why there is no appointee
         self._failed = codes.NOBODY  # the last appointee, if it has failed in spite of its Wi-Fi
         self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
-        self._has_transferred = False  # since another node has led
         replica.on_poll(admin.GATEWAY_STATUS, self.status)
         replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
 
@@ -101,8 +99,6 @@ class Appointer:
         raft = self.replica.raft
         if raft.role != codes.LEADER:
             self.appointee = None
-            if raft.leader != codes.NOBODY:
-                self._has_transferred = False
         elif raft.is_current():
             self._appoint(raft, now_ms)
         return now_ms + _REVIEW_MS
@@ -123,9 +119,8 @@ class Appointer:
             self._report = CONNECTING
             self._appointed_ms = self._unjoined_ms = now_ms
             self._contact_ms = self._reported_ms = self._active_ms = now_ms
-        if appointee == raft.id and not self._has_transferred:
-            self._has_transferred = True
-            self.replica.transfer_leadership()
+        if appointee == raft.id:
+            self.replica.yield_leadership("gateway")
         candidates = []
         for peer in raft.configuration.identities:
             is_reachable = peer == raft.identity or raft.is_recently_active(peer)

@@ -1,0 +1,69 @@
+"""Yielding rule: a leader hands its role on at once, but backs off if the role comes back."""
+
+from raftnow.raft.message import NOBODY
+from rigs.rng import Rng
+from tests.portable.testbed import Testbed
+
+FIRST_PAUSE_MS = 6000
+
+
+def attempts(node, reason):
+    """Let `node` yield, and return True if that begins a transfer."""
+    was_transferring = node.raft.transfer_to != NOBODY
+    node.driver.replica.yield_leadership(reason)
+    return node.raft.transfer_to != NOBODY and not was_transferring
+
+
+def take_back(testbed, node):
+    """Complete the transfer that `node` has begun, and make it the leader again."""
+    testbed.run(300)
+    testbed.leader().for_update().transfer(node.number)
+    testbed.run(300)
+    assert testbed.leader() is node
+
+
+def test_leadership_that_keeps_coming_back_is_yielded_ever_more_rarely():
+    """All nodes yield at random times, while random cuts make some transfers fail."""
+    for seed in range(1, 4):
+        rng = Rng(seed)
+        testbed = Testbed(step_ms=10).start_all(1000)
+        times_ms = {number: [] for number in testbed.nodes}
+        for _ in range(150):
+            testbed.cut = {(1 + rng.below(3), 1 + rng.below(3))}
+            testbed.run(10 + 10 * rng.below(35))
+            for node in testbed.on():
+                if attempts(node, "gateway"):
+                    times_ms[node.number].append(node.driver.replica.now_ms())
+        assert max(map(len, times_ms.values())) >= 3
+        for own_ms in times_ms.values():
+            for count in range(len(own_ms) - 1):
+                assert own_ms[count + 1] - own_ms[count] >= FIRST_PAUSE_MS << count
+
+
+def test_pause_for_one_reason_does_not_delay_another():
+    testbed = Testbed(step_ms=10).start_all(1000)
+    node = testbed.leader()
+    assert attempts(node, "gateway")
+    take_back(testbed, node)
+    assert not attempts(node, "gateway")
+    assert attempts(node, "restart")
+
+
+def test_back_off_ends_after_a_quiet_minute():
+    testbed = Testbed(step_ms=10).start_all(1000)
+    node = testbed.leader()
+    for wait_ms in (0, FIRST_PAUSE_MS + 60_000, FIRST_PAUSE_MS):
+        testbed.run(wait_ms)
+        assert attempts(node, "gateway")
+        take_back(testbed, node)
+
+
+def test_leader_without_a_successor_yields_as_soon_as_it_has_one():
+    testbed = Testbed(step_ms=10).start_all(1000)
+    node = testbed.leader()
+    testbed.cut = {(number, node.number) for number in testbed.nodes}
+    testbed.run(700)
+    assert not attempts(node, "gateway")
+    testbed.cut = set()
+    testbed.run(200)
+    assert attempts(node, "gateway")
