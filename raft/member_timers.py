@@ -96,11 +96,9 @@ def _is_outdated(raft: "RaftState") -> bool:
     return age_ms > _REPORTS_MISSED_MAX * raft.settings.quorum_ms
 
 
-def report_if_due(raft: "Raft") -> None:
-    """Broadcast the running timers, once every `quorum_ms`. Leader only."""
+def send_report(raft: "Raft") -> None:
+    """Broadcast the running timers, and schedule the next report in `quorum_ms`. Leader only."""
     report = raft.timer_report
-    if raft.now_ms < report.due_ms:
-        return
     report.at_ms = raft.now_ms
     report.due_ms = raft.now_ms + raft.settings.quorum_ms
     had_timers = report.data != b""  # then an empty report is news, too

@@ -259,6 +259,9 @@ def majority_has(raft: "Raft", field: str, above: int) -> bool:
         above: The exclusive threshold.
     """
     count = 0
-    for peer in raft.configuration.voters:
-        count += peer == raft.identity or getattr(raft.followers[peer], field) > above
+    # With an iterator, MicroPython would put this call on the heap, which triples its time.
+    for position in range(len(raft.configuration.voters)):
+        peer = raft.configuration.voters[position]
+        if peer == raft.identity or getattr(raft.followers[peer], field) > above:
+            count += 1
     return count >= raft.configuration.majority

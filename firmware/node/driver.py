@@ -60,7 +60,6 @@ class Driver:
     def start(self) -> None:
         """Start the node. From now on, the caller must call `step`."""
         raft, lease_grant_ms = self.raft, self.persistence.journal.lease_grant_ms
-        self._send = self.transport.send  # each lookup would allocate 16 bytes
         # Apps must not see values that this node had already replaced before it restarted.
         raft.apply(self._after_entry)
         now_ms = self.replica.started_ms = self._clock_ms()
@@ -117,9 +116,10 @@ class Driver:
 
     def tick(self, now_ms: int) -> None:
         """Run the timers of the services, then those of the core. This is a part of `run_core`."""
-        raft, replica = self.raft, self.replica
-        transport = self.transport
-        raft.throttle(max(now_ms + transport.airtime.wait_ms(now_ms), transport.pacing.next_ms))
+        raft = self.raft
+        replica = self.replica
+        free_ms = now_ms + self.transport.airtime.wait_ms(now_ms)
+        raft.throttle(max(free_ms, self.transport.pacing.next_ms))
         if now_ms >= replica.due_ms:
             replica.tick_services(now_ms)
             if self._has_stalled(now_ms):
@@ -149,14 +149,14 @@ class Driver:
         if has_saved:
             persistence.save()
         if raft.outbox.waiting:
-            raft.send(self._send)
+            raft.send(self.transport.send)
         if raft.commit_index > raft.applied_index:
             self._apply()
         self.replica.reads.tick()
         if raft.outbox.waiting:
-            raft.send(self._send)
+            raft.send(self.transport.send)
         if raft.outgoing.waiting:
-            raft.send_chunks(self._send)
+            raft.send_chunks(self.transport.send)
         if raft.snapshot is not snapshot or has_saved and persistence.journal.needs_compaction():
             persistence.compact(self._keep_alive)
 
@@ -178,7 +178,7 @@ class Driver:
         raft = self.raft
         raft.keep_alive(self._clock_ms())
         if raft.outbox.waiting and not raft.unsaved:
-            raft.send(self._send)
+            raft.send(self.transport.send)
 
     def _run_job(self) -> None:
         """Run one step of the oldest job. It needs no deadline, as each heartbeat wakes a node."""

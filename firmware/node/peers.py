@@ -63,7 +63,7 @@ _NEWEST_SEQ = const(1)  # highest seq accepted so far
 _AHEAD_MS = const(2)  # upper bound on how far its clock is ahead of ours
 _VERIFIED_AT_MS = const(3)  # our clock when that bound was proven
 
-# Fields of an echo.
+# Fields of an echo that is queued for our next HELLO.
 _SEQ = const(0)
 _ASKS = const(1)
 
@@ -171,21 +171,13 @@ class Peers:
         peer = self._peer_of(message)
         if peer is not None and message.seq <= peer[_NEWEST_SEQ]:
             return "replay"
-        clock_ms = self.codec.clock(now_ms)
-        has_echoes = message.type == frame_types.HELLO or message.type == frame_types.ANNOUNCE
-        own_echo = find_echo(message, self.codec) if has_echoes else None
-        if own_echo is not None and own_echo[_SEQ]:
-            self._verify(message, own_echo[_SEQ], clock_ms)
-            peer = self._peer_of(message)
-        is_fresh = peer is not None and self._accept(message, peer, clock_ms)
-        if own_echo is not None:
-            seq, is_asked = own_echo
-            # Otherwise our last HELLO is still in flight.
-            if is_asked and not 0 < seq < self._sent_seq:
-                self._echo(message, now_ms, False, is_fresh)
-        if asks and not (is_fresh and _is_recent(peer, clock_ms)):
+        if message.type == frame_types.HELLO or message.type == frame_types.ANNOUNCE:
+            peer = self._accept_handshake(message, now_ms)
+        elif not self._accept(message, peer, now_ms):
+            peer = None
+        if asks and not _is_recent(peer, self.codec.clock(now_ms)):
             self._echo(message, now_ms, True, False)
-        return None if is_fresh else "unverified"
+        return "unverified" if peer is None else None
 
     def proof_ages_ms(self, now_ms: int) -> list[int]:
         """Return the time since each of the verified peers was last verified."""
@@ -208,8 +200,23 @@ class Peers:
         is_far = message.src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID
         return _CLIENT_LATE_MS if is_far else self._late_ms
 
-    def _accept(self, message: "Message", peer: list, clock_ms: int) -> bool:
+    def _accept_handshake(self, message: "Message", now_ms: int) -> "list | None":
+        """Process the echoes of the new frame `message`. Return its peer if it is accepted."""
+        seq, is_asked = find_echo(message, self.codec) or (0, 0)
+        if seq:
+            self._verify(message, seq, self.codec.clock(now_ms))
+        peer = self._peer_of(message)
+        is_fresh = self._accept(message, peer, now_ms)
+        is_answer_in_flight = 0 < seq < self._sent_seq
+        if is_asked and not is_answer_in_flight:
+            self._echo(message, now_ms, False, is_fresh)
+        return peer if is_fresh else None
+
+    def _accept(self, message: "Message", peer: "list | None", now_ms: int) -> bool:
         """Accept `message`, a new frame of `peer`, if it is fresh; return whether it is."""
+        if peer is None:
+            return False
+        clock_ms = self.codec.clock(now_ms)
         age_ms = clock_ms - message.seq + peer[_AHEAD_MS]
         late_ms = self._late(message)
         if age_ms > late_ms or clock_ms - peer[_VERIFIED_AT_MS] >= VERIFIED_MS:
@@ -243,7 +250,8 @@ class Peers:
             if after_ms <= self._forgotten_seq:
                 return
             if len(verified) == _CAPACITY:
-                self._forget(self._least_recent(), clock_ms)
+                least_recent = min(verified, key=lambda sender: _newest_sent_ms(verified[sender]))
+                self._forget(least_recent, clock_ms)
         elif peer[_EPOCH] != message.epoch:
             # Epochs only increase, except on a node that has no journal or whose flash was erased.
             is_next = message.epoch > peer[_EPOCH] and message.incarnation > 0
@@ -260,9 +268,6 @@ class Peers:
         if not self._echoes and not self._is_hello_forced:
             self.due_ms = None
             self._is_exempt = False
-
-    def _least_recent(self) -> int:
-        return min(self._verified, key=lambda sender: _newest_sent_ms(self._verified[sender]))
 
     # Our next HELLO.
 

@@ -235,6 +235,7 @@ def test_election_does_not_disturb_the_active_gateway():
     testbed.leader().off()
     testbed.until(lambda: testbed.leader() is not None)
     testbed.run(1000)
+    testbed.run(6000)  # if the gateway has won that election, it pauses before it yields again
     term = testbed.leader().raft.term
     testbed.at_leader(lambda raft: raft.transfer(first))
     testbed.run(1000)
