@@ -27,4 +27,4 @@ def unload(module: str) -> None:
         module = "raftnow.firmware." + module
         package, name = module.rsplit(".", 1)
         del sys.modules[module]
-        delattr(sys.modules[package], name)
+        sys.modules[package].__dict__.pop(name, None)
