@@ -3,6 +3,8 @@
 All other checks of liveness first heal the links. Here the nodes stand at random places, and their
 two-way links alone meet the limits of docs/how-to/extend-the-range.md. Some of the other links work
 in one direction. They can only mislead a node, and must not keep it from being served.
+
+    range   In the end, every node can write, also after a power cut.
 """
 
 import math

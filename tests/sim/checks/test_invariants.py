@@ -14,7 +14,7 @@ from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.environment import Violation
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
-from rigs.fuzz import api_runs, campaign, expiry_runs, output_runs
+from rigs.fuzz import api_runs, campaign, expiry_runs, fixed_house, output_runs
 from rigs.fuzz.campaign import fuzz
 from rigs.fuzz.household import invariants as household
 from rigs.mutants.campaign import catalogue
@@ -25,7 +25,7 @@ from tests.support.broken import inject
 
 def test_each_property_is_the_killer_of_a_mutant():
     """`make mutants` then shows that each check can fail."""
-    modules = invariants, api_runs, expiry_runs, output_runs, household
+    modules = invariants, api_runs, expiry_runs, fixed_house, output_runs, household
     tables = "".join(module.__doc__ for module in modules)
     documented = set(re.findall(r"^    (\S+(?: \S+)*)  ", tables, re.MULTILINE))
     killers = [Killer.parse(killer) for mutant in catalogue() for killer in mutant.killers]
