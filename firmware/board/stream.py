@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _READ = const(512)
 
 # While an app runs, the import finds a stand-in (firmware.board.app_socket).
-socket = getattr(socket, "_original", socket)
+socket = getattr(socket, "original", socket)
 
 
 class Stream:
