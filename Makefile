@@ -97,7 +97,7 @@ lint: $(VENV)/lint.installed $(VENV)/test.installed $(VENV)/docs.installed $(VEN
 sim: $(VENV)/flash.installed ## one simulator run with random faults; SEED=n chooses it
 	@$(RIGS) sim $(SEED:%=--seed %) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ONLY:%=--only %) $(if $(RECORD),--record "$(RECORD)") $(ARGS)
 
-fuzz: $(VENV)/flash.installed ## RUNS=n simulator runs, until one violates an invariant; PROFILE=one kind
+fuzz: $(VENV)/flash.installed ## RUNS=n simulator runs, until one violates an invariant; PROFILE=one of five
 	@$(RIGS) fuzz $(RUNS:%=--runs %) $(SEED:%=--seed %) $(PROFILE:%=--profile %) $(NODES:%=--nodes %) $(SECONDS:%=--seconds %) $(ARGS)
 
 shrink: $(VENV)/flash.installed ## reduce the failing fuzz run SEED=n to a short scenario

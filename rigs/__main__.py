@@ -41,7 +41,7 @@ def sim(
     seconds: Seconds = 30,
     record: Annotated[str, typer.Option(help="Record the run to this new file.")] = "",
     only: Annotated[
-        str, typer.Option(help="Only these kinds of faults, for example: replays,loss")
+        str, typer.Option(help="Only these traits and kinds of faults, like timed,replays,loss")
     ] = "",
     profile: ProfileName = "",
 ):

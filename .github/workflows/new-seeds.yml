@@ -17,7 +17,6 @@ jobs:
       matrix:
         target:
           - fuzz RUNS=2000
-          - fuzz PROFILE=household RUNS=100
           - powercuts SEEDS=600
           - soak MINUTES=10
           - flaky RUNS=3

@@ -158,8 +158,12 @@ def differences_parts():
 def fuzz_tables():
     """Return {name: Markdown} for the section on the simulator in docs/design/internals.md."""
     block = sum(profile.share for profile in PROFILES.values())
-    rows = [("`%s`" % name, each.share, each.summary) for name, each in PROFILES.items()]
-    return {"fuzz profiles": table(("profile", "runs of %d" % block, "what is special"), rows)}
+    rows = []
+    for name, profile in PROFILES.items():
+        groups = [" or ".join(f"`{trait.name}`" for trait in group) for group in profile.choices]
+        rows.append((f"`{name}`", profile.share, profile.summary, "; ".join(groups)))
+    headings = "profile", f"runs of {block}", "what it tries", "traits"
+    return {"fuzz profiles": table(headings, rows)}
 
 
 def _ram_results() -> dict:

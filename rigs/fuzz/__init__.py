@@ -1,7 +1,8 @@
 """The fuzzer: simulator runs with random faults (docs/design/internals.md).
 
 campaign    one run, and many runs on all cores
-profiles    the table of the kinds of runs
+profiles    the table of the five kinds of runs, and their traits
+runs        what a run is, and its usual form
 endurance   a last phase that outlasts the firmware's timers
 fixed_house a last phase in which some links stay missing
 api_runs    runs in which apps call the public API

@@ -52,7 +52,7 @@ from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import message as codes
 from raftnow.tools.sim.board.apps import Loop
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Write, check
-from raftnow.tools.sim.faults import RandomFaults
+from raftnow.tools.sim.faults import RandomFaults, isolate
 from raftnow.tools.sim.histories import history_of, recorded
 from raftnow.tools.sim.holders import TTLS_MS, Holder
 from raftnow.tools.sim.liveness import LIVENESS_MS, demand, settle
@@ -547,7 +547,7 @@ class ApiRun(Observer[_ApiNode]):
             tasks.append(task)
             demand(self.world, lambda h=holder, t=task: h.token or t.done(), "a lock holder")
             if holder.node is alone:
-                self.world.partition([[alone.id], [node.id for node in rest]])
+                isolate(self.world, alone.id)
         self.world.heal()
         self.world.run(500)
         for task in tasks:
@@ -562,7 +562,7 @@ class ApiRun(Observer[_ApiNode]):
                 raise self.world.violation(
                     "api ephemeral", "the key has expired, or is not protected"
                 )
-        self.world.partition([[alone.id], [node.id for node in rest]])
+        isolate(self.world, alone.id)
         self.world.hold_back(alone.id, 60_000)  # or a prompt replay could bridge the partition
         cut_ms = self.world.now_ms
         self.world.run(_QUORUM_MS)
@@ -575,7 +575,8 @@ class ApiRun(Observer[_ApiNode]):
             lambda: self.world.checks.store.get(_EPHEMERAL) is None, left_ms
         ):
             raise self.world.violation("api ephemeral", "the key of an unreachable node stays")
-        self.world.repair()
+        self.world.heal()
+        self.world.give_back(alone.id)
         demand(self.world, lambda: alone.cluster.has_quorum, "a quorum for node %d" % alone.id)
         self._await_view([], _ONLINE_MS)
         if self._result(alone, alone.cluster.get(_EPHEMERAL)) == 1:

@@ -7,21 +7,14 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
-from random import Random
 
 from raftnow.host_ui.model.recording import RecordingError
-from raftnow.raft.membership import VOTERS_MAX
 from raftnow.tools.sim.environment import Violation
-from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults
-from raftnow.tools.sim.histories import check_linearizability
-from raftnow.tools.sim.liveness import settle
-from raftnow.tools.sim.recorder import Recorder, Transcript
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.recorder import Recorder
 from raftnow.tools.sim.world import World
-from rigs.fuzz.profiles import HOUSEHOLD, PROFILES, profile_of
+from rigs.fuzz.profiles import FAULTS_S, PROFILES, plan_run
 from rigs.workers import workers
 
-FAULTS_S = 30
 KINDS = (
     "elections",
     "truncations",
@@ -40,65 +33,8 @@ _COVERAGE_RUNS = 100  # smaller campaigns skip the coverage check
 _COVERAGE_TIMER_RUNS = 1000  # campaigns of this size must see each timer expire
 _COVERAGE_HOUSEHOLDS = 200  # with so many of those runs, each action of the owner must succeed
 _COVERAGE_NODES = 3  # smaller clusters skip the coverage check: conflicts and snapshots are rare
-_CAPACITIES = {"bytes_max": 300}, {}  # a small store, which is often full, or a normal one
-_DRIFTS_PPM = (100, DRIFT_MAX_PPM)
 _PROGRESS_S = 5
 _SUMS = ("events", "virtual_seconds", "operations", *KINDS)
-
-
-def choose_profile(seed: int, seconds: float = FAULTS_S, only: str = "", profile: str = "") -> str:
-    """Return `profile` if given, else "basic" for a shortened or restricted run, else the seed's.
-
-    Raises:
-        ValueError: There is no such profile.
-    """
-    if profile and profile not in PROFILES:
-        raise ValueError("unknown profile; choose from: " + ", ".join(PROFILES))
-    return profile or ("basic" if only or seconds < FAULTS_S else profile_of(seed))
-
-
-def prepare(
-    seed: int,
-    nodes: int = 0,
-    seconds: float = FAULTS_S,
-    transcript: list | None = None,
-    only: str = "",
-    profile: str = "",
-) -> tuple[World, RandomFaults]:
-    """Create the World of a run and schedule its faults.
-
-    Args:
-        seed: Determines the run.
-        nodes: The cluster size, or 0 to derive it from the seed.
-        seconds: The duration of the fault phase, in virtual time.
-        transcript: A list to which all actions are appended (see Transcript).
-        only: Restricts the kinds of faults (see RandomFaults).
-        profile: A key of PROFILES, or "" to derive it from the seed.
-    """
-    profile = choose_profile(seed, seconds, only, profile)
-    options = options_for_seed(seed, nodes, profile)
-    if mhz := PROFILES[profile].mhz:
-        options["timing"] = Timing(mhz, PROFILES[profile].has_partition)
-    replay = _replay(seed, profile, options["nodes"], seconds, only)
-    world = PROFILES[profile].new_world(seed, **options, replay=replay)
-    if transcript is not None:
-        Transcript(world, transcript)
-    return world, PROFILES[profile].new_faults(world, seconds, only)
-
-
-def _replay(seed: int, profile: str, nodes: int, seconds: float, only: str) -> str:
-    values = seed, profile, nodes, seconds, only and " ONLY=" + only
-    return "make sim SEED=%d PROFILE=%s NODES=%d SECONDS=%g%s" % values
-
-
-def new_household(seed: int, nodes: int, seconds: float, only: str = ""):
-    """Return a run of the profile HOUSEHOLD. The arguments are those of `prepare`."""
-    from rigs.fuzz.household.run import HouseholdRun  # it loads esptool, which takes a while
-
-    options = options_for_seed(seed, nodes, HOUSEHOLD)
-    options = {name: options[name] for name in ("nodes", "drift_ppm")}
-    replay = _replay(seed, HOUSEHOLD, options["nodes"], seconds, only)
-    return HouseholdRun(seed, seconds=seconds, only=only, replay=replay, **options)
 
 
 def catch_violation(world: World, play: Callable[[], object]) -> Violation | None:
@@ -117,18 +53,6 @@ def catch_violation(world: World, play: Callable[[], object]) -> Violation | Non
     return None
 
 
-def options_for_seed(seed: int, nodes: int = 0, profile: str = "basic") -> dict:
-    """Return the World options that a run with faults derives from its seed."""
-    sizes = PROFILES[profile].sizes
-    nodes = nodes or sizes[seed % len(sizes)]
-    return {
-        "nodes": nodes,
-        "drift_ppm": Random("%d/drift" % seed).choice(_DRIFTS_PPM),
-        "settings": _limits(seed, nodes) if PROFILES[profile].has_small_limits else {},
-        "joined": Random("%d/joined" % seed).random() < 0.8,
-    }
-
-
 def run(
     seed: int,
     nodes: int = 0,
@@ -137,10 +61,10 @@ def run(
     only: str = "",
     profile: str = "",
 ) -> dict:
-    """Run one simulation: inject faults, clear them, and require all nodes to converge.
+    """Play one run.
 
-    The last phase of the run's profile follows. `record` is the path of a recording to write, or
-    None. The other arguments are those of `prepare`.
+    `record` is the path of a recording to write, or None. The other arguments are those of
+    `plan_run`.
 
     Returns:
         A JSON-serializable report. If a property was violated, `ok` is False and `violation` holds
@@ -150,24 +74,11 @@ def run(
         RecordingError: The recording cannot be written.
         ValueError: `only` or `profile` is unknown.
     """
-    profile = choose_profile(seed, seconds, only, profile)
-    if profile == HOUSEHOLD:
-        household = new_household(seed, nodes, seconds, only)
-        with closing(household.world):
-            result = _play(household.world, household.features, household.play, record)
-        result |= {"profile": profile, "expired": [], "actions": household.succeeded}
-        return result | {"steps": household.steps, "diary": household.diary}
-    world, faults = prepare(seed, nodes, seconds, only=only, profile=profile)
-
-    def play():
-        world.run_until(seconds * 1000)
-        settle(world)
-        last_phase.play()
-        check_linearizability(world)
-
-    with closing(world), PROFILES[profile].last_phase(world, seconds) as last_phase:
-        result = _play(world, faults.kinds, play, record)
-    return result | {"profile": profile, "expired": sorted(last_phase.expired)}
+    plan = plan_run(seed, nodes, seconds, only, profile)
+    planned = PROFILES[plan.profile].new_run(plan)
+    with closing(planned.world):
+        result = _play(planned.world, planned.kinds, planned.play, record)
+    return result | {"profile": plan.profile, "traits": plan.traits} | planned.report()
 
 
 def _play(world: World, kinds: list[str], play: Callable[[], None], record: str | None) -> dict:
@@ -199,23 +110,6 @@ def _play(world: World, kinds: list[str], play: Callable[[], None], record: str 
     return result
 
 
-def _limits(seed, nodes):
-    """Return small log limits, so that most runs take many snapshots, some in several chunks."""
-    random = Random("%d/limits" % seed)
-    return {
-        "snapshot_entries": random.choice((4, 8, 16, 64)),
-        "keep_entries": random.choice((0, 2, 16)),
-        "log_bytes": random.choice((1024, 8192)),
-        "window": random.choice((4, 64)),
-        **random.choice(_CAPACITIES),
-        # Short timers, so that a run has many membership changes.
-        "planned_voters": min(VOTERS_MAX, random.choice((nodes, nodes, max(1, nodes - 2))) | 1),
-        "promote_ms": random.choice((100, 500, 2000)),
-        "replace_ms": random.choice((1000, 3000, 60_000)),
-        "bootstrap_ms": 1000,
-    }
-
-
 def fuzz(
     runs: int,
     nodes: int = 0,
@@ -225,7 +119,7 @@ def fuzz(
 ) -> dict:
     """Run `runs` seeds from `first_seed` on, on all cores, and stop at the first violation.
 
-    The other arguments are those of `prepare`. Progress and errors go to standard error.
+    The other arguments are those of `plan_run`. Progress and errors go to standard error.
 
     Returns:
         A JSON-serializable report with totals over all runs. `present` is the share of runs with
@@ -274,6 +168,10 @@ def fuzz(
         "expired": expired,
         "actions": actions,
         "profiles": Counter(result["profile"] for result in results),
+        "profile_seconds": {
+            name: round(sum(each["seconds"] for each in results if each["profile"] == name), 1)
+            for name in PROFILES
+        },
         "nodes": sorted({result["nodes"] for result in results}),
         "first_seed": first_seed,
         **sums,

@@ -15,6 +15,7 @@ from raftnow.collector.finder import ChannelAnnouncer
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
+from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import COMMITTED, VOTER
 from raftnow.tools.sim.attacker import flood
 from raftnow.tools.sim.faults import jump_clock
@@ -26,6 +27,8 @@ LONG_S = 680  # the longest timers last 600 s, and some start only after the fir
 _FAULTS = 4  # clock jumps and floods in a phase, on average
 _PAUSE_MAX_MS = 10_000  # between two rounds
 _RECOVERY_MS = 3000
+# A node that the leader cannot hear may have to find a relay node for a new epoch's handshake.
+_RELAYED_RECOVERY_MS = 6000
 _FLOOD_MS = 3000
 _HELLOS_MAX = 8  # per node and second during a flood: the rate limit, its burst, real handshakes
 _HANDSHAKES_MS = 1000  # after a node has begun an epoch
@@ -73,11 +76,12 @@ class Endurance:
         self._voters = set(self._configuration().voters)
         end_ms = world.now_ms + 1000 * self._seconds
         pause_ms = min(1000 * self._seconds / _FAULTS, _PAUSE_MAX_MS)
+        recovery_ms = _RELAYED_RECOVERY_MS if self._one_way else _RECOVERY_MS
         while world.now_ms < end_ms:
             next_ms = world.now_ms + pause_ms
             if self._random.random() < _FAULTS * pause_ms / (1000 * self._seconds):
                 self._random.choice((self._flood, self._jump_clock))()
-            demand(world, self._all_follow, "every node follows the leader", _RECOVERY_MS)
+            demand(world, self._all_follow, "every node follows the leader", recovery_ms)
             self._note_timers()
             self._write()
             world.run_until(max(world.now_ms, next_ms))
@@ -137,7 +141,7 @@ class Endurance:
         This needs three voters, so that the others still form a majority.
         """
         dies = self._random.random() < 0.5
-        if dies:
+        if dies and len(self.world.nodes) < NODES_MAX:
             self.world.join(len(self.world.nodes) + 1)
             settle(self.world)
         voters = [who & 0xFF for who in self._configuration().voters]

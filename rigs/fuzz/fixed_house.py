@@ -131,5 +131,5 @@ def _text(links: Links) -> str:
 
 
 def last_phase(world: World, seconds: float) -> AbstractContextManager[FixedHouse]:
-    """Return the last phase of a run, as `Profile` describes it."""
+    """Return the last phase of a run, as `Setup` describes it."""
     return nullcontext(FixedHouse(world))

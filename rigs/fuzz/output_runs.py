@@ -13,7 +13,7 @@ from random import Random
 
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board.app_node import AppNode
-from raftnow.tools.sim.faults import AssumedFaults, RandomFaults
+from raftnow.tools.sim.faults import AssumedFaults, RandomFaults, isolate
 from raftnow.tools.sim.holders import TTLS_MS
 from raftnow.tools.sim.liveness import demand, settle
 from raftnow.tools.sim.observer import Observer
@@ -107,7 +107,7 @@ class OutputRun(Observer[AppNode]):
         for holder in self.on():
             is_crash = self._draws.choice((None, None, False, True))
             if is_crash is None or self._draws.random() < 0.5:
-                self.world.partition([[holder], sorted(self.world.nodes.keys() - {holder})])
+                isolate(self.world, holder)
                 self.world.after(1000 * _CUT_OFF_MS, self.world.heal)
             if is_crash is not None and self.world.nodes[holder].alive:
                 self.world.nodes[holder].reset("at random", is_crash)

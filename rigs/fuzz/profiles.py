@@ -1,13 +1,11 @@
-"""The kinds of fuzz runs. Each injects random faults, clears them, and then has a last phase."""
+"""The five kinds of fuzz runs, and how a seed chooses one and its traits."""
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
 from typing import Any
 
-from raftnow.tools.sim.faults import RandomFaults
 from raftnow.tools.sim.timing import MHZ
 from raftnow.tools.sim.world import World
 from rigs.fuzz import (
@@ -19,8 +17,20 @@ from rigs.fuzz import (
     overload_runs,
     router_runs,
 )
+from rigs.fuzz.runs import FaultRun, Plan, Run, Setup
 
-HOUSEHOLD = "household"  # its runs have their own steps instead of faults and a last phase
+FAULTS_S = 30
+_LARGE = (12, 16, 20)
+_CHEAP = (3, 5, 3)  # The cost of a run is quadratic in its size.
+
+
+class Trait:
+    """A variation of a profile: the `changes` to its Setup, and its `weight` in a draw."""
+
+    def __init__(self, name: str, weight: int, **changes: Any) -> None:
+        self.name = name
+        self.weight = weight
+        self.changes = changes
 
 
 @dataclass(frozen=True)
@@ -29,27 +39,19 @@ class Profile:
 
     Attributes:
         share: How many runs of a block have this profile. A block has the sum of all shares.
-        summary: What is special about it, for the documentation.
-        new_world: A factory that takes the arguments of World.
-        new_faults: A factory that takes the world, the seconds and `only`, like RandomFaults.
-        sizes: The cluster sizes, which consecutive seeds take in turn.
-        has_small_limits: False for the default settings of the log, the store and the timers.
-        mhz: The processor frequency of the nodes, or 0 if their work takes no time.
-        has_partition: With `mhz`: see Timing.
-        last_phase: Called with the world and the seconds of faults. The context encloses the run,
-            and yields an object with `play` and `expired`, like Endurance.
+        summary: What it tries, for the documentation.
+        setup: What all its runs have in common.
+        choices: A run has one trait of each of these groups, drawn independently. A later
+            group's changes overrule those of an earlier one.
+        new_run: Builds a run.
         timers: The long timers that expire in some of its runs.
     """
 
     share: int
     summary: str
-    new_world: Callable[..., World] = World
-    new_faults: Callable[..., Any] = RandomFaults
-    sizes: tuple[int, ...] = (3, 5, 7)
-    has_small_limits: bool = True
-    mhz: int = 0
-    has_partition: bool = False
-    last_phase: Callable[..., AbstractContextManager] = partial(endurance.last_phase, 0)
+    setup: Setup = Setup()
+    choices: tuple[list[Trait], ...] = ()
+    new_run: Callable[[Plan], Run] = FaultRun
     timers: tuple[str, ...] = ()
 
 
@@ -58,77 +60,85 @@ def _world_of(run: Callable[..., Any]) -> Callable[..., World]:
     return lambda seed, **options: run(seed, **options).world
 
 
-PROFILES = {
-    "basic": Profile(15, "Only the faults. The nodes' work takes no time"),
-    "house": Profile(
-        10,
-        "Afterwards, some links stay missing or one-way, and every node must write",
-        sizes=(5, 7, 5, 4),
-        has_small_limits=False,  # short timers would change the voters for which the house is built
-        last_phase=fixed_house.last_phase,
-    ),
-    "expiry": Profile(
+def _new_household(plan: Plan) -> Run:
+    from rigs.fuzz.household.run import HouseholdRun  # It loads esptool, which takes a while.
+
+    return HouseholdRun(plan)
+
+
+_TIMINGS = [Trait("instant", 1), Trait("timed", 1, mhz=MHZ)]
+_SIZES = [Trait("small", 49), Trait("large", 1, sizes=_LARGE)]
+_LAST_PHASES = [
+    Trait("plain", 60),
+    Trait("endurance", 27, last_phase=partial(endurance.last_phase, endurance.SHORT_S)),
+    Trait(
+        "long",
         3,
-        "Like `api`, with keys that expire, lock timeouts and events",
-        new_world=_world_of(expiry_runs.ExpiryRun),
-        new_faults=api_runs.new_faults,
-        sizes=(3, 5, 3),
-        last_phase=api_runs.last_phase,
-    ),
-    "timed": Profile(44, "The nodes' work takes as long as on an ESP32", mhz=MHZ),
-    "endurance": Profile(
-        27,
-        "A short endurance phase follows",
-        last_phase=partial(endurance.last_phase, endurance.SHORT_S),
-    ),
-    "long": Profile(
-        3,
-        "Default settings, and an endurance phase that outlasts every timer",
-        sizes=(3, 5, 3),  # the cost is quadratic in the size
+        sizes=_CHEAP,
         has_small_limits=False,
         last_phase=partial(endurance.last_phase, endurance.LONG_S),
+    ),
+    Trait(
+        "house",
+        10,
+        sizes=(5, 7, 5, 4),
+        has_small_limits=False,  # Short timers would change the voters for which it is built.
+        last_phase=fixed_house.last_phase,
+    ),
+]
+_APPS = [
+    Trait("calls", 1, new_world=_world_of(api_runs.ApiRun)),
+    Trait("expiry", 2, new_world=_world_of(expiry_runs.ExpiryRun), sizes=_CHEAP),
+]
+_LOADS = [
+    Trait(
+        "router",
+        2,
+        new_world=router_runs.new_world,
+        new_faults=router_runs.RouterFaults,
+        sizes=router_runs.SIZES,
+        drifting_nodes_max=5,  # At the drift that is still safe, more handshakes can cost a lock.
+        last_phase=router_runs.last_phase,
+    ),
+    Trait("overload", 1, new_faults=overload_runs.Overload, sizes=_LARGE, has_partition=True),
+]
+
+# The shares give the household a third of the time: see `profile_seconds` in a campaign's report.
+PROFILES = {
+    "protocol": Profile(
+        61,
+        "Random faults, and then a last phase",
+        choices=(_TIMINGS, _SIZES, _LAST_PHASES),
         timers=endurance.TIMERS,
     ),
     "api": Profile(
         6,
         "An app on every node calls the public API",
-        new_world=_world_of(api_runs.ApiRun),
-        new_faults=api_runs.new_faults,
-        last_phase=api_runs.last_phase,
+        Setup(new_faults=api_runs.new_faults, last_phase=api_runs.last_phase),
+        choices=(_APPS,),
     ),
-    HOUSEHOLD: Profile(
-        4,
-        "A random mix of features, and an owner who follows the guides between the faults",
-        sizes=(3, 1, 3, 2, 3, 5, 3, 4, 3),  # of voters
+    "load": Profile(
+        2,
+        "A majority of up to 20 nodes stays healthy, and must keep serving and keep its locks",
+        Setup(has_small_limits=False, mhz=MHZ),
+        choices=(_LOADS,),
     ),
     "outputs": Profile(
-        4,
+        3,
         "Careful and careless apps switch an output inside a lock",
-        new_world=_world_of(output_runs.OutputRun),
-        new_faults=output_runs.new_faults,
-        sizes=(3, 5, 3),
-        has_small_limits=False,  # the store must have space for the lock
-        last_phase=output_runs.last_phase,
+        Setup(
+            new_world=_world_of(output_runs.OutputRun),
+            new_faults=output_runs.new_faults,
+            sizes=_CHEAP,
+            has_small_limits=False,  # The store must have space for the lock.
+            last_phase=output_runs.last_phase,
+        ),
     ),
-    "router": Profile(
-        2,
-        "Like `timed`, but the router fails, and that may cost no lock. Up to 20 nodes",
-        new_world=router_runs.new_world,
-        new_faults=router_runs.RouterFaults,
-        sizes=router_runs.SIZES,
-        has_small_limits=False,
-        mhz=MHZ,
-        last_phase=router_runs.last_phase,
-    ),
-    "large": Profile(1, "Like `timed`, with 12 to 20 nodes", sizes=(12, 16, 20), mhz=MHZ),
-    "overload": Profile(
-        1,
-        "12 to 20 nodes write and read without a pause, while groups of them lose power",
-        new_faults=overload_runs.Overload,
-        sizes=(12, 16, 20),
-        has_small_limits=False,
-        mhz=MHZ,
-        has_partition=True,
+    "household": Profile(
+        28,
+        "A random mix of features, and an owner who follows the guides, at times carelessly",
+        Setup(sizes=(3, 1, 3, 2, 3, 5, 3, 4, 3)),  # These count only the voters.
+        new_run=_new_household,
     ),
 }
 
@@ -140,5 +150,47 @@ def profile_of(seed: int) -> str:
     """
     names = [name for name, profile in PROFILES.items() for _ in range(profile.share)]
     block, position = divmod(seed, len(names))
-    Random("%d/profiles" % block).shuffle(names)
+    Random(f"{block}/profiles").shuffle(names)
     return names[position]
+
+
+def plan_run(
+    seed: int, nodes: int = 0, seconds: float = FAULTS_S, only: str = "", profile: str = ""
+) -> Plan:
+    """Return the Plan of a run. The seed chooses what the other arguments leave open.
+
+    A run that is shortened or has `only` aims at something. So unless they are named, it has the
+    profile "protocol" and the first trait of each group.
+
+    Args:
+        seed: Determines the run.
+        nodes: The cluster size, or 0.
+        seconds: The duration of the faults, in virtual time.
+        only: Comma-separated traits and kinds of faults (see RandomFaults), or "".
+        profile: A key of PROFILES, or "".
+
+    Raises:
+        ValueError: There is no such profile.
+    """
+    is_aimed = bool(only) or seconds < FAULTS_S
+    if not profile:
+        profile = "protocol" if is_aimed else profile_of(seed)
+    if profile not in PROFILES:
+        raise ValueError("unknown profile; choose from: " + ", ".join(PROFILES))
+    words = only.split(",")
+    random = Random(f"{seed}/traits")
+    setup = PROFILES[profile].setup
+    traits = []
+    for group in PROFILES[profile].choices:
+        if is_aimed:
+            trait = next((each for each in group if each.name in words), group[0])
+        else:
+            (trait,) = random.choices(group, [each.weight for each in group])
+        setup = replace(setup, **trait.changes)
+        traits.append(trait.name)
+    nodes = nodes or setup.sizes[seed % len(setup.sizes)]
+    replay = f"make sim SEED={seed} PROFILE={profile} NODES={nodes} SECONDS={seconds:g}"
+    if only:
+        replay += f" ONLY={only}"
+    faults = ",".join(word for word in words if word not in traits)
+    return Plan(seed, profile, traits, setup, nodes, seconds, faults, replay)

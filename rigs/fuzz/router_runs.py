@@ -17,6 +17,7 @@ from random import Random
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import NOBODY
+from raftnow.tools.sim.faults import isolate
 from raftnow.tools.sim.histories import recorded
 from raftnow.tools.sim.holders import TTLS_MS, Holder
 from raftnow.tools.sim.liveness import demand, settle
@@ -33,7 +34,6 @@ _ROUTER_S = (2, 15)  # the range of the time between two changes of the router
 _FAULT_S = (1, 8)  # and of a node's fault, and of the pause after it
 _WRITE_MS = (50, 1000)  # and of the mean time between two writes
 _CONTENDERS = 3
-_CRYSTAL_PPM = 100
 # The shortest TTLs that docs/reference/locks.md advises.
 _TTL_PER_MEMBER_MS = 80  # a leader of 20 nodes can take 250 ms to answer
 _TTL_PER_HOLDER_MS = 300  # and it cannot serve 50 renewals per second
@@ -112,7 +112,7 @@ class RouterFaults(HealthyRun, Observer):
         if random.choice(self._node_faults) == "crashes":
             world.crash(victim)
         else:
-            world.partition([[victim], [other for other in world.nodes if other != victim]])
+            isolate(world, victim)
         self._later(1000 * random.uniform(*_FAULT_S), self._end_node_fault, victim)
 
     def _end_node_fault(self, victim: int) -> None:
@@ -154,8 +154,6 @@ class RouterFaults(HealthyRun, Observer):
 def new_world(seed: int, **options) -> World:
     """Return a world with a router. The arguments are those of World."""
     options["settings"] = GATEWAY_SETTINGS | options["settings"]
-    if options["nodes"] > 5:  # at the drift that is still safe, their handshakes can cost a lock
-        options["drift_ppm"] = _CRYSTAL_PPM
     return World(seed, observers=[Wifi()], **options)
 
 

@@ -16,7 +16,8 @@ from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 from rigs.fuzz import campaign
-from rigs.fuzz.profiles import HOUSEHOLD, PROFILES
+from rigs.fuzz.profiles import FAULTS_S, plan_run
+from rigs.fuzz.runs import FaultRun, Plan
 
 LIMIT_S = 600
 _SLACK_US = 1_000_000  # with fewer commands, the violation may occur this much later
@@ -115,7 +116,7 @@ def nodes_line(options):
 def shrink(
     seed,
     nodes=0,
-    seconds: float = campaign.FAULTS_S,
+    seconds: float = FAULTS_S,
     limit_s: float = LIMIT_S,
     on_progress=None,
     profile="",
@@ -130,10 +131,10 @@ def shrink(
     """
     on_progress = on_progress or (lambda text: None)
     until_s = time.monotonic() + limit_s
-    profile = campaign.choose_profile(seed, seconds, profile=profile)
-    if profile == HOUSEHOLD:
+    plan = plan_run(seed, nodes, seconds, profile=profile)
+    if plan.profile == "household":
         return _shrink_household(seed, nodes, seconds, until_s, on_progress)
-    scenario = _told(seed, nodes, seconds, profile)
+    scenario = _told(plan)
     on_progress("%d actions: %s" % (len(scenario.actions), scenario.violation))
     if not scenario.breaks():
         raise NotShrunk("seed %d violates an invariant, but not when played as a scenario" % seed)
@@ -151,7 +152,7 @@ def _shrink_household(seed, nodes, seconds, until_s, on_progress):
     """Return the diary of a run with fewer steps and features, and the command that plays it."""
 
     def played(only=""):
-        return campaign.run(seed, nodes, seconds, only=only, profile=HOUSEHOLD)
+        return campaign.run(seed, nodes, seconds, only=only, profile="household")
 
     result = played()
     if result["ok"]:
@@ -172,19 +173,16 @@ def _shrink_household(seed, nodes, seconds, until_s, on_progress):
     return "\n".join([*result["diary"], ending])
 
 
-def _told(seed, nodes, seconds, profile):
-    if PROFILES[profile].new_world is not World:
-        raise NotShrunk("a run of the profile '%s' cannot be shrunk: use 'make sim'" % profile)
+def _told(plan: Plan) -> _Failure:
+    if plan.setup.new_world is not World:
+        raise NotShrunk(f"a run of the profile '{plan.profile}' cannot be shrunk: use 'make sim'")
+    seed = plan.seed
     actions = []
-    world, _ = campaign.prepare(seed, nodes, seconds, transcript=actions, profile=profile)
-    options = {
-        "seed": seed,
-        "boot_spread_ms": BOOT_SPREAD_MS,
-        **campaign.options_for_seed(seed, nodes, profile),
-    }
+    world = FaultRun(plan, actions).world
+    options = {"seed": seed, "boot_spread_ms": BOOT_SPREAD_MS, **plan.world_options()}
     if world.timing is not None:
         options["mhz"] = world.timing.mhz
-    violation = campaign.catch_violation(world, lambda: world.run_until(seconds * 1000))
+    violation = campaign.catch_violation(world, lambda: world.run_until(plan.seconds * 1000))
     if violation is not None:
         return _Failure(options, actions, False, violation)
     told = list(actions)
@@ -192,8 +190,8 @@ def _told(seed, nodes, seconds, profile):
         violation = violation or campaign.catch_violation(world, partial(rest, world))
     if violation is not None:
         return _Failure(options, told, True, violation)
-    if not campaign.run(seed, nodes, seconds, profile=profile)["ok"]:
-        text = "seed %d fails in its endurance phase, which cannot be shrunk: use 'make sim'"
+    if not campaign.run(seed, plan.nodes, plan.seconds, profile=plan.profile)["ok"]:
+        text = "seed %d fails in its last phase, which cannot be shrunk: use 'make sim'"
         raise NotShrunk(text % seed)
     raise NotShrunk(_NO_VIOLATION % seed)
 

@@ -6,7 +6,7 @@
     fuzz api (api lock)         a fuzz run of this profile must violate that property
 
 A fuzz killer tries seeds until one does. It is faster and more reliable with options of `make sim`
-that aim at the bug: `fuzz basic only=locks,cuts nodes=3 seconds=5 (mutual exclusion)`.
+that aim at the bug: `fuzz protocol only=locks,cuts nodes=3 seconds=5 (mutual exclusion)`.
 
 Board code is imported only when a killer needs it, and so after the mutant has been installed.
 """

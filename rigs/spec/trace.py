@@ -189,10 +189,11 @@ def _wrapped(function, hook):
 def _play(run: str) -> None:
     from raftnow.tools.sim.liveness import settle
     from rigs import scenarios
-    from rigs.fuzz import campaign
+    from rigs.fuzz.profiles import plan_run
+    from rigs.fuzz.runs import FaultRun
 
     if run.isdigit():
-        world, _ = campaign.prepare(int(run), _NODES, _FAULTS_S)
+        world = FaultRun(plan_run(int(run), _NODES, _FAULTS_S)).world
         world.run_until(_FAULTS_S * 1000)
         settle(world)
     else:

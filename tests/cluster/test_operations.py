@@ -15,7 +15,6 @@ from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.errors import UserError
 from raftnow.host_ui.client.link import Link, LinkError
-from raftnow.host_ui.client.node_names import read_node
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.node_state import NodeState
 from raftnow.raft.membership import NODES_MAX, Configuration
@@ -480,8 +479,7 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         [problem] = status.collect(cluster.cluster)["problems"]
         assert "the store of shed differs" in problem["what"]
         assert "'raftnow cluster repair 2'" in problem["do"] and store.get("damage")
-        healthy = min(cluster.cluster.node_ids - {read_node("shed", cluster.cluster.names)})
-        wrong = run_cli("cluster", "repair", healthy, "--yes", on=cluster)
+        wrong = run_cli("cluster", "repair", "hall", "--yes", on=cluster)
         assert "shed does, so nothing was changed" in str(wrong.exception)
         assert (
             run_cli("cluster", "repair", "shed", "--yes", on=cluster).stdout == "shed is repaired\n"

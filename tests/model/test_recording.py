@@ -23,7 +23,7 @@ from raftnow.host_ui.model.recording import (
 from raftnow.host_ui.model.timeline import Live, apply, load_history
 from raftnow.host_ui.watch import watch
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
-from rigs.fuzz import campaign
+from rigs.fuzz import campaign, runs
 from tests.support.demo_cluster import DemoCluster
 from tests.support.random_recording import CLUSTER, RandomRecording, state
 
@@ -228,7 +228,7 @@ def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch)
     def broken(world):
         raise world.violation("a property", "facts")
 
-    monkeypatch.setattr(campaign, "settle", broken)
+    monkeypatch.setattr(runs, "settle", broken)
     assert not campaign.run(1, 3, 1, record=tmp_path / "broken.raftlog")["ok"]
     events = load_history(tmp_path / "broken.raftlog").events
     assert events[-1].text == "a property does not hold: facts"

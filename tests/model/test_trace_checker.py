@@ -30,7 +30,8 @@ from raftnow.raft.message import (
 from raftnow.raft.wire import FRAME_MAX
 from raftnow.tools.sim.checks import invariants
 from raftnow.tools.sim.observer import Observer
-from rigs.fuzz import campaign
+from rigs.fuzz.profiles import plan_run
+from rigs.fuzz.runs import FaultRun
 from tests.portable.network import make_message
 from tests.support.cli import run_cli
 from tests.support.random_recording import CLUSTER, SECRET
@@ -245,15 +246,15 @@ def test_replayed_frames_raise_no_alarm():
 
 
 @pytest.mark.parametrize(
-    "seed, profile, until_ms", [(125, "basic", 3000), (126, "timed", 5000), (7, "timed", 4000)]
+    "seed, timing, until_ms", [(125, "instant", 3000), (126, "timed", 5000), (7, "timed", 4000)]
 )
 @pytest.mark.costly(fast_cases=1)
-def test_faults_alone_cause_no_alarm(seed, profile, until_ms):
+def test_faults_alone_cause_no_alarm(seed, timing, until_ms):
     """Check all frames of a simulator run with losses, replays, restarts and membership changes.
 
     In run 126, a client once received a wrong term for the entry that opened its session.
     """
-    world, _ = campaign.prepare(seed, profile=profile)
+    world = FaultRun(plan_run(seed, only=timing)).world
     config = next(iter(world.nodes.values())).config
     codec = Codec(cluster_hash(config.cluster), SecretRing(config.secret), 0, 0)
     checker = TraceChecker()

@@ -8,19 +8,20 @@ from rigs.fuzz import campaign, expiry_runs, output_runs
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("profile, seed", [("expiry", 1), ("outputs", 1), ("router", 2)])
-def test_correct_firmware_passes_reproducibly(profile, seed):
-    """`expiry` has all that `api` has."""
-    result = campaign.run(seed, 3, 10, profile=profile)
+@pytest.mark.parametrize(
+    "profile, only, seed", [("api", "expiry", 1), ("outputs", "", 1), ("load", "router", 2)]
+)
+def test_correct_firmware_passes_reproducibly(profile, only, seed):
+    result = campaign.run(seed, 3, 10, only=only, profile=profile)
     assert result["ok"] and result["locks"], result
-    assert campaign.run(seed, 3, 10, profile=profile)["hash"] == result["hash"]
+    assert campaign.run(seed, 3, 10, only=only, profile=profile)["hash"] == result["hash"]
 
 
 def test_events_that_are_counted_by_repeating_an_add_are_detected(monkeypatch):
     recipe = expiry_runs.recipe()
     naive = {"count_event": lambda cluster, key: recipe["retry"](cluster.add, key)}
     monkeypatch.setattr(expiry_runs, "recipe", lambda: recipe | naive)
-    results = (campaign.run(seed, 3, 1, only="delay", profile="expiry") for seed in range(1, 9))
+    results = (campaign.run(seed, 3, 1, only="expiry,delay", profile="api") for seed in range(1, 9))
     assert any(one.get("violation", {}).get("property") == "api events" for one in results)
 
 

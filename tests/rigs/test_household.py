@@ -42,6 +42,12 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
 
 
 @pytest.mark.slow
+def test_command_that_deletes_files_unasked_is_detected(monkeypatch):
+    monkeypatch.setattr(flash.Flasher, "confirm_deletion", lambda *_: None)
+    assert played("spare,lock_out")["violation"]["property"] == "data loss"
+
+
+@pytest.mark.slow
 def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
     monkeypatch.setitem(run.SHORT_TIMERS, station, {"_HOME_PROBES": 1 << 29})
     results = (played("gateway,router", seed) for seed in range(1, 20))
@@ -53,7 +59,7 @@ def test_node_that_never_tries_other_channels_is_detected(monkeypatch):
 def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
     actions = dict.fromkeys(run.ACTIONS, 1) | {"recover": 0}
     result = {"ok": True, "expired": [], "profile": "household", "nodes": 3, "actions": actions}
-    result |= dict.fromkeys(campaign._SUMS, 1)
+    result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
     report = campaign.fuzz(200, profile="household")

@@ -11,6 +11,8 @@ from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.scenario.scenario import ScenarioError
 from rigs import __main__ as rigs
 from rigs.fuzz import campaign
+from rigs.fuzz.profiles import plan_run
+from rigs.fuzz.runs import FaultRun
 from rigs.fuzz.shrink import nodes_line, shrink
 from tests.harness.marks import slow_except
 from tests.sim.test_scenarios import written
@@ -80,10 +82,11 @@ def test_a_file_that_cannot_be_read_gives_an_error(words):
 def test_a_transcript_can_be_played_as_a_scenario(seed):
     """Every action round-trips: running its scenario line transcribes to the same line."""
     actions = []
-    world, faults = campaign.prepare(seed, seconds=3, transcript=actions)
+    plan = plan_run(seed, seconds=3)
+    world = FaultRun(plan, actions).world
     world.run_until(3000)
     runner = ScenarioRunner()
-    run_line(runner, nodes_line({"seed": seed, **campaign.options_for_seed(seed)}))
+    run_line(runner, nodes_line({"seed": seed, **plan.world_options()}))
     again = []
     Transcript(runner.world, again)
     for at_us, line in actions:

@@ -19,7 +19,9 @@ from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, chec
 from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability, history_of
 from raftnow.tools.sim.liveness import settle
 from raftnow.tools.sim.workload import Workload
-from rigs.fuzz import campaign
+from rigs.fuzz import campaign, runs
+from rigs.fuzz.profiles import plan_run
+from rigs.fuzz.runs import FaultRun
 from tests.sim.test_sim import led
 
 
@@ -62,9 +64,9 @@ def test_history_records_all_operations_and_results():
 def test_runs_with_faults_have_reads_of_every_level():
     levels, count = set(), 0
     for seed in (1, 2, 5, 7):
-        world, _ = campaign.prepare(seed, 3, 5)
+        world = FaultRun(plan_run(seed, 3, 5)).world
         world.run_until(8000)
-        campaign.settle(world)
+        runs.settle(world)
         history = history_of(world)
         count += len(history.writes) + len(history.reads)
         levels.update(read.level for read in history.reads)
@@ -103,6 +105,6 @@ def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
         reading = done(world, world.read(1))
         reading.values["0"] = -77
 
-    monkeypatch.setattr(campaign, "settle", lie)
+    monkeypatch.setattr(runs, "settle", lie)
     result = campaign.run(3, 3, 3)
     assert not result["ok"] and result["violation"]["property"] == LINEARIZABILITY

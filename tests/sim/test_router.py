@@ -191,5 +191,5 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
 
 @pytest.mark.slow
 def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
-    result = campaign.run(41, 12, profile="router")
+    result = campaign.run(41, 12, only="router", profile="load")
     assert result["ok"], result

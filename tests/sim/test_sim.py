@@ -22,7 +22,8 @@ from rigs.bench.cluster import BenchCluster
 from rigs.fuzz import campaign
 from rigs.fuzz.campaign import fuzz, run
 from rigs.fuzz.endurance import LONG_S
-from rigs.fuzz.profiles import PROFILES, profile_of
+from rigs.fuzz.profiles import PROFILES, plan_run, profile_of
+from rigs.fuzz.runs import FaultRun
 
 
 def led(seed=1, nodes=5, **options):
@@ -87,8 +88,8 @@ def test_an_event_that_is_too_rare_is_reported(monkeypatch):
 @pytest.mark.real_time
 def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
     *reached, missed = [name for profile in PROFILES.values() for name in profile.timers]
-    result = {"ok": True, "expired": reached, "profile": "basic", "nodes": 3}
-    result |= dict.fromkeys(campaign._SUMS, 1)
+    result = {"ok": True, "expired": reached, "profile": "protocol", "nodes": 3}
+    result |= dict.fromkeys(["seconds", *campaign._SUMS], 1)
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
     report = fuzz(1000)
@@ -101,12 +102,19 @@ def test_each_block_of_seeds_has_the_shares_of_the_profiles():
     assert Counter(map(profile_of, range(7 * size, 8 * size))) == shares
 
 
+def test_seeds_combine_each_timing_with_each_last_phase():
+    plans = [plan_run(seed, profile="protocol") for seed in range(500)]
+    timings, _, last_phases = PROFILES["protocol"].choices
+    combinations = {(plan.setup.mhz, plan.setup.last_phase) for plan in plans}
+    assert len(combinations) == len(timings) * len(last_phases)
+
+
 @pytest.mark.real_time
 def test_profile_can_be_chosen():
     words = "--seed", "3", "--seconds", "1", "--profile"
-    assert printed(0, "sim", *words, "timed")["hash"] != run(3, 0, 1)["hash"]
-    assert printed(0, "fuzz", "--runs", "1", *words, "timed")["profiles"] == {"timed": 1}
-    assert "choose from: basic," in CliRunner().invoke(rigs.group, ["fuzz", *words, "x"]).output
+    assert printed(0, "sim", *words, "protocol", "--only", "timed")["hash"] != run(3, 0, 1)["hash"]
+    assert printed(0, "fuzz", "--runs", "1", *words, "api")["profiles"] == {"api": 1}
+    assert "choose from: protocol," in CliRunner().invoke(rigs.group, ["fuzz", *words, "x"]).output
 
 
 # Scenarios.
@@ -166,7 +174,9 @@ def test_a_full_receive_buffer_drops_the_newest():
 @pytest.mark.costly
 def test_replay_attack_does_no_harm():
     """`make sim ONLY=replays SECONDS=3600` does this for an hour."""
-    world, faults = campaign.prepare(1, 5, 20, only="replays")
+    replays = FaultRun(plan_run(1, 5, 20, only="replays"))
+    world = replays.world
+    faults = replays.faults
     world.run(20_000)
     assert faults.kinds == ["replays"] and len(world.checks.leaders) == 1
     assert all(
@@ -175,7 +185,7 @@ def test_replay_attack_does_no_harm():
     )
     assert sum(node.driver.transport.drops["replay"] for node in world.nodes.values()) > 20
     with pytest.raises(ValueError, match="choose from: loss,"):
-        campaign.prepare(1, only="rain")
+        run(1, only="rain")
 
 
 @pytest.mark.parametrize("kind", [VOTE_REQUEST, DISCOVER])
@@ -237,7 +247,7 @@ def test_replayed_old_command_is_not_appended_to_the_log():
 
 def test_wiped_node_rejoins_quickly():
     """Even during a replay attack. Regression: with seed 700000179 it took 10 s."""
-    world, _ = campaign.prepare(3, 5, 20, only="replays")
+    world = FaultRun(plan_run(3, 5, 20, only="replays")).world
     assert world.run_until_true(world.leader, 5000)
     world.run(2000)
     node_id = world.leader() % 5 + 1

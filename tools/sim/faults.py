@@ -308,7 +308,7 @@ class RandomFaults:
     def _isolate(self) -> None:
         leader = self.world.leader()
         if leader is not None:
-            self.world.partition([[leader], self._others(leader)])
+            isolate(self.world, leader)
             self._await_rival(leader, self.world.now_us + _ELECTION_US)
             self._before_the_end(
                 _ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal
@@ -317,8 +317,7 @@ class RandomFaults:
     def _isolate_holder(self) -> None:
         for holder in self.world.holders:
             if holder.token:
-                rest = self._others(holder.node.id)
-                self.world.partition([group for group in ([holder.node.id], rest) if group])
+                isolate(self.world, holder.node.id)
                 self._before_the_end(self.random.randrange(_ISOLATION_US), self._heal)
 
     def _await_rival(self, leader: int, until_us: int) -> None:
@@ -541,6 +540,12 @@ class AssumedFaults(RandomFaults):
 
     def _propose(self, node_id: int) -> None:
         pass
+
+
+def isolate(world: World, node_id: int) -> None:
+    """Cut one node off from all others."""
+    others = [other for other in world.nodes if other != node_id]
+    world.partition([[node_id], others] if others else [[node_id]])
 
 
 def jump_clock(world: World, random: Random) -> None:

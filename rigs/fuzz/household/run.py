@@ -19,6 +19,7 @@ from rigs.fuzz.household.ending import Ending
 from rigs.fuzz.household.house import FEATURES, House
 from rigs.fuzz.household.invariants import SERIAL, Invariants
 from rigs.fuzz.household.owner import Owner
+from rigs.fuzz.runs import Plan
 
 ACTIONS = [name.removeprefix("do_") for name in vars(Owner) if name.startswith("do_")]
 FAULTS = [name.removeprefix("fault_") for name in vars(House) if name.startswith("fault_")]
@@ -36,12 +37,11 @@ _FAULT_SHARE = 0.4  # of the steps
 
 
 class HouseholdRun:
-    """One run. It takes the options of World, of which `nodes` is the number of voters.
+    """The Run of a household.
 
-    Args:
-        seconds: Determines the number of steps.
-        only: Comma-separated features, kinds of steps, and numbers of steps to keep. If it is
-            empty, the seed chooses the features, and all steps are kept.
+    In its `plan`, `nodes` is the number of voters, and `seconds` determines the number of steps.
+    `only` has the features, kinds of steps, and numbers of steps to keep. If it is empty, the seed
+    chooses the features, and all steps are kept.
 
     Attributes:
         steps: {number: the name of a fault or of an action}.
@@ -52,8 +52,9 @@ class HouseholdRun:
         ValueError: `only` has an unknown word.
     """
 
-    def __init__(self, seed: int, nodes: int, seconds: float, only: str, **options) -> None:
-        random, words = Random("%d/household" % seed), only.split(",") if only else []
+    def __init__(self, plan: Plan) -> None:
+        random = Random(f"{plan.seed}/household")
+        words = plan.only.split(",") if plan.only else []
         known = [*FEATURES, *FAULTS, *ACTIONS]
         if not all(word.isdigit() or word in known for word in words):
             raise ValueError("unknown feature or step; choose from: " + ",".join(known))
@@ -62,18 +63,23 @@ class HouseholdRun:
         named = [word for word in words if word in FAULTS + ACTIONS]
         self.steps = {
             number: random.choice(named or (FAULTS if random.random() < _FAULT_SHARE else ACTIONS))
-            for number in range(1, 1 + math.ceil(seconds / _STEP_S))
+            for number in range(1, 1 + math.ceil(plan.seconds / _STEP_S))
         }
         if words and not named:
             self.steps = {
                 number: self.steps[number] for number in self.steps if str(number) in words
             }
-        self.features = features
+        self.kinds = features
         self.succeeded = Counter(dict.fromkeys(ACTIONS, 0))
-        self.diary = ["%d voters; features: %s" % (nodes, ", ".join(features) or "none")]
-        self._house = House(seed, nodes, features, **options)
+        self.diary = ["%d voters; features: %s" % (plan.nodes, ", ".join(features) or "none")]
+        self._house = House(
+            plan.seed, plan.nodes, features, drift_ppm=plan.drift_ppm(), replay=plan.replay
+        )
         self.world = self._house.world
         self._invariants = Invariants(self._house)
+
+    def report(self) -> dict:
+        return {"expired": [], "actions": self.succeeded, "steps": self.steps, "diary": self.diary}
 
     def _note(self, text: str) -> None:
         self.diary.append("%6.1f s  %s" % (self.world.now_ms / 1000, text))
