@@ -138,7 +138,7 @@ class Relay:
 
         self.census.on_frame(message, self.is_copy, now_ms)
         if kind == codes.APPEND:
-            self._election.on_append(now_ms)
+            self._election.on_leaders_frame(now_ms)
             self.uplink.on_append(message, self.is_copy, now_ms)
         elif kind == codes.ACK and self.is_copy:
             message.flags |= codes.RELAYED
@@ -146,6 +146,8 @@ class Relay:
             self.uplink.on_ack(message, now_ms)
         elif kind == frame_types.HELLO and not self.is_copy:
             self.uplink.on_hello(message, self._peers.codec)
+        elif kind == codes.SNAPSHOT:
+            self._election.on_leaders_frame(now_ms)
 
     def _review(self, now_ms: int) -> None:
         """Run the timers, and decide whether the following frames need attention."""
@@ -264,7 +266,7 @@ class StuckElection:
             nodes = max(len(request.data), *self._joining.waiting_ids)
         return nodes <= _SMALL or self._raft.random_below(1 + nodes - _SMALL) == 0
 
-    def on_append(self, now_ms: int) -> None:
+    def on_leaders_frame(self, now_ms: int) -> None:
         """Stop relaying unasked, because a leader has been elected."""
         raft = self._raft
         # Far nodes choose well only if just the nodes nearer to the leader ack. But nobody asks a

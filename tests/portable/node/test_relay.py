@@ -1,8 +1,9 @@
 """The guards of relaying, also on MicroPython. Topologies are tested in tests/sim/test_relay.py."""
 
 from raftnow.firmware.frame_types import HELLO, RELAY_REQUEST
-from raftnow.raft.message import APPEND, OUT_OF_RANGE, VOTE_REQUEST
+from raftnow.raft.message import APPEND, OUT_OF_RANGE, SNAPSHOT, VOTE_REQUEST
 from raftnow.raft.wire import COPY
+from tests.portable.network import make_message
 from tests.portable.testbed import bootstrapped, running
 
 
@@ -33,6 +34,16 @@ def test_vote_requests_are_not_relayed():
     testbed[far].for_update().set_election_timer(0)
     testbed.run(20)
     assert testbed.recorded(VOTE_REQUEST, far) and VOTE_REQUEST + COPY not in testbed.kinds(middle)
+
+
+def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():
+    testbed, leader, middle, _ = row()
+    relay = testbed[middle].driver.transport.relay
+    relay._election.wants_request(testbed[middle].raft.now_ms)
+    later_ms = testbed[middle].raft.now_ms + 4000
+    assert relay._election.is_stuck(later_ms)
+    relay.on_frame(make_message(SNAPSHOT, leader), 0, later_ms)
+    assert not relay._election.is_stuck(later_ms)
 
 
 def test_replayed_requests_neither_prolong_nor_restart_relaying():
