@@ -86,7 +86,7 @@ class Watched:
         self._storage.append(record, sequence)
         at = self._locate(self._storage, len(record))
         if self.is_late:
-            at += len(self._storage._pending)
+            at += len(self._storage.pending)
         if len(self.records) < 100:
             self.records.append((at, at + len(record)))
 

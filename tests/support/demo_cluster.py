@@ -139,9 +139,9 @@ class DemoCluster(Demo):
 
     def inject(self, datagram: bytes) -> None:
         """Send any datagram to all subscribed clients."""
-        for subscriber in self._collector._subscribers:
+        for subscriber in self._collector.subscribers:
             self.network.sendto(datagram, subscriber.address)
 
     @property
     def subscribed(self) -> bool:
-        return bool(self._collector._subscribers)
+        return bool(self._collector.subscribers)

@@ -103,17 +103,17 @@ class Appointer:
             self._appoint(raft, now_ms)
         return now_ms + _REVIEW_MS
 
-    def _appointment(self) -> int:
+    def appointment(self) -> int:
         """Return the latest appointment that this node has applied, or 0 if there is none."""
         return self.replica.metadata()[GATEWAY]
 
-    def _appointed_id(self) -> int:
+    def appointed_id(self) -> int:
         """Return the id of the node that it names."""
-        return self._appointment() % NUMBER
+        return self.appointment() % NUMBER
 
     def _appoint(self, raft: "RaftView", now_ms: int) -> None:
         """As leader, replace the gateway unless it is healthy, or is the only candidate."""
-        appointee = self._appointed_id()
+        appointee = self.appointed_id()
         if appointee != self.appointee:  # the appointment or the leader is new
             self.appointee = appointee
             self._report = CONNECTING
@@ -137,7 +137,7 @@ class Appointer:
         else:
             chosen = self._choose(candidates, now_ms)
         if chosen != appointee:
-            number = (self._appointment() // NUMBER + 1) % _APPOINTMENTS
+            number = (self.appointment() // NUMBER + 1) % _APPOINTMENTS
             try:
                 self.replica.set_metadata({GATEWAY: chosen + number * NUMBER})
             except Busy:

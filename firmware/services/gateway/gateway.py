@@ -127,7 +127,7 @@ class Gateway(Appointer):
         self._review_ms = super().tick(now_ms)
         station = self._station
         is_recent = now_ms - self._current_ms < _CUT_OFF_MS
-        wants_router = is_recent and self._appointed_id() in (codes.NOBODY, raft.id)
+        wants_router = is_recent and self.appointed_id() in (codes.NOBODY, raft.id)
         if wants_router != station.serves_gateway:
             station.serves_gateway = wants_router
             self.replica.schedule(station)
@@ -145,7 +145,7 @@ class Gateway(Appointer):
     def is_appointed(self) -> bool:
         """Return True if this node is the appointed gateway, and has not been left behind."""
         is_recent = self.replica.now_ms() - self._current_ms < _CUT_OFF_MS
-        return is_recent and self._appointed_id() == self.replica.raft.id
+        return is_recent and self.appointed_id() == self.replica.raft.id
 
     def _send_report(self, report: int, now_ms: int) -> None:
         if report == ACTIVE:
@@ -233,7 +233,7 @@ class Gateway(Appointer):
 
         replica = self.replica
         stream = connection = None
-        appointment = self.writer.appointment = self._appointment()
+        appointment = self.writer.appointment = self.appointment()
         try:
             stream = self._station.router.connect(self._settings.broker, self._settings.port)
             if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
@@ -241,7 +241,7 @@ class Gateway(Appointer):
             connection = BrokerConnection(replica, self._settings, stream, self.writer)
             # Checking the appointment first ensures that `connection` never sees the result FENCED,
             # so the broker keeps that command for the next gateway.
-            while self._appointment() == appointment and self.is_appointed():
+            while self.appointment() == appointment and self.is_appointed():
                 connection.poll(replica.now_ms())
                 if connection.is_online and self.own_report != ACTIVE:
                     self._since_ms = replica.now_ms()
