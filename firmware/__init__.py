@@ -5,14 +5,15 @@ Each row may import only the rows above it, and the core (`raft`). `make lint` e
     interfaces.py      what a node needs from its hardware and from a service; not on boards
     frame_types.py     the frames that it adds to those of the core
     auth.py            the encryption and authentication of all frames
-    store/, storage/   the state machine; the journal and the files of apps
+    store/, flash/     the state machine; the journal and the names in NVS
     config/            the board's settings
     node/              what a node needs to elect and commit; the only code that changes the core
-    services/          what it can do without
+    services/          leases, expiry, channels, the time of day, fault injection, restarts
+    api/, wifi/        what an app calls; the router and the MQTT gateway
+    apps/              delivering, running and supervising an app; pushed settings
     assemble.py        the one function that builds a node, on a board and in the simulator
-    api/               what an app sees; nothing above it uses asyncio
     board/             the only code that touches the chip
-    start.py, main.py  boot: describe the hardware, assemble the node, and run its loop
+    main.py            the board's /main.py, which calls board/start.py
 """
 
 import sys

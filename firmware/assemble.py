@@ -1,6 +1,9 @@
 """The one function that builds a node: on a board, in the simulator and in tests."""
 
+from raftnow.firmware.apps.settings import SettingsManager
+from raftnow.firmware.apps.trial_and_rollback import AppManager
 from raftnow.firmware.auth import SecretRing, cluster_hash, network_name
+from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.airtime import Airtime
@@ -19,12 +22,9 @@ from raftnow.firmware.node.restore import restore
 from raftnow.firmware.node.status import Status
 from raftnow.firmware.node.transport import Transport
 from raftnow.firmware.services import add_expiry, add_leases
-from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.restarts import Restarts
-from raftnow.firmware.services.settings import SettingsManager
 from raftnow.firmware.services.time_of_day import TimeOfDay
-from raftnow.firmware.storage.journal import Journal
 from raftnow.raft.message import incarnation_of
 
 TYPE_CHECKING = False
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 
     from raftnow.firmware.config import Config
     from raftnow.firmware.interfaces import Hardware, JournalStorage
-    from raftnow.firmware.services.gateway.appointer import Appointer
-    from raftnow.firmware.services.station import Station
     from raftnow.firmware.store.kvstore import KeyValueStore
+    from raftnow.firmware.wifi.gateway_appointer import Appointer
+    from raftnow.firmware.wifi.station import Station
     from raftnow.raft.core import Raft
 
 
@@ -54,7 +54,7 @@ def assemble(
         state_machine: The state machine, or None for the one that `config` describes.
 
     Raises:
-        firmware.storage.base.JournalDamaged: The journal belongs to a different state machine.
+        firmware.flash.records.JournalDamaged: The journal belongs to a different state machine.
     """
     settings, identity, radio = config.settings, hardware.identity, hardware.radio
     journal = new_journal(hardware.open_storage())
@@ -78,7 +78,7 @@ def assemble(
     # the node and its radio.
     inject = None
     if config.faults:
-        from raftnow.firmware.services.faults import FaultyRadio
+        from raftnow.firmware.services.fault_injection import FaultyRadio
 
         radio = FaultyRadio(replica, hardware, pause_max_ms=config.watchdog_s * 500)
         inject = radio.inject
@@ -140,21 +140,21 @@ def _new_wifi(
     nodes = config.gateway_nodes
     if not (config.app_wifi or gateway or nodes):
         return None, None
-    from raftnow.firmware.services.wifi_reports import WifiReports
+    from raftnow.firmware.wifi.wifi_reports import WifiReports
 
     reports = WifiReports(replica)
     station = None
     if config.app_wifi or gateway:
-        from raftnow.firmware.services.station import Station
+        from raftnow.firmware.wifi.station import Station
 
         network = (gateway.wifi, gateway.wifi_password) if gateway else None
         station = Station(replica, channels, reports, hardware.new_router(), network)
     if station and gateway:
-        from raftnow.firmware.services.gateway.gateway import Gateway
+        from raftnow.firmware.wifi.gateway import Gateway
 
         return station, Gateway(replica, station, reports, gateway, hardware.random_bytes, nodes)
     if nodes:
-        from raftnow.firmware.services.gateway.appointer import Appointer
+        from raftnow.firmware.wifi.gateway_appointer import Appointer
 
         return station, Appointer(replica, channels, reports, nodes)
     return station, None

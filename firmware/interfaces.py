@@ -32,7 +32,7 @@ class PersistentState(Protocol):
 
 
 class Storage(Protocol):
-    """Stable storage for term, vote, snapshot and log, such as `firmware.storage.journal.Journal`.
+    """Stable storage for term, vote, snapshot and log, such as `firmware.flash.journal.Journal`.
 
     Writes may be buffered until `sync`. After a power cut, storage holds everything that was
     synced, followed by a prefix of the later writes, each either complete or absent. If a method
@@ -190,7 +190,7 @@ class NodeRadio(Radio, Protocol):
 
 
 class JournalStorage(Protocol):
-    """The medium of a journal, such as firmware.storage.ring_storage.RingStorage.
+    """The medium of a journal, such as firmware.flash.ring_storage.RingStorage.
 
     It persists records in order, and knows which states a power cut can leave. The journal defines
     what the records mean. If a method raises OSError, the node must restart.
@@ -265,7 +265,7 @@ class JournalStorage(Protocol):
         """Return True if that cannot wait until the node is idle."""
         ...
 
-    # The counters, which firmware.storage.base.WearCounters implements and describes.
+    # The counters, which firmware.flash.records.WearCounters implements and describes.
 
     writes: int
     written: int
@@ -324,7 +324,7 @@ class Files(Protocol):
     """The files that hold apps, such as firmware.board.files.Files. Methods raise OSError."""
 
     def names(self) -> list[str]:
-        """Return the paths of the files in firmware.storage.base.APP_FOLDER."""
+        """Return the paths of the files in firmware.flash.records.APP_FOLDER."""
         ...
 
     def size(self, name: str, /) -> int:

@@ -2,8 +2,8 @@
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from raftnow.firmware.board.start import Started
     from raftnow.firmware.config import Config
-    from raftnow.firmware.start import Started
 
 
 def collect(config: "Config") -> None:
@@ -13,7 +13,7 @@ def collect(config: "Config") -> None:
 
 
 def start() -> "Started":
-    from raftnow.firmware.start import start
+    from raftnow.firmware.board.start import start
 
     return start(collect)
 

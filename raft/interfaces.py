@@ -109,7 +109,7 @@ class Readable(Protocol):
 
 
 class Spool(Readable, Protocol):
-    """Temporary storage for one snapshot in transit, such as `firmware.storage.ring_storage.Spool`.
+    """Temporary storage for one snapshot in transit, such as `firmware.flash.ring_storage.Spool`.
 
     It need not survive a restart, and safety does not depend on it, because a snapshot has a
     checksum. If its space is needed between two calls, it may discard its data: `size` is then 0.

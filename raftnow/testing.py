@@ -20,11 +20,11 @@ from os import PathLike
 from pathlib import Path
 from typing import Any, Self
 
-from raftnow.firmware.api.run import BLOCKED
+from raftnow.firmware.apps.run import BLOCKED
 from raftnow.firmware.config.values import CHANNELS
+from raftnow.firmware.flash.records import WearCounters
 from raftnow.firmware.services.expiry import with_ttl
 from raftnow.firmware.services.time_of_day import check_unix_time
-from raftnow.firmware.storage.base import WearCounters
 from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.firmware.store.results import FULL, RESULT_TEXTS
 from raftnow.host_ui.client.cluster_config import check_names, check_size
@@ -40,11 +40,11 @@ from raftnow.tools.sim.board.fake_chip import Blocked, Reset
 from raftnow.tools.sim.board.framebuf import text_columns
 from raftnow.tools.sim.board.hardware import Board, attach_to, load
 from raftnow.tools.sim.environment import Violation
-from raftnow.tools.sim.faults import DRIFT_MAX_PPM, AssumedFaults
-from raftnow.tools.sim.histories import check_linearizability
-from raftnow.tools.sim.memory_flash import SECTOR
+from raftnow.tools.sim.faults.random_faults import DRIFT_MAX_PPM, AssumedFaults
+from raftnow.tools.sim.hardware.memory_flash import SECTOR
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.timing import SECTORS
+from raftnow.tools.sim.timing.model import SECTORS
+from raftnow.tools.sim.workloads.histories import check_linearizability
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 
 __all__ = ["Board", "SimulationNode", "Simulation", "SimulationFailure"]

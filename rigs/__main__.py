@@ -186,7 +186,7 @@ def costs(
 ):
     """Measure the simulator's cost table with the official MicroPython. It needs a C compiler.
 
-    It writes tools/sim/costs.json.
+    It writes tools/sim/timing/costs.json.
     """
     from rigs.costs import table
 

@@ -2,8 +2,8 @@
 
 from struct import pack, unpack_from
 
-from raftnow.firmware.services.gateway.mqtt import read_length
-from raftnow.tools.sim.memory_router import MemoryNetwork
+from raftnow.firmware.wifi.mqtt import read_length
+from raftnow.tools.sim.medium.memory_router import MemoryNetwork
 
 _TAKEN_OVER = 0x8E
 _MALFORMED = 0x81

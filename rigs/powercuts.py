@@ -11,20 +11,20 @@ import time
 from binascii import crc32
 from functools import partial
 
-from raftnow.firmware.storage.base import FULL, SNAPSHOT, JournalDamaged
-from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.reader import SIZES, Recovered
-from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.firmware.flash.journal import Journal
+from raftnow.firmware.flash.journal_reader import SIZES, Recovered
+from raftnow.firmware.flash.records import FULL, SNAPSHOT, JournalDamaged
+from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.raft.log import Log
 from raftnow.raft.message import COMMAND, NOOP
 from raftnow.raft.snapshot import Snapshot, snapshot_digest
 from raftnow.raft.wire import COMMAND_MAX
-from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_partly
+from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR, MemoryFlash, do, do_partly
 from rigs.rng import Rng
 from rigs.workers import workers
 
 # The recorded events are (kind, value).
-_OPERATION = 1  # a write or an erase, as in tools.sim.memory_flash
+_OPERATION = 1  # a write or an erase, as in tools.sim.hardware.memory_flash
 _STATE = 2  # a new state: after a power cut, the node may recover it or an earlier one
 _SYNCED = 3  # the newest state is synced: from now on, the node must recover it
 _CHECKPOINT = 4  # power cuts start after this event; the events before it fill the flash

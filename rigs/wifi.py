@@ -6,9 +6,9 @@ world = World(1, observers=[wifi], settings=GATEWAY_SETTINGS)
 
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.tools.demo.gateway import gateway_settings
-from raftnow.tools.sim.holders import Holder, Keeper
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.workloads.holders import Holder, Keeper
 from raftnow.tools.sim.world import World
 from rigs.memory_broker import MemoryBroker
 

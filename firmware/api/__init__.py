@@ -1,1 +1,1 @@
-"""What an app sees (`cluster`), and the rules by which it is run (`runner`)."""
+"""What an app calls: the `cluster` object, with its store, watchers and locks."""

@@ -5,7 +5,7 @@ So does importing `espnow` or `aioespnow`, because the former begins with `from 
 
 # ruff: noqa: F822
 # pyright: reportUnsupportedDunderAll=false
-from raftnow.firmware.api.run import NO_ESPNOW
+from raftnow.firmware.apps.run import NO_ESPNOW
 
 __all__ = ("ESPNowBase",)
 

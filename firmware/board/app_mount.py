@@ -7,7 +7,7 @@ import sys
 
 import vfs
 
-from raftnow.firmware.storage import app_files
+from raftnow.firmware.apps import app_files
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""The module `network` as an app and its libraries see it: `WLAN` is that of firmware.api.wlan."""
+"""The module `network` as an app and its libraries see it: `WLAN` is that of firmware.apps.wlan."""
 
 import network as original
 

@@ -1,4 +1,4 @@
-"""The MicroPython platform for firmware.api.runner, which defines the rules for running apps.
+"""The MicroPython platform for firmware.apps.runner, which defines the rules for running apps.
 
 It runs the app that was deployed to the cluster. If there is none, it runs the board's local app:
 an /app.py that the user has copied there, or else the one from `raftnow flash --app`.
@@ -17,8 +17,8 @@ import micropython
 
 from raftnow.firmware import unload
 from raftnow.firmware.api import asyncio_internals
-from raftnow.firmware.api.run import OUT_OF_MEMORY, POWER_FUNCTIONS, STACK_BYTES, must_serve
-from raftnow.firmware.api.runner import IDLE_APP_MS, Runner
+from raftnow.firmware.apps.run import OUT_OF_MEMORY, POWER_FUNCTIONS, STACK_BYTES, must_serve
+from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
 from raftnow.firmware.board import (
     app_espnow,
     app_network,
@@ -37,10 +37,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any
 
-    from raftnow.firmware.api.run import Run
+    from raftnow.firmware.apps.run import Run
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
     from raftnow.firmware.board.loop import MainLoop
     from raftnow.firmware.node.replica import Replica
-    from raftnow.firmware.services.apps import AppManager
 
 _MEASURE_MS = const(1000)  # between two measurements of the heap
 _MEASURE_LOW_MS = const(250)  # the same while little of it is free
@@ -55,7 +55,7 @@ unload("board.app_socket")
 unload("board.app_tls")
 # Nothing imports these again, so their module objects and their slots can be freed too.
 unload("api.backend")
-unload("api.runner")
+unload("apps.runner")
 
 
 class BoardPlatform:
@@ -67,7 +67,7 @@ class BoardPlatform:
     Args:
         node: The firmware.board.loop.MainLoop.
         replica: The node's firmware.node.replica.Replica.
-        apps: The node's firmware.services.apps.AppManager.
+        apps: The node's firmware.apps.trial_and_rollback.AppManager.
         is_boot: True if this is the first app since boot.
     """
 

@@ -13,7 +13,7 @@ import os
 from errno import EEXIST, ENOENT
 
 from raftnow.firmware.board import crashes
-from raftnow.firmware.storage.base import APP_FOLDER, FULL
+from raftnow.firmware.flash.records import APP_FOLDER, FULL
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from typing import Any
 
 _APPS = ("app.py", "raftnow-app.bundle")  # app_files.FLASHED would cost heap to import
-_COUNT = const(16)  # blocks: the largest app, plus what firmware.services.deploy keeps free
+_COUNT = const(16)  # blocks: the largest app, plus what firmware.apps.deploy keeps free
 _RESERVE = "raftnow-reserve"
 _BLOCK_KB = const(4)
 _SIZES = const(4)  # sizes of blocks that are looked up in one step

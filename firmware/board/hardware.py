@@ -17,7 +17,7 @@ from raftnow.firmware.board.housekeeping import IdleGc
 from raftnow.firmware.board.identity import ChipIdentity
 from raftnow.firmware.board.loop import free_for_app
 from raftnow.firmware.config import ConfigError
-from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False

@@ -13,9 +13,9 @@ import esp32
 import machine
 import micropython
 
-from raftnow.firmware.api.lock_guard import LOCK_OVERDUE, WATCH_MS
-from raftnow.firmware.api.run import BLOCKED, OUT_OF_MEMORY, SLOW_MS
-from raftnow.firmware.api.runner import INTERRUPTS_MAX
+from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
+from raftnow.firmware.apps.run import BLOCKED, OUT_OF_MEMORY, SLOW_MS
+from raftnow.firmware.apps.runner import INTERRUPTS_MAX
 from raftnow.firmware.board import supervisor
 from raftnow.firmware.board.housekeeping import RESERVE_BYTES
 from raftnow.firmware.board.loop import unused_heap
@@ -25,7 +25,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from raftnow.firmware.api.runner import Runner
+    from raftnow.firmware.apps.runner import Runner
 
 _ARRIVES_MS = const(400)  # longest delay until a Ctrl-C is delivered
 _WAITS_MAX = const(7)  # consecutive checks during which the node does not let the app run

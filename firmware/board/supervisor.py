@@ -54,9 +54,9 @@ def needs_safe_mode() -> bool:
     if is_held():
         why = "the BOOT button is held"
     elif get_crashes().limit_reached():
-        from raftnow.firmware.storage.settings_files import give_up
+        from raftnow.firmware.apps.settings_files import give_up
 
-        unload("storage.settings_files")
+        unload("apps.settings_files")
         if give_up(Files(), get_crashes()):
             log("%d crashes in a row: from now on without the last change" % crashes.CRASHES_MAX)
         else:

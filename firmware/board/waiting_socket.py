@@ -12,8 +12,8 @@ from errno import EAGAIN, ECONNRESET, EINPROGRESS, EINVAL, ETIMEDOUT
 
 import uctypes
 
-from raftnow.firmware.api.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
-from raftnow.firmware.api.run import SERVING_MS
+from raftnow.firmware.apps.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
+from raftnow.firmware.apps.run import SERVING_MS
 from raftnow.firmware.board import app_network, app_time
 from raftnow.firmware.board.supervisor import clock
 from raftnow.firmware.services import is_ip_address
@@ -55,8 +55,8 @@ def getaddrinfo(
 
 
 def _look_up(name: str) -> str:
-    from raftnow.firmware.services.apps import AppManager
-    from raftnow.firmware.services.dns import resolve
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
+    from raftnow.firmware.wifi.dns import resolve
 
     replica = backend.replica
     station = replica.find(AppManager).station

@@ -6,7 +6,7 @@ receive no frames for 2.3 s. But `connect()` begins on the configured channel, a
 
 import gc
 
-from raftnow.firmware.services.wifi_reports import LOST
+from raftnow.firmware.wifi.wifi_reports import LOST
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False

@@ -13,7 +13,7 @@ from raftnow.firmware.config.values import (
     pop_choice,
     pop_int,
 )
-from raftnow.firmware.storage import nvs
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.store.kvstore import BYTES_MAX, KeyValueStore
 from raftnow.raft.membership import VOTERS_MAX, Configuration
 from raftnow.raft.message import COUNTER_LIMIT, FIRST_CLIENT_ID, VOTER, const
@@ -69,7 +69,7 @@ class Config:
         gateway_nodes: The ids of the nodes that may be the gateway. Empty means any node.
         settings: The core's raft.settings.Settings.
         stamp: (revision, digest, usb_digest), by which a host tells which settings these are.
-        pushed: The number of the pushed settings in it (firmware.storage.settings_files), or 0.
+        pushed: The number of the pushed settings in it (firmware.apps.settings_files), or 0.
 
     Raises:
         ConfigError: A setting is missing, invalid or unknown.

@@ -11,13 +11,13 @@ STORE = const(0)  # a range of keys (firmware.store.pages)
 MEMBERS = const(1)
 NEIGHBOURS = const(3)  # firmware.node.neighbours
 WEAR = const(4)  # firmware.node.counts
-APP_STATUS = const(5)  # firmware.services.apps
-GATEWAY_STATUS = const(6)  # firmware.services.gateway.appointer
+APP_STATUS = const(5)  # firmware.apps.trial_and_rollback
+GATEWAY_STATUS = const(6)  # firmware.wifi.gateway_appointer
 CORRUPTION = const(7)  # u8: 1 if the store has diverged (firmware.node.corruption), otherwise 0
 TIME = const(8)  # firmware.services.time_of_day
 LOGS = const(9)  # a piece of the output or of the crash log (firmware.board.console)
-SETTINGS_STATUS = const(10)  # firmware.services.settings
-SETTINGS_VALUES = const(11)  # firmware.storage.settings_files
+SETTINGS_STATUS = const(10)  # firmware.apps.settings
+SETTINGS_VALUES = const(11)  # firmware.apps.settings_files
 RESTARTS = const(12)  # firmware.services.restarts
 
 # The operations that an ADMIN_REQUEST asks the leader to perform.

@@ -10,8 +10,8 @@ A diverged node keeps its data, also across restarts, but nothing may rely on th
 app, gives a client only stale reads, sends no snapshot, and gives up its vote. Its log is valid.
 """
 
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.node import admin
-from raftnow.firmware.storage import nvs
 from raftnow.raft import membership
 from raftnow.raft import message as codes
 from raftnow.raft.message import const

@@ -7,9 +7,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.firmware.flash.journal import Journal
     from raftnow.firmware.interfaces import Identity
     from raftnow.firmware.node.replica import Replica
-    from raftnow.firmware.storage.journal import Journal
     from raftnow.raft.core import Raft
 
 # The applied index is persisted after this long, unless entries have carried it to the journal.

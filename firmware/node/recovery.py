@@ -18,8 +18,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from raftnow.firmware.flash.journal import Journal
     from raftnow.firmware.interfaces import NodeRadio
-    from raftnow.firmware.storage.journal import Journal
     from raftnow.raft.core import Raft
 
 _KNOWN = const(9)  # generations that a node recognises, including its own

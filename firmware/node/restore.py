@@ -1,8 +1,8 @@
 """The restart of a node: it reads its journal, decides who it is, and restores the core."""
 
 from raftnow.firmware import frame_types
-from raftnow.firmware.storage import nvs
-from raftnow.firmware.storage.base import JournalDamaged
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.flash.records import JournalDamaged
 from raftnow.raft import message as codes
 from raftnow.raft.core import Raft
 from raftnow.raft.membership import Configuration
@@ -10,9 +10,9 @@ from raftnow.raft.membership import Configuration
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from raftnow.firmware.config import Config
+    from raftnow.firmware.flash.journal import Journal
+    from raftnow.firmware.flash.journal_reader import Recovered
     from raftnow.firmware.interfaces import Hardware, Identity
-    from raftnow.firmware.storage.journal import Journal
-    from raftnow.firmware.storage.reader import Recovered
     from raftnow.firmware.store.kvstore import KeyValueStore
 
 

@@ -13,7 +13,7 @@ A collector whose router has changed channel cannot follow the cluster, so it se
 router's channel. Followers visit other channels periodically, more often if a collector is missing,
 and report the collector's channel to the leader.
 
-A node does not scan while it has lent its radio to Wi-Fi (firmware.services.station).
+A node does not scan while it has lent its radio to Wi-Fi (firmware.wifi.station).
 
 DISCOVER and ANNOUNCE use the discovery key, which collectors also hold (firmware.auth). So they
 must not verify a peer for other frames, and have a separate `Peers`.

@@ -1,8 +1,8 @@
 """A restart at a client's request, and the report of those that nobody has requested."""
 
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.node import admin
 from raftnow.firmware.node.replica import IDLE_MS
-from raftnow.firmware.storage import nvs
 from raftnow.raft.message import const
 
 TYPE_CHECKING = False

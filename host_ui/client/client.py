@@ -39,7 +39,7 @@ from raftnow.firmware.node.admin import (
     STORE,
 )
 from raftnow.firmware.node.peers import name_in
-from raftnow.firmware.services import faults
+from raftnow.firmware.services import fault_injection
 from raftnow.firmware.services.time_of_day import END_S, FIRST_S
 from raftnow.firmware.store.pages import ALL_KEYS
 from raftnow.host_ui.client.admin_names import ADMIN_TEXTS
@@ -349,7 +349,7 @@ class Client:
 
         Args:
             node: The node that applies the fault to itself.
-            what: The kind of fault (firmware.services.faults).
+            what: The kind of fault (firmware.services.fault_injection).
             now_ms: The current time.
             amount: Frame loss in percent, or a time in ms, depending on the kind.
             lasts_s: The duration.
@@ -362,7 +362,7 @@ class Client:
         Raises:
             ValueError: If a number is out of range.
         """
-        data = faults.body(amount, lasts_s, members)
+        data = fault_injection.body(amount, lasts_s, members)
         return self._start(node, now_ms, words, operation=what, fault=data)
 
     def read(

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 from raftnow.firmware.config import ConfigError
 from raftnow.firmware.services.expiry import with_ttl
-from raftnow.firmware.services.gateway.entities import entry_of
-from raftnow.firmware.services.gateway.mqtt import level
 from raftnow.firmware.store.encoding import encode_key, is_decimal
+from raftnow.firmware.wifi.entities import entry_of
+from raftnow.firmware.wifi.mqtt import level
 
 
 class EntityError(ConfigError):

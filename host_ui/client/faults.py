@@ -7,7 +7,7 @@
 
 Simulator scenarios write -> and | instead of `to` and `/`. `kill` and `start` work only on
 simulated nodes. All other faults also work on real boards: the node applies the fault to itself
-(firmware/services/faults.py), and clears it when it expires.
+(firmware/services/fault_injection.py), and clears it when it expires.
 """
 
 import re
@@ -18,7 +18,7 @@ from math import inf
 from typing import Protocol, runtime_checkable
 
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, ADMIN_RESTART, ADMIN_TRANSFER
-from raftnow.firmware.services.faults import (
+from raftnow.firmware.services.fault_injection import (
     DEAFEN,
     HEAL,
     LASTS_MAX_S,

@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from raftnow.firmware.services.gateway.appointer import (
+from raftnow.firmware.wifi.gateway_appointer import (
     ACTIVE,
     CONNECTING,
     FAILED,
@@ -12,7 +12,7 @@ from raftnow.firmware.services.gateway.appointer import (
     NO_ROUTER,
     REJECTED,
 )
-from raftnow.firmware.services.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRONG_PASSWORD
+from raftnow.firmware.wifi.wifi_reports import LOST, NO_ADDRESS, NOT_FOUND, WRONG_PASSWORD
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import node_label
 
@@ -27,7 +27,7 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
 
     Args:
         cluster: The cluster config, for the names of the Wi-Fi and the broker.
-        status: The leader's report (firmware.services.gateway.appointer.read_status); None if no
+        status: The leader's report (firmware.wifi.gateway_appointer.read_status); None if no
             gateway is configured.
 
     Returns:

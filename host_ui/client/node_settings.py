@@ -1,6 +1,6 @@
 """The host's part in pushed settings: their bundle, and what a node reports about its own.
 
-The nodes' part is in firmware.storage.settings_files and firmware.services.rollout.
+The nodes' part is in firmware.apps.settings_files and firmware.apps.settings_rollout.
 """
 
 import json
@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from struct import calcsize, unpack
 from typing import NamedTuple
 
-from raftnow.firmware.services.settings import STATUS
-from raftnow.firmware.storage.app_files import number_of
-from raftnow.firmware.storage.settings_files import PUSHED, USB_ONLY, newest_secret, seal, tag
+from raftnow.firmware.apps.app_files import number_of
+from raftnow.firmware.apps.settings import STATUS
+from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, newest_secret, seal, tag
 
 
 class SettingsStatus(NamedTuple):

@@ -1,12 +1,12 @@
-"""The transfer of an app or of settings by radio. The other side is firmware.services.deploy."""
+"""The transfer of an app or of settings by radio. The other side is firmware.apps.deploy."""
 
 from collections.abc import Collection
 
+from raftnow.firmware.apps.deploy import SPARE_KB
 from raftnow.firmware.config.values import FAR
 from raftnow.firmware.node.admin import APP_STATUS
 from raftnow.firmware.node.airtime import airtime_us
-from raftnow.firmware.services.deploy import SPARE_KB
-from raftnow.host_ui.client.apps import AppStatus
+from raftnow.host_ui.client.app_status import AppStatus
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.host_ui.client.requests import Reading

@@ -25,11 +25,11 @@ from raftnow.firmware.node.admin import (
     WEAR,
 )
 from raftnow.firmware.node.airtime import airtime_us
-from raftnow.firmware.services.gateway.appointer import read_status
 from raftnow.firmware.store.pages import ALL_KEYS
+from raftnow.firmware.wifi.gateway_appointer import read_status
 from raftnow.host_ui.client import counters
 from raftnow.host_ui.client.admin_names import ALL_RESULT_TEXTS
-from raftnow.host_ui.client.apps import AppStatus
+from raftnow.host_ui.client.app_status import AppStatus
 from raftnow.host_ui.client.mirror import KeyRange, Mirror
 from raftnow.host_ui.client.node_settings import SettingsStatus
 from raftnow.host_ui.client.requests import (

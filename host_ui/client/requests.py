@@ -56,7 +56,8 @@ class Command:
     reason: str = ""
     due_ms: int = 0
     operation: int = 0
-    # The payload of a FAULT; `operation` is then the fault's kind (firmware.services.faults).
+    # The payload of a FAULT; `operation` is then the fault's kind
+    # (firmware.services.fault_injection).
     fault: bytes | None = None
     code: int = 0  # code of the last RESULT
     output: int = 0  # of a committed write: for `add`, the sum that it produced

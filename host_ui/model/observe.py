@@ -13,7 +13,7 @@ from contextlib import suppress
 from raftnow.firmware.frame_types import ANNOUNCE, APP_CHUNK, DISCOVER, HELLO, RELAY_REQUEST, STATUS
 from raftnow.firmware.node.admin import APP_STATUS, MEMBERS, NEIGHBOURS, WEAR
 from raftnow.firmware.node.peers import name_in
-from raftnow.host_ui.client.apps import AppStatus
+from raftnow.host_ui.client.app_status import AppStatus
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.counters import decode_neighbours, decode_wear
 from raftnow.host_ui.client.names import ROLE_NAMES

@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from raftnow.host_ui.client.apps import app_error_texts
+from raftnow.host_ui.client.app_status import app_error_texts
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.host_ui.model.model import Model

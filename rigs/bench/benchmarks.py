@@ -1,7 +1,7 @@
 """The benchmarks of airtime, and of losing the leader or the channel."""
 
 from raftnow.raft.message import ACK, APPEND, COMMITTED
-from raftnow.tools.sim.timing import FLASH_MHZ
+from raftnow.tools.sim.timing.model import FLASH_MHZ
 from rigs.bench.cluster import BenchCluster, spread
 
 _LOSSES = (0.0, 0.05, 0.2)

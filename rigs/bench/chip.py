@@ -5,7 +5,7 @@ from statistics import fmean
 
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import APPEND
-from raftnow.tools.sim.timing import FAST_FLASH_MHZ, FLASH_MHZ, MHZ
+from raftnow.tools.sim.timing.model import FAST_FLASH_MHZ, FLASH_MHZ, MHZ
 from rigs.bench.benchmarks import failover
 from rigs.bench.cluster import BenchCluster, spread
 from rigs.bench.viewer import Viewer

@@ -15,7 +15,7 @@ from raftnow.raft.message import COMMITTED, id_of
 from raftnow.raft.settings import Settings
 from raftnow.tools.rates import MBITS, airtime_us
 from raftnow.tools.sim.node import SimulatedNode
-from raftnow.tools.sim.timing import FLASH_MHZ, MHZ, Timing
+from raftnow.tools.sim.timing.model import FLASH_MHZ, MHZ, Timing
 from raftnow.tools.sim.world import World
 
 _RADIUS_M = 5.0  # all links are strong

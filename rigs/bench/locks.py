@@ -7,7 +7,7 @@ from itertools import product
 from statistics import median
 
 from raftnow.firmware.api.lock import default_ttl_ms
-from raftnow.tools.sim.holders import Keeper
+from raftnow.tools.sim.workloads.holders import Keeper
 from rigs.bench.cluster import BenchCluster
 
 _LOSSES = (0.0, 0.05, 0.2)

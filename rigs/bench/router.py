@@ -8,10 +8,10 @@ from statistics import median
 from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.services.leases import CHECK_MS
 from raftnow.raft.settings import Settings
-from raftnow.tools.sim.holders import Keeper
+from raftnow.tools.sim.medium.wifi_driver import LOSS_MS
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.wifi_driver import LOSS_MS
+from raftnow.tools.sim.workloads.holders import Keeper
 from rigs.bench.cluster import BenchCluster
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 

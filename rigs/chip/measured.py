@@ -1,4 +1,4 @@
-"""An emulated chip that runs one node, and measures each kind of work (tools.sim.probes).
+"""An emulated chip that runs one node, and measures each kind of work (tools.sim.timing.probes).
 
 Its clock follows the instructions and cache misses that it has executed, so the node meets its
 frames, timers and garbage collections as it would on a board.
@@ -20,12 +20,12 @@ import unicorn
 from unicorn.unicorn import Uc
 from unicorn.unicorn_py3.unicorn import uclib
 
-from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.host_ui.client.errors import UserError
-from raftnow.tools.sim import probes, timing
-from raftnow.tools.sim.memory_flash import ERASED, SECTOR
+from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR
+from raftnow.tools.sim.hardware.radio import RXBUF_BYTES, RXBUF_OVERHEAD
 from raftnow.tools.sim.node import SimulatedNode
-from raftnow.tools.sim.radio import RXBUF_BYTES, RXBUF_OVERHEAD
+from raftnow.tools.sim.timing import model, probes
 from rigs.chip import functions
 from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 
@@ -116,9 +116,9 @@ class MeasuredChip(OfficialInterpreter):
         )
         super().__init__(self._application(), heap_bytes)
         self._hooks, self._counter = count_instructions(self._cpu)
-        journal = timing.erased_partition()
+        journal = model.erased_partition()
         node.initialize_journal(RingStorage(journal))
-        self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * timing.SECTORS)
+        self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * model.SECTORS)
         self.put(_MAC, node.mac)
         self.put(_CONFIG, json.dumps(node.first_settings).encode().ljust(_ERASED - _CONFIG))
         self.put(_ERASED, ERASED)
@@ -156,7 +156,7 @@ class MeasuredChip(OfficialInterpreter):
             self.put(_WAITING, bytes([len(self._frames)]))
 
     def policy(self) -> dict:
-        """Return what the firmware was seen to do; see tools.sim.timing.Costs."""
+        """Return what the firmware was seen to do; see tools.sim.timing.model.Costs."""
         return {"return_waits": round(median(self._return_waits))}
 
     # Time
@@ -172,7 +172,7 @@ class MeasuredChip(OfficialInterpreter):
             cost[0] -= self._mark_instructions or 0
         work = self._stack[-1]
         work.cost = [sum(pair) for pair in zip(work.cost, cost, strict=True)]
-        self._spend(timing.duration_us(cost[0], cost[1], self._mhz))
+        self._spend(model.duration_us(cost[0], cost[1], self._mhz))
         if counter.collections != self._collecting[0]:
             self._account_collections()
 
@@ -183,7 +183,7 @@ class MeasuredChip(OfficialInterpreter):
             now - before for now, before in zip(totals, self._collecting, strict=True)
         )
         self._collecting = totals
-        self._spend(timing.duration_us(instructions, misses, self._mhz))
+        self._spend(model.duration_us(instructions, misses, self._mhz))
         if self._mark_instructions is not None:
             self.samples["collect"].append((0, instructions / count, misses / count, 0))
 
@@ -205,7 +205,7 @@ class MeasuredChip(OfficialInterpreter):
         return 0
 
     def _wait(self, ticks: int) -> int:
-        self._pass(ticks * timing.TICK_US - self._clock_us % timing.TICK_US)
+        self._pass(ticks * model.TICK_US - self._clock_us % model.TICK_US)
         return self._now_us()
 
     def _poll(self, argument: int) -> None:
@@ -223,7 +223,7 @@ class MeasuredChip(OfficialInterpreter):
     # Kinds of work
 
     def _name(self, kind: str | None, frame_type: int = 0) -> str | None:
-        return kind and timing.cost_name(kind, frame_type, self._is_leader)
+        return kind and model.cost_name(kind, frame_type, self._is_leader)
 
     def _mark(self, argument: int) -> None:
         self._account(is_mark=True)
@@ -270,7 +270,7 @@ class MeasuredChip(OfficialInterpreter):
         self._waits += 1
         work = self._stack[-1]
         if work.name == self._name("wake"):  # since the last wait, it has only been polling
-            self.busy_us -= timing.duration_us(work.cost[0], work.cost[1], self._mhz)
+            self.busy_us -= model.duration_us(work.cost[0], work.cost[1], self._mhz)
             work.cost = [0, 0, 0]
         elif len(self._stack) == 1:
             self._continue_loop("wake")
@@ -302,10 +302,10 @@ class MeasuredChip(OfficialInterpreter):
         self._on_send(bytes(self._cpu.mem_read(_OUTBOX, _size(argument))))
 
     def _program(self, argument: int) -> None:
-        self._spend(timing.program_us(_size(argument)))
+        self._spend(model.program_us(_size(argument)))
 
     def _erase(self, _: int) -> None:
-        self._spend(timing.ERASE_US)
+        self._spend(model.ERASE_US)
 
 
 def _size(argument: int) -> int:

@@ -177,7 +177,7 @@ def boot():
     put_modules(mac, Partition(0), ESPNow, ipoll)
     sys.modules["measured_app"] = Fake(main=main)
 
-    from raftnow.firmware import start
+    from raftnow.firmware.board import start
     from raftnow.firmware.node import driver
 
     start_driver = driver.Driver.start

@@ -2,7 +2,7 @@
 
 import pathlib
 
-from raftnow.tools.sim import timing
+from raftnow.tools.sim.timing import model
 from rigs.chip.interpreter import OfficialInterpreter, with_firmware
 from rigs.chip.measured import count_instructions
 
@@ -20,7 +20,7 @@ class _TimedChip(OfficialInterpreter):
     def _sleep(self, argument: int) -> int:
         if argument:
             instructions, misses = self._counter.work
-            self.times_ms.append(timing.duration_us(instructions, misses, timing.MHZ) / 1000)
+            self.times_ms.append(model.duration_us(instructions, misses, model.MHZ) / 1000)
         self._counter.work[:] = 0, 0
         self._hooks.empty_cache()
         return 0

@@ -5,23 +5,23 @@ from collections import defaultdict
 from collections.abc import Callable
 from statistics import fmean
 
-from raftnow.tools.sim import probes, timing
+from raftnow.tools.sim.timing import model, probes
 from rigs.costs.staleness import python_calls
 from rigs.costs.workload import Everyday, LocksAndRelaying, Snapshots
 
 
-def generate(mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print) -> dict:
+def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print) -> dict:
     """Measure the firmware on a chip at `mhz`, and write the cost table.
 
     Returns:
         The JSON report: what the emulated node showed as a whole, and the policies that it
         followed. If a kind of work never occurred, `ok` is False, `missing` names it, and the table
-        is not written: tools.sim.probes must then be adapted to the firmware.
+        is not written: tools.sim.timing.probes must then be adapted to the firmware.
     """
     workload = Everyday(mhz, on_progress)
     samples = workload.chip.samples
     for name, more in Snapshots(mhz, on_progress).chip.samples.items():
-        if name in timing.SNAPSHOT_KINDS or name not in samples:
+        if name in model.SNAPSHOT_KINDS or name not in samples:
             samples[name] += more
     for name, more in LocksAndRelaying(mhz, on_progress).chip.samples.items():
         if name == "relay" or name not in samples:
@@ -36,7 +36,7 @@ def generate(mhz: int = timing.MHZ, on_progress: Callable[[str], object] = print
         for name in sorted(samples)
     )
     lines = [" %s: %s,\n" % (json.dumps(name), json.dumps(part)) for name, part in head.items()]
-    timing.COSTS.write_text('{\n%s "work": {\n%s\n }\n}\n' % ("".join(lines), work))
+    model.COSTS.write_text('{\n%s "work": {\n%s\n }\n}\n' % ("".join(lines), work))
     return {"ok": True, **head["observed"], **head["policy"]}
 
 

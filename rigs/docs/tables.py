@@ -4,7 +4,7 @@ import json
 import os
 import tomllib
 
-from raftnow.firmware.board import led, tap
+from raftnow.firmware.board import led, usb_tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
 from raftnow.host_ui.client import entities
 from raftnow.host_ui.client.cluster_config import NODES_MAX
@@ -128,8 +128,8 @@ def app_environment_parts():
     tasks += " %d writing tasks instead of eight.\nWith 15 nodes, the worst case is %d KB lower.\n"
     tasks += (
         f"An open [USB link](../how-to/manage-a-cluster.md#the-usb-link) borrows up to"
-        f" {tap.TAP_BYTES / 1024:g} KB, which still count as free.\n"
-        f"It opens only on a node with {tap.NEEDS_BYTES // 1024} KB free.\n"
+        f" {usb_tap.TAP_BYTES / 1024:g} KB, which still count as free.\n"
+        f"It opens only on a node with {usb_tap.NEEDS_BYTES // 1024} KB free.\n"
     )
     sockets = _ram_results()["sockets"]
     tasks += (

@@ -38,7 +38,7 @@ from raftnow.raft.message import (
 from raftnow.raft.progress import Progress
 from raftnow.raft.settings import Settings
 from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
-from raftnow.tools.sim.memory_storage import MemorySpool
+from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 NODES = (1, 2, 3)
 FRAMES_MAX = 4  # in flight at the same time; beyond that, the oldest are lost

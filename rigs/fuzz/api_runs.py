@@ -21,7 +21,7 @@ are checked, in addition to those of every run:
     api ephemeral   An ephemeral key is protected from other nodes, and lasts as long as its app
                     runs and has contact.
 
-These apps run without firmware.api.runner. It restarts a node whose task stays in a lost lock,
+These apps run without firmware.apps.runner. It restarts a node whose task stays in a lost lock,
 which would hide the API's own failure to cancel that task. rigs.fuzz.output_runs tests the runner.
 """
 
@@ -50,14 +50,14 @@ from raftnow.firmware.store import kvstore
 from raftnow.firmware.store.results import FULL, MISMATCH, NOT_AN_INTEGER
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import message as codes
-from raftnow.tools.sim.board.apps import Loop
+from raftnow.tools.sim.board.app_platform import Loop
 from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, Write, check
-from raftnow.tools.sim.faults import RandomFaults, isolate
-from raftnow.tools.sim.histories import history_of, recorded
-from raftnow.tools.sim.holders import TTLS_MS, Holder
-from raftnow.tools.sim.liveness import LIVENESS_MS, demand, settle
+from raftnow.tools.sim.faults.random_faults import RandomFaults, isolate
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.workloads.histories import history_of, recorded
+from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder
+from raftnow.tools.sim.workloads.liveness import LIVENESS_MS, demand, settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz.time_runs import TimeChecker
 

@@ -10,7 +10,7 @@ from functools import partial
 
 from raftnow.host_ui.model.recording import RecordingError
 from raftnow.tools.sim.environment import Violation
-from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.scenario.recorder import Recorder
 from raftnow.tools.sim.world import World
 from rigs.fuzz.profiles import FAULTS_S, PROFILES, plan_run
 from rigs.workers import workers

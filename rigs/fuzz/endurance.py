@@ -17,10 +17,10 @@ from raftnow.firmware.node import peers
 from raftnow.firmware.services import channels
 from raftnow.raft.membership import NODES_MAX
 from raftnow.raft.message import COMMITTED, VOTER
-from raftnow.tools.sim.attacker import flood
-from raftnow.tools.sim.faults import jump_clock
-from raftnow.tools.sim.liveness import demand, settle
-from raftnow.tools.sim.workload import unconditional_command
+from raftnow.tools.sim.faults.attacker import flood
+from raftnow.tools.sim.faults.random_faults import jump_clock
+from raftnow.tools.sim.workloads.liveness import demand, settle
+from raftnow.tools.sim.workloads.writes import unconditional_command
 
 SHORT_S = 20
 LONG_S = 680  # the longest timers last 600 s, and some start only after the first minute

@@ -21,7 +21,7 @@ from typing import Any
 from raftnow.firmware.api.cluster import Cluster
 from raftnow.firmware.api.errors import Error, LockLost, StoreFull
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.liveness import demand, settle
+from raftnow.tools.sim.workloads.liveness import demand, settle
 from rigs.fuzz.api_runs import ApiRun
 
 _GUIDE = ROOT / "docs" / "how-to" / "count-events.md"

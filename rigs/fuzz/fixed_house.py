@@ -14,8 +14,8 @@ from itertools import combinations, permutations
 from random import Random
 
 from raftnow.raft.message import COMMITTED, LEARNER, id_of
-from raftnow.tools.sim.liveness import settle
-from raftnow.tools.sim.workload import unconditional_command
+from raftnow.tools.sim.workloads.liveness import settle
+from raftnow.tools.sim.workloads.writes import unconditional_command
 from raftnow.tools.sim.world import World
 
 RANGE = "range"

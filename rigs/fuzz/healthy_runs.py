@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from random import Random
 
-from raftnow.tools.sim.holders import require_lock_retention
+from raftnow.tools.sim.workloads.holders import require_lock_retention
 from raftnow.tools.sim.world import World
 
 

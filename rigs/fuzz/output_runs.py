@@ -13,10 +13,10 @@ from random import Random
 
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board.app_node import AppNode
-from raftnow.tools.sim.faults import AssumedFaults, RandomFaults, isolate
-from raftnow.tools.sim.holders import TTLS_MS
-from raftnow.tools.sim.liveness import demand, settle
+from raftnow.tools.sim.faults.random_faults import AssumedFaults, RandomFaults, isolate
 from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.workloads.holders import TTLS_MS
+from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
 from rigs import lock_apps
 

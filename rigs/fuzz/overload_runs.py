@@ -3,7 +3,7 @@
 The leader, a majority and all links stay healthy. So only a wrong order of work can keep the
 cluster from serving (docs/design/protocol.md, "Priorities"):
 
-    lock retention   See tools.sim.holders.require_lock_retention.
+    lock retention   See tools.sim.workloads.holders.require_lock_retention.
     service          The leader stays. No write or read fails on a node that has caught up, unless
                      the load is in excess of what the leader can serve.
     liveness         A node that returns catches up, even with erased flash, whatever the load.
@@ -16,9 +16,9 @@ from raftnow.firmware.store.encoding import VALUE_MAX_BYTES
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.raft.message import BUSY, COMMITTED, id_of
-from raftnow.tools.sim.holders import Holder
-from raftnow.tools.sim.liveness import LIVENESS_MS
 from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.workloads.holders import Holder
+from raftnow.tools.sim.workloads.liveness import LIVENESS_MS
 from raftnow.tools.sim.world import World
 from rigs.fuzz.healthy_runs import HealthyRun
 

@@ -6,7 +6,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.timing.model import MHZ
 from raftnow.tools.sim.world import World
 from rigs.fuzz import (
     api_runs,

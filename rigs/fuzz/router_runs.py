@@ -3,7 +3,7 @@
 Apart from the router, at most one node at a time has a fault, and in half of the runs none. So the
 firmware's own housekeeping is all that can keep the cluster from serving:
 
-    lock retention   See tools.sim.holders.require_lock_retention.
+    lock retention   See tools.sim.workloads.holders.require_lock_retention.
     housekeeping     While no node has a fault, the leader stays, and so does each ephemeral key.
                      Only the router's first answer to a leader may cost an election.
     liveness         In the end, the router is found, even if every node holds a lock.
@@ -17,11 +17,11 @@ from random import Random
 from raftnow.firmware.config.values import CHANNELS
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import NOBODY
-from raftnow.tools.sim.faults import isolate
-from raftnow.tools.sim.histories import recorded
-from raftnow.tools.sim.holders import TTLS_MS, Holder
-from raftnow.tools.sim.liveness import demand, settle
+from raftnow.tools.sim.faults.random_faults import isolate
 from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.workloads.histories import recorded
+from raftnow.tools.sim.workloads.holders import TTLS_MS, Holder
+from raftnow.tools.sim.workloads.liveness import demand, settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz.healthy_runs import HealthyRun
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock

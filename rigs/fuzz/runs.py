@@ -8,11 +8,11 @@ from random import Random
 from typing import Any, Protocol
 
 from raftnow.raft.membership import NODES_MAX, VOTERS_MAX
-from raftnow.tools.sim.faults import DRIFT_MAX_PPM, RandomFaults
-from raftnow.tools.sim.histories import check_linearizability
-from raftnow.tools.sim.liveness import settle
-from raftnow.tools.sim.recorder import Transcript
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.faults.random_faults import DRIFT_MAX_PPM, RandomFaults
+from raftnow.tools.sim.scenario.recorder import Transcript
+from raftnow.tools.sim.timing.model import Timing
+from raftnow.tools.sim.workloads.histories import check_linearizability
+from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import endurance
 

@@ -10,10 +10,10 @@ import textwrap
 import time
 from functools import partial
 
-from raftnow.tools.sim.forms import CommandError, milliseconds
-from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
-from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.actions.forms import CommandError, milliseconds
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
+from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_linearizability
+from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 from rigs.fuzz import campaign
 from rigs.fuzz.profiles import FAULTS_S, plan_run

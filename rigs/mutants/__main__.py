@@ -11,7 +11,7 @@ import resource
 import signal
 import sys
 
-from raftnow.tools.sim.mutants import MutatedSources
+from raftnow.tools.sim.faults.mutants import MutatedSources
 from rigs.mutants.killers import Killer
 
 _MEMORY = 2 << 30  # bytes; a mutant that needs more is detected by its MemoryError

@@ -12,7 +12,7 @@ from multiprocessing.pool import ThreadPool
 
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo import bugs
-from raftnow.tools.sim.mutants import CatalogueError, Mutant, read_catalogue
+from raftnow.tools.sim.faults.mutants import CatalogueError, Mutant, read_catalogue
 from rigs.mutants.killers import Killer
 
 CATALOGUES = (bugs.MUTANTS, pathlib.Path(__file__).with_name("catalogue.txt"))

@@ -5,7 +5,7 @@ import pathlib
 from collections.abc import Callable
 
 from raftnow.tools.sim.node import SimulatedNode
-from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.timing.model import MHZ
 from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 from rigs.chip.measured import MeasuredChip
 

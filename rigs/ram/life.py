@@ -15,7 +15,7 @@ from statistics import median_low
 from typing import Any, NamedTuple
 
 from raftnow.firmware import frame_types
-from raftnow.firmware.api.run import OUT_OF_MEMORY
+from raftnow.firmware.apps.run import OUT_OF_MEMORY
 from raftnow.firmware.board.console import QUERY
 from raftnow.firmware.node.admin import LOGS
 from raftnow.firmware.node.relay import COPY
@@ -29,8 +29,8 @@ from raftnow.raft.wire import SRC_AT, TYPE_AT
 from raftnow.tools.app import packing
 from raftnow.tools.boards import provision
 from raftnow.tools.image import firmware
-from raftnow.tools.sim.radio import RXBUF_BYTES
-from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
+from raftnow.tools.sim.timing.model import MHZ
 from raftnow.tools.sim.world import World
 from rigs import libraries
 from rigs.chip.interpreter import ProgramError

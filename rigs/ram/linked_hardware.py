@@ -21,7 +21,8 @@ class ESPNow(on_chip.ESPNow):
 class WLAN:
     """A station that finds its router at once, on channel 1.
 
-    It is not tools.sim.wifi_driver, because that would take some of the heap that is measured.
+    It is not tools.sim.medium.wifi_driver, because that would take some of the heap that is
+    measured.
     """
 
     PM_NONE = 0

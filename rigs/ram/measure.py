@@ -8,12 +8,12 @@ import json
 import pathlib
 from collections.abc import Callable, Sequence
 
-from raftnow.firmware.board.tap import TAP_BYTES
+from raftnow.firmware.board.usb_tap import TAP_BYTES
 from raftnow.host_ui.client.entities import expand
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import chips
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.timing.model import MHZ
 from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, ProgramError, with_firmware
 from rigs.chip.uart import FIFO_BYTES
 from rigs.costs.store_times import store_times

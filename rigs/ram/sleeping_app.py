@@ -6,8 +6,8 @@ import time
 
 import micropython
 
-from raftnow.firmware.api.run import STACK_BYTES
-from raftnow.firmware.services.apps import AppManager
+from raftnow.firmware.apps.run import STACK_BYTES
+from raftnow.firmware.apps.trial_and_rollback import AppManager
 
 
 def stack_use():
@@ -27,7 +27,7 @@ async def main(cluster):
     while not await cluster.get("pause", 0, stale=True):
         sleep_deeply(200)
         await asyncio.sleep(0.05)
-    assert "raftnow.firmware.services.deploy" not in sys.modules  # the push imports it in a step
+    assert "raftnow.firmware.apps.deploy" not in sys.modules  # the push imports it in a step
     assert cluster._replica.find(AppManager)._deployment is None  # noqa: SLF001
     print("sleeps until it is replaced")
     sleep_deeply(3_600_000)

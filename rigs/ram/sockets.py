@@ -18,7 +18,7 @@ def main():
     before = used()
     assert app_socket.socket
     with_sockets = used()
-    __import__("raftnow.firmware.services.dns")
+    __import__("raftnow.firmware.wifi.dns")
     __import__("raftnow.firmware.board.stream")
     resolver_bytes = used() - with_sockets
     print(json.dumps({"code_bytes": with_sockets - before, "resolver_bytes": resolver_bytes}))

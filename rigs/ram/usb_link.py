@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from statistics import median_low
 
-from raftnow.firmware.board import tap
+from raftnow.firmware.board import usb_tap
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.usb.line import Line
 from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.raft.wire import SRC_AT
 from raftnow.tools.app import packing
-from raftnow.tools.sim.timing import MHZ
+from raftnow.tools.sim.timing.model import MHZ
 from raftnow.tools.sim.world import World
 from rigs.bench.viewer import Viewer
 from rigs.chip.measured import Finished
@@ -40,7 +40,7 @@ class UsbViewer(Viewer):
 
     def close(self) -> None:
         super().close()
-        self._uart.exchange(tap.GOODBYE)
+        self._uart.exchange(usb_tap.GOODBYE)
         self._world.after(50_000, self._uart.exchange, b"")
 
     def _overhear(self, frame: bytes) -> None:
@@ -127,7 +127,7 @@ class LinkCosts(WatchedLife):
         yield from self._measure_heap()
         self.figures["open_bytes"] = self._free_bytes - open_bytes
         yield from self._open()
-        chunks = [write for write in self.uart.writes if write[0].startswith(tap.CHUNK)]
+        chunks = [write for write in self.uart.writes if write[0].startswith(usb_tap.CHUNK)]
         self.figures["largest_write_bytes"] = max(len(data) for data, _ in chunks)
         self.figures["lost_input_bytes"] = self.uart.overruns
         self._count_elections(term)

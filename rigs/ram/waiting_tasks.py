@@ -4,7 +4,7 @@ import asyncio
 import gc
 import json
 
-from raftnow.firmware.api.run import Run
+from raftnow.firmware.apps.run import Run
 from raftnow.firmware.node.replica import Replica
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.core import Raft

@@ -12,7 +12,7 @@ import sys
 from contextlib import suppress
 from unittest import mock
 
-from raftnow.tools.sim.mutants import MutatedSources
+from raftnow.tools.sim.faults.mutants import MutatedSources
 
 _FAULTS_S = 10
 _NODES = 5
@@ -187,7 +187,7 @@ def _wrapped(function, hook):
 
 
 def _play(run: str) -> None:
-    from raftnow.tools.sim.liveness import settle
+    from raftnow.tools.sim.workloads.liveness import settle
     from rigs import scenarios
     from rigs.fuzz.profiles import plan_run
     from rigs.fuzz.runs import FaultRun

@@ -1,13 +1,14 @@
 """The radio medium between virtual boards, including fault injection.
 
-It forwards frames between the boards' UDP sockets (airlink.py), according to tools.sim.air.Air.
+It forwards frames between the boards' UDP sockets (airlink.py), according to
+tools.sim.medium.air.Air.
 """
 
 import contextlib
 import random
 import socket
 
-from raftnow.tools.sim.air import Air
+from raftnow.tools.sim.medium.air import Air
 from rigs.clock import NEVER, Clock
 from rigs.virtual import airlink
 
@@ -41,7 +42,7 @@ class VirtualAir:
         self._socket.close()
 
     def call(self, name: str, *args):
-        """Call the method `name` of this class or of tools.sim.air.Air, at the current time."""
+        """Call the method `name` of this class or of the simulator's `Air`, at the current time."""
         with self._clock.lock:
             self.run()
             return (getattr(self, name, None) or getattr(self._air, name))(*args)

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from raftnow.firmware.board.stream import Stream
-from raftnow.firmware.services.gateway.mqtt import STATE_OPTIONS, MqttClient
+from raftnow.firmware.wifi.mqtt import STATE_OPTIONS, MqttClient
 from raftnow.tools.demo.gateway import gateway_settings
 from rigs.virtual.cluster import free_port
 from rigs.virtual.image import VirtualBoardError

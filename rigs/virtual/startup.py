@@ -76,7 +76,7 @@ def soft_reboot():
 def install(settings):
     """Initialize _chip and load the fakes. Return the fake `esp32` module."""
     sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/sim/board/fakes"]
-    sys.path.append(_HERE + "/../../tools/sim")  # for wifi_driver
+    sys.path.append(_HERE + "/../../tools/sim/medium")  # for wifi_driver
     import _chip
     import nor
 

@@ -14,9 +14,9 @@ from raftnow.testing import Simulation
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Footprint
 from raftnow.tools.sim.board.app_node import AppNode, Output
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-from tests.sim.test_apps import settled
+from tests.sim.apps.test_deploy import settled
 from tests.support.app_folder import MAIN, write
 
 FOLDER = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()

@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
+from raftnow.firmware.apps.app_files import AppFileSystem
+from raftnow.firmware.apps.app_files import load as open_app
 from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
-from raftnow.firmware.storage.app_files import AppFileSystem
-from raftnow.firmware.storage.app_files import load as open_app
 from raftnow.host_ui.client.errors import UserError
 from raftnow.testing import Simulation, SimulationFailure
 from raftnow.tools.app import modules

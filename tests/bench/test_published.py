@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from raftnow.tools.sim.timing import costs
+from raftnow.tools.sim.timing.model import costs
 from rigs.bench import chip
 from rigs.costs.store_times import store_times
 from rigs.costs.workload import Everyday

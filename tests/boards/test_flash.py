@@ -14,11 +14,12 @@ from esptool import ESPLoader, FatalError
 from esptool.targets import CHIP_DEFS
 from serial.tools.list_ports_common import ListPortInfo
 
+from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.settings_files import SETTINGS_FILE
 from raftnow.firmware.config import Config
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.flash.records import APP_FOLDER
 from raftnow.firmware.node.admin import MEMBERS
-from raftnow.firmware.storage import app_files, nvs
-from raftnow.firmware.storage.base import APP_FOLDER
-from raftnow.firmware.storage.settings_files import SETTINGS_FILE
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.usb import ports
@@ -214,7 +215,7 @@ def test_wiped_board_rejoins_as_learner_and_destroy_wipes_all_boards(monkeypatch
             assert link.set(link.wait_leader(WAIT_S), 1, 7, WAIT_S).state == "committed"
             with serial.SerialBoard(connected_ports[2].name) as board:
                 integers = "from raftnow.firmware.board.nvs import NvsIntegers; n = NvsIntegers(); "
-                integers += "from raftnow.firmware.storage import nvs; "
+                integers += "from raftnow.firmware.flash import nvs; "
                 integers += "names = nvs.GOOD_APP, nvs.SETTINGS, nvs.PREVIOUS_SETTINGS, nvs.TRIAL; "
                 board.run(integers + "[n.set(name, 5) for name in names]")
                 files = "from raftnow.firmware.board.files import Files; "

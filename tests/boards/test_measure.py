@@ -8,7 +8,7 @@ from raftnow.host_ui.client.link import Link
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.boards import measure
 from raftnow.tools.boards.serial import BoardError, SerialBoard
-from raftnow.tools.sim.air import airtime_us
+from raftnow.tools.sim.medium.air import airtime_us
 from rigs.virtual.boards import VirtualBoards
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 import typer
 
-from raftnow.host_ui.client.apps import AppStatus
+from raftnow.host_ui.client.app_status import AppStatus
 from raftnow.host_ui.client.requests import DONE, Reading
 from raftnow.raft.message import LEARNER, LINEARIZABLE, VOTER
 from raftnow.tools.cli import apps

@@ -3,23 +3,22 @@
 import pytest
 
 from raftnow.collector import protocol
+from raftnow.firmware.apps import app_download, app_files, deploy
+from raftnow.firmware.apps.app_download import Download
 from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK, CHUNK_REQUEST, STATUS
 from raftnow.firmware.node import metadata
 from raftnow.firmware.node.admin import ADMIN_RUN, APP_STATUS
-from raftnow.firmware.services import deploy
-from raftnow.firmware.storage import app_download, app_files
-from raftnow.firmware.storage.app_download import Download
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.apps import AppStatus
+from raftnow.host_ui.client.app_status import AppStatus
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.push import Push
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import COMMITTED, STALE
 from raftnow.raft.wire import TAG_SIZE
-from raftnow.tools.sim.memory_storage import MemoryFiles
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from rigs.rng import Rng
+from tests.portable.apps.test_app_files import number_of
 from tests.portable.network import make_message
-from tests.portable.storage.test_app_files import number_of
 from tests.portable.testbed import SECRET, Testbed
 
 SIZE = 20_000

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.services.gateway.appointer import (
+from raftnow.firmware.wifi.gateway_appointer import (
     ACTIVE,
     CONNECTING,
     FAILED,

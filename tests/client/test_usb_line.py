@@ -6,31 +6,31 @@ from hypothesis import given
 from hypothesis import strategies as st
 from serial.tools.list_ports_common import ListPortInfo
 
-from raftnow.firmware.board import tap
+from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.line import Line
 
-STATE = tap.encode(struct.pack(tap.STATE_FORMAT, tap.STATE, 0xBEEF, 2, 1, 6, 0))
+STATE = usb_tap.encode(struct.pack(usb_tap.STATE_FORMAT, usb_tap.STATE, 0xBEEF, 2, 1, 6, 0))
 awkward_bytes = st.lists(st.sampled_from(b"}]#$*-68<\x03\x04\n\r\x16\x18\x1c\x1d"), min_size=1)
 frames = awkward_bytes.map(bytes) | st.binary(min_size=1, max_size=250)
 
 
 def chunk(data):
-    return tap.CHUNK + b"0" + data + b"\n"
+    return usb_tap.CHUNK + b"0" + data + b"\n"
 
 
 @given(frames)
 def test_encoded_record_has_no_byte_that_stops_a_board_or_runs_a_line(record):
-    data = tap.encode(record).removesuffix(tap.END)
+    data = usb_tap.encode(record).removesuffix(usb_tap.END)
 
-    assert not set(data) & set(b"\x03\x04\n\r" + tap.KNOCK + tap.GOODBYE + tap.END)
-    assert tap.decode(data) == record
-    assert tap.decode(data[1:]) == b""
+    assert not set(data) & set(b"\x03\x04\n\r" + usb_tap.KNOCK + usb_tap.GOODBYE + usb_tap.END)
+    assert usb_tap.decode(data) == record
+    assert usb_tap.decode(data[1:]) == b""
 
 
 @given(st.lists(frames), st.integers(1, 120), st.text("ab}\n\r"))
 def test_frames_arrive_whatever_an_app_prints_between_the_chunks(sent, size, printed):
-    stream = b"".join(tap.encode(b"\xc4" + frame) for frame in sent)
+    stream = b"".join(usb_tap.encode(b"\xc4" + frame) for frame in sent)
     line = Line(0)
 
     for at in range(0, len(stream), size):
@@ -44,7 +44,7 @@ def test_board_that_has_not_answered_gets_no_frames():
 
     line.send(bytes(100))
 
-    assert line.outgoing(0) == tap.KNOCK
+    assert line.outgoing(0) == usb_tap.KNOCK
 
 
 def test_unacknowledged_bytes_fit_into_the_console():
@@ -55,7 +55,7 @@ def test_unacknowledged_bytes_fit_into_the_console():
         pass
     written = b"".join(line.outgoing(now_ms) for now_ms in range(200))
 
-    assert 200 < len(written) <= tap.CONSOLE_BYTES
+    assert 200 < len(written) <= usb_tap.CONSOLE_BYTES
 
 
 def test_adapter_is_known_by_a_unique_serial_number_or_else_by_its_socket(monkeypatch):

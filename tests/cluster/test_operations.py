@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from raftnow.collector import protocol
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import MEMBERS
-from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.errors import UserError

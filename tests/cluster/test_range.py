@@ -9,7 +9,7 @@ from raftnow.host_ui.model.scene import GONE, SceneBuilder, routed
 from raftnow.host_ui.model.watch import Watch
 from raftnow.raft.message import ACK, APPEND
 from raftnow.tools.cluster import radio, status
-from raftnow.tools.sim.recorder import Recorder
+from raftnow.tools.sim.scenario.recorder import Recorder
 from tests.sim.test_relay import led_by
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster

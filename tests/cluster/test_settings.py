@@ -2,8 +2,8 @@
 
 import pytest
 
-from raftnow.firmware.storage import settings_files
-from raftnow.firmware.storage.settings_files import PUSHED, USB_ONLY, seal, unseal
+from raftnow.firmware.apps import settings_files
+from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, seal, unseal
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client import cluster_schema
 from raftnow.host_ui.client.client import Client

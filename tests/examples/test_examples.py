@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import raftnow
-from raftnow.firmware.api.run import BLOCKED_MS
+from raftnow.firmware.apps.run import BLOCKED_MS
 from raftnow.testing import Simulation
 
 EXAMPLES = Path(__file__).parents[2] / "examples"

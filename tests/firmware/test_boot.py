@@ -13,7 +13,7 @@ from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmw
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
-STAND_INS = STUB_HARDWARE, build.ROOT / "tools" / "sim" / "memory_flash.py"
+STAND_INS = STUB_HARDWARE, build.ROOT / "tools" / "sim" / "hardware" / "memory_flash.py"
 INPUT_AT, INPUT_BYTES = 0x20000000, 8192
 APP = """\
 print("the app begins")

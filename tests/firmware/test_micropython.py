@@ -19,7 +19,7 @@ MODULES = {
 # `make test` runs every module on CPython. It repeats the core's here, and a few of the others.
 FAST = {name for name in MODULES if name.startswith(("raft.", "board.", "config."))}
 FAST -= {"raft.test_snapshot", "raft.test_membership"}
-FAST |= {"node.test_service", "services.test_restarts", "storage.test_journal", "store.test_text"}
+FAST |= {"node.test_service", "services.test_restarts", "flash.test_journal", "store.test_text"}
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ import re
 
 import pytest
 
-from raftnow.firmware.api.run import NO_ESPNOW
+from raftnow.firmware.apps.run import NO_ESPNOW
 from raftnow.tools.image.firmware import BLANK
 from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
 from tests.firmware.test_micropython import MODULES, PORTABLE, ROOT
@@ -22,7 +22,7 @@ LEAD_MS = 1000  # before the wrap
 HEAP_BYTES = 4 << 20  # enough for tests with whole flash chips in memory
 ARGUMENTS_AT = 0x20000000
 # These tests take 6 seconds or more each in the emulated processor, so they are left out.
-SLOW = {"join", "cluster", "driver", "recovery", "journal", "faults"}
+SLOW = {"join", "cluster", "driver", "recovery", "journal", "fault_injection"}
 SLOW |= {"neighbours", "identity", "membership", "acks", "proposals", "ring_storage"}
 SLOW |= {"peers", "snapshot", "nodes", "restarts", "service", "settings", "corruption"}
 # These need files or sockets, which are missing there.
@@ -32,10 +32,14 @@ FLOATS = {"cluster_arguments"}
 
 # The modules of the simulator and the rigs that these tests import.
 STAND_INS = ["raftnow/tools/__init__.py", "raftnow/tools/sim/__init__.py"]
-STAND_INS += ["raftnow/tools/sim/memory_flash.py", "raftnow/tools/sim/memory_storage.py"]
+STAND_INS += ["raftnow/tools/sim/hardware/__init__.py", "raftnow/tools/sim/medium/__init__.py"]
 STAND_INS += [
-    "raftnow/tools/sim/memory_router.py",
-    "raftnow/tools/sim/wifi_driver.py",
+    "raftnow/tools/sim/hardware/memory_flash.py",
+    "raftnow/tools/sim/hardware/memory_storage.py",
+]
+STAND_INS += [
+    "raftnow/tools/sim/medium/memory_router.py",
+    "raftnow/tools/sim/medium/wifi_driver.py",
     "rigs/__init__.py",
     "rigs/rng.py",
     "rigs/memory_broker.py",
@@ -133,7 +137,7 @@ def run_source(source: str) -> list[str]:
 OPENS_A_RUN = """
 import machine
 from raftnow.firmware.board.board_runner import BoardPlatform
-from raftnow.firmware.api.run import Run
+from raftnow.firmware.apps.run import Run
 
 class Driver:
     raft = None
@@ -201,7 +205,7 @@ print(has_heap_grown())
 
 
 def test_asyncio_without_a_private_name_is_rejected_with_a_clear_error():
-    source = "import asyncio; del asyncio.core._io_queue; import raftnow.firmware.api.runner"
+    source = "import asyncio; del asyncio.core._io_queue; import raftnow.firmware.apps.runner"
     with pytest.raises(ProgramError, match="ImportError: asyncio lacks '_io_queue'"):
         run_source(source)
 

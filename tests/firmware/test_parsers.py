@@ -19,10 +19,10 @@ from raftnow.collector import protocol
 from raftnow.firmware import config as config_file
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.config import Config, ConfigError
+from raftnow.firmware.flash.journal import Journal
+from raftnow.firmware.flash.records import JournalDamaged
 from raftnow.firmware.frame_types import STATUS
 from raftnow.firmware.node.admin import MEMBERS
-from raftnow.firmware.storage.base import JournalDamaged
-from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import KeyValueStore, add_command, delete_command, set_command
 from raftnow.firmware.store.results import RESULT_TEXTS
 from raftnow.host_ui.client.client import Client
@@ -31,7 +31,7 @@ from raftnow.host_ui.client.names import TYPE_NAMES
 from raftnow.raft import membership, wire
 from raftnow.raft.message import COMMAND, COMMITTED, FIRST_CLIENT_ID, VOTER, Message
 from raftnow.raft.settings import Settings
-from raftnow.tools.sim.memory_storage import MemoryStorage
+from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
 from rigs.rng import Rng
 from tests.portable.testbed import SECRET, Testbed
 from tests.support.random_frames import RandomFrames

@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from raftnow.tools.sim.air import Air
 from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.medium.air import Air
 
 
 def pytest_addoption(parser):

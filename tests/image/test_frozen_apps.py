@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from raftnow.firmware.storage import app_files
+from raftnow.firmware.apps import app_files
 from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.app.budget import Footprint

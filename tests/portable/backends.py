@@ -1,8 +1,8 @@
 """Both journal storage backends behind one interface, so that the same tests run on both."""
 
-from raftnow.firmware.storage.ring_storage import RingStorage
-from raftnow.tools.sim.memory_flash import ERASED, SECTOR, MemoryFlash
-from raftnow.tools.sim.memory_storage import MemoryStorage
+from raftnow.firmware.flash.ring_storage import RingStorage
+from raftnow.tools.sim.hardware.memory_flash import ERASED, SECTOR, MemoryFlash
+from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
 from rigs.rng import Rng
 
 # All tests share one flash image: MicroPython's heap rarely has space for a second one.

@@ -31,7 +31,7 @@ from raftnow.raft.reads import ReadQueue
 from raftnow.raft.settings import Settings
 from raftnow.raft.snapshot import Snapshot
 from raftnow.raft.wire import FRAME_MAX
-from raftnow.tools.sim.memory_storage import MemorySpool
+from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 SECRET = b"0123456789abcdef"
 LONG_MS = 1000  # longer than any timeout or lease grant

@@ -1,16 +1,16 @@
 """Nodes with real drivers, for tests that control radio, flash and time."""
 
+from raftnow.firmware.apps.trial_and_rollback import AppManager
 from raftnow.firmware.assemble import assemble
 from raftnow.firmware.auth import SecretRing, cluster_hash
 from raftnow.firmware.board.console import Console
 from raftnow.firmware.config import Config
 from raftnow.firmware.config.values import FAST
+from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.frame_types import HELLO, JOINED, POLL, STATUS, Codec
 from raftnow.firmware.node.peers import echo
-from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import Leases
-from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import (
     COMMITTED,
@@ -24,7 +24,7 @@ from raftnow.raft.message import (
 )
 from raftnow.raft.sessions import client_name
 from raftnow.raft.wire import COPY, FRAME_MAX
-from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message
 
 SECRET = b"0" * 16

@@ -5,12 +5,12 @@ a `return` whose value lacks a method of the protocol or has a different signatu
 """
 
 from raftnow.firmware import interfaces
-from raftnow.firmware.api.interfaces import CrashCounter
+from raftnow.firmware.apps.interfaces import CrashCounter
 from raftnow.firmware.board.crashes import Crashes
 from raftnow.firmware.board.hardware import Board
+from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.interfaces import Radio, Storage
-from raftnow.firmware.services.faults import FaultyRadio
-from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.services.fault_injection import FaultyRadio
 from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.raft.interfaces import StateMachine
 

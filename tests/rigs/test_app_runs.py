@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.tools.sim.board.apps import SimulatedPlatform
+from raftnow.tools.sim.board.app_platform import SimulatedPlatform
 from rigs.fuzz import campaign, expiry_runs, output_runs
 
 pytestmark = pytest.mark.slow

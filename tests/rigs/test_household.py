@@ -4,10 +4,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raftnow.firmware.services import station
+from raftnow.firmware.wifi import station
 from raftnow.tools.boards import BoardError, flash, provision
 from raftnow.tools.cli import store
-from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 from rigs.fuzz import campaign
 from rigs.fuzz.household import run

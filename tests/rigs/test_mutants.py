@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.tools.sim import mutants
+from raftnow.tools.sim.faults import mutants
 from rigs.mutants import campaign
 from rigs.mutants.campaign import catalogue
 from rigs.mutants.killers import Killer

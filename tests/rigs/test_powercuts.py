@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.storage.ring_storage import RingStorage
+from raftnow.firmware.flash.ring_storage import RingStorage
 from rigs import powercuts
 
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from raftnow.tools.sim.recorder import Transcript
+from raftnow.tools.sim.scenario.recorder import Transcript
 from raftnow.tools.sim.scenario.runner import ScenarioRunner, run_line
 from raftnow.tools.sim.scenario.scenario import ScenarioError
 from rigs import __main__ as rigs

@@ -12,7 +12,7 @@ from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
-from tests.sim.test_apps import settled
+from tests.sim.apps.test_deploy import settled
 from tests.sim.test_sim import write
 
 SECRET = bytes.fromhex(SECRET_HEX)

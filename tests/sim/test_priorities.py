@@ -6,10 +6,10 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.pacing import Pacing
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED
-from raftnow.tools.sim.holders import Holder
+from raftnow.tools.sim.workloads.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
-from tests.sim.test_apps import settled
+from tests.sim.apps.test_deploy import settled
 
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:

@@ -9,7 +9,7 @@ from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.client import original_of
 from raftnow.raft.message import COMMITTED, LEARNER, REMOVED, VOTE, VOTE_REQUEST
 from raftnow.raft.wire import COPY
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 
 

@@ -14,8 +14,8 @@ from raftnow.firmware.frame_types import ANNOUNCE, DISCOVER
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMITTED, FORWARD, INDETERMINATE, VOTE_REQUEST
 from raftnow.tools.build import ROOT
-from raftnow.tools.sim.faults import RandomFaults
-from raftnow.tools.sim.radio import RXBUF_BYTES
+from raftnow.tools.sim.faults.random_faults import RandomFaults
+from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.world import World
 from rigs import __main__ as rigs
 from rigs.bench.cluster import BenchCluster

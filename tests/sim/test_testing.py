@@ -5,7 +5,7 @@ import traceback
 import pytest
 
 from raftnow.testing import Simulation, SimulationFailure
-from raftnow.tools.sim import histories
+from raftnow.tools.sim.workloads import histories
 
 _HEAD = "import asyncio, random, time\nfrom machine import ADC, Pin\nasync def main(cluster):\n"
 DICE = (

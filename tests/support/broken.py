@@ -10,7 +10,7 @@ from types import CodeType
 import pytest
 
 from raftnow.tools.build import FOLDERS, ROOT
-from raftnow.tools.sim.mutants import Mutant
+from raftnow.tools.sim.faults.mutants import Mutant
 from rigs.mutants.campaign import catalogue
 
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftnow.firmware.api.run import BLOCKED_MS
+from raftnow.firmware.apps.run import BLOCKED_MS
 from raftnow.firmware.node.admin import WEAR
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import Link, clock_ms

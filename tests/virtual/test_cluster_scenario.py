@@ -8,14 +8,14 @@ import sys
 
 import pytest
 
+from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.firmware.node.admin import ADMIN_PROMOTE, ADMIN_REMOVE, MEMBERS
-from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.link import LinkError
 from raftnow.raft.message import LEARNER, REMOVED, SNAPSHOT, VOTER
 from raftnow.tools.build import ROOT
 from raftnow.tools.image import partitions
-from raftnow.tools.sim.memory_flash import MemoryFlash
+from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
 from rigs.virtual import nor
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import REAL_WAIT_S, WAIT_S

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 # A virtual board's heap is three times a chip's, so any app that the radio can carry would fit.
 HEAVY_CODE = """
-from raftnow.firmware.storage import app_files
+from raftnow.firmware.apps import app_files
 app_files.loaded_bytes = lambda size: 200 * size
 """
 # Prints the versions that it was written for, and those that it finds.

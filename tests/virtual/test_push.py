@@ -5,9 +5,9 @@ from hashlib import sha256
 
 import pytest
 
+from raftnow.firmware.apps.app_files import number_of
 from raftnow.firmware.frame_types import ADMIN_REQUEST, APP_CHUNK
 from raftnow.firmware.node.admin import ADMIN_RUN
-from raftnow.firmware.storage.app_files import number_of
 from raftnow.host_ui.client import admin
 from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.link import Link

@@ -13,7 +13,7 @@ import pytest
 from raftnow.host_ui.client.link import Link
 from raftnow.raft.message import EVERYONE
 from raftnow.tools.build import modules
-from raftnow.tools.sim.air import airtime_us
+from raftnow.tools.sim.medium.air import airtime_us
 from rigs.clock import Thread
 from rigs.virtual import airlink
 from rigs.virtual.cluster import VirtualCluster

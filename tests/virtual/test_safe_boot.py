@@ -6,8 +6,8 @@ import time
 
 import pytest
 
+from raftnow.firmware.apps.settings_files import SETTINGS_FILE
 from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, OLD_LOG
-from raftnow.firmware.storage.settings_files import SETTINGS_FILE
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.build import ROOT, compiled, modules, start_files
 from rigs.virtual.boards import PROMPT, VirtualBoardError
@@ -83,7 +83,7 @@ def raising(text):
 
 
 BROKEN = {
-    "a module lacks an imported name": ({"firmware/start.py": ""}, "ImportError"),
+    "a module lacks an imported name": ({"firmware/board/start.py": ""}, "ImportError"),
     "a module raises": (raising("raise RuntimeError('planted')"), "RuntimeError"),
     "a module exits": (raising("raise SystemExit"), "SystemExit"),
     "a module takes all memory": (raising("x = bytearray(10**7)"), "MemoryError"),

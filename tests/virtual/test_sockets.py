@@ -10,7 +10,7 @@ from textwrap import dedent, indent
 import pytest
 
 from raftnow.tools.build import FOLDERS, ROOT
-from raftnow.tools.sim.mutants import Mutant
+from raftnow.tools.sim.faults.mutants import Mutant
 from rigs import libraries
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import wait_until

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.firmware.api.wlan import NEEDS_APP_WIFI, NO_SCAN
-from raftnow.firmware.storage.app_files import loaded_bytes
+from raftnow.firmware.apps.app_files import loaded_bytes
+from raftnow.firmware.apps.wlan import NEEDS_APP_WIFI, NO_SCAN
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from raftnow.firmware.api.run import NO_ESPNOW
+from raftnow.firmware.apps.run import NO_ESPNOW
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools import build
 from raftnow.tools.app import mpy, portability, source, subset, unused

@@ -4,9 +4,9 @@ import hashlib
 from pathlib import Path
 from typing import NamedTuple
 
+from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, number_of
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
-from raftnow.firmware.storage.app_files import APP_CHUNKS_MAX, number_of
-from raftnow.host_ui.client.apps import split_app
+from raftnow.host_ui.client.app_status import split_app
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import files, modules, mpy, source
 

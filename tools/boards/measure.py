@@ -18,14 +18,14 @@ from raftnow.tools.boards import BoardError, provision
 from raftnow.tools.boards.serial import SerialBoard
 from raftnow.tools.boards.writer import SAVED
 from raftnow.tools.image import images
-from raftnow.tools.sim import probes, timing
+from raftnow.tools.sim.timing import model, probes
 
 CODE = pathlib.Path(__file__).with_name("measure_on_board.py")
 # The benchmarks enlarge the heap at the expense of Wi-Fi. So the memory is measured separately,
 # with the board's own node, which is started as at a boot but never runs.
 _START_NODE = """
 import esp32, gc, machine
-from raftnow.firmware import start
+from raftnow.firmware.board import start
 node = start.start(None)
 machine.WDT(timeout=86400000)
 from raftnow.firmware.board.loop import unused_heap
@@ -75,14 +75,14 @@ def _compare_work(board: SerialBoard) -> dict:
         return {"processor time": answer}
     mhz, header, measured = answer
     speed = flash_mhz(bytes(header))
-    found = {"MHz": mhz, "flash MHz": speed or "unknown; the model assumes %d" % timing.FLASH_MHZ}
+    found = {"MHz": mhz, "flash MHz": speed or "unknown; the model assumes %d" % model.FLASH_MHZ}
     for (kind, frame_type, is_leader, size), time_us in sorted(measured.items()):
         if kind == "sync":
             continue  # these nodes have no storage
-        instructions, misses, _ = timing.costs().counts(kind, frame_type, is_leader, size)
-        name = timing.cost_name(kind, frame_type, is_leader)
+        instructions, misses, _ = model.costs().counts(kind, frame_type, is_leader, size)
+        name = model.cost_name(kind, frame_type, is_leader)
         label = "%s (%s: %d)" % (name, probes.KINDS[kind][1], size) if size else name
-        model_us = timing.duration_us(instructions, misses, mhz, speed or timing.FLASH_MHZ)
+        model_us = model.duration_us(instructions, misses, mhz, speed or model.FLASH_MHZ)
         found[label] = _side_by_side(time_us, model_us)
     return found
 
@@ -93,8 +93,8 @@ def _compare_flash(board: SerialBoard) -> dict:
         return {"flash": answer}
     erase_us, write_us = answer
     return {
-        "erasing a flash sector": _side_by_side(erase_us, timing.ERASE_US),
-        "writing a record to flash": _side_by_side(write_us, timing.program_us(_RECORD_BYTES)),
+        "erasing a flash sector": _side_by_side(erase_us, model.ERASE_US),
+        "writing a record to flash": _side_by_side(write_us, model.program_us(_RECORD_BYTES)),
     }
 
 

@@ -1,4 +1,4 @@
-"""The part of `raftnow measure` that runs on the board, after tools/sim/probes.py.
+"""The part of `raftnow measure` that runs on the board, after tools/sim/timing/probes.py.
 
 It persists nothing, and touches only one unused sector of the journal partition.
 """
@@ -15,8 +15,8 @@ from raftnow.firmware.board.espnow import BROADCAST, EspNowRadio, random_below
 from raftnow.firmware.board.housekeeping import GARBAGE_MAX
 from raftnow.firmware.config import Config
 from raftnow.firmware.config.values import FAST
-from raftnow.firmware.storage import ring_storage
-from raftnow.firmware.storage.base import WearCounters
+from raftnow.firmware.flash import ring_storage
+from raftnow.firmware.flash.records import WearCounters
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import LEADER
 
@@ -35,7 +35,7 @@ _QUEUE_MAX = 16  # frames in the transmit queue
 _STALLED_MS = 8000  # less than the host waits for an answer
 _OWN = {"cluster": "measure", "secret": "00" * 16, "voters": [1, 2]}
 _STEP_MS = 10  # of the clock that the two nodes share
-_ENTER, _LEAVE, _SWITCH = range(3)  # as in tools.sim.probes
+_ENTER, _LEAVE, _SWITCH = range(3)  # as in tools.sim.timing.probes
 
 
 class _NoSpool:
@@ -118,7 +118,7 @@ class _Loopback:
 
 
 class _Stopwatch:
-    """Times the work between the marks of tools.sim.probes, without the time that it takes itself.
+    """Times the work between the marks of tools.sim.timing.probes, without its own time.
 
     Attributes:
         samples: {(kind, frame type, is_leader, size): its latest times in us}.

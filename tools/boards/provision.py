@@ -13,9 +13,10 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-from raftnow.firmware.storage import app_files, nvs, settings_files
-from raftnow.firmware.storage.base import APP_FOLDER
-from raftnow.host_ui.client.apps import read_modules
+from raftnow.firmware.apps import app_files, settings_files
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.flash.records import APP_FOLDER
+from raftnow.host_ui.client.app_status import read_modules
 from raftnow.host_ui.client.node_settings import json_for_board
 from raftnow.host_ui.client.usb.ports import Port
 from raftnow.tools.app import chips, packing
@@ -175,7 +176,7 @@ def delete_files(board: SerialBoard) -> None:
 
 
 def erase_integers(board: SerialBoard, *names: str) -> None:
-    """Erase persistent integers of the firmware (firmware.storage.nvs)."""
+    """Erase persistent integers of the firmware (firmware.flash.nvs)."""
     board.run(_ERASE_INTEGERS % (names,))
 
 

@@ -9,7 +9,7 @@ import typer
 
 from raftnow.firmware.node.admin import ADMIN_RESTART_APP, ADMIN_RUN, APP_STATUS
 from raftnow.host_ui.client import admin
-from raftnow.host_ui.client.apps import AppStatus, app_error_texts
+from raftnow.host_ui.client.app_status import AppStatus, app_error_texts
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError
 from raftnow.host_ui.client.printing import echo, node_label

@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from raftnow.firmware.apps.app_files import number_of
+from raftnow.firmware.apps.settings_files import USB_ONLY, comparable, unseal
+from raftnow.firmware.apps.settings_rollout import TRIAL_MS, TURN_MS
 from raftnow.firmware.node.admin import (
     ADMIN_CONFIGURE,
     GATEWAY_STATUS,
     SETTINGS_STATUS,
     SETTINGS_VALUES,
 )
-from raftnow.firmware.services.rollout import TRIAL_MS, TURN_MS
-from raftnow.firmware.storage.app_files import number_of
-from raftnow.firmware.storage.settings_files import USB_ONLY, comparable, unseal
 from raftnow.host_ui.client import admin, entities, gateway_status
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.errors import UserError

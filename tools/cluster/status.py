@@ -16,7 +16,7 @@ from raftnow.firmware.node.admin import (
 )
 from raftnow.firmware.services.restarts import STABLE_MS
 from raftnow.host_ui.client import gateway_status
-from raftnow.host_ui.client.apps import app_error_texts
+from raftnow.host_ui.client.app_status import app_error_texts
 from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.link import Link, LinkError

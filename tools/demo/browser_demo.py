@@ -17,7 +17,7 @@ from raftnow.host_ui.model.timeline import History, Live
 from raftnow.host_ui.web_ui.presenter import Presenter
 from raftnow.tools.demo.collector import SimulatedCollector
 from raftnow.tools.demo.live import LiveCluster, example_app
-from raftnow.tools.sim.board.apps import STEP_MS
+from raftnow.tools.sim.board.app_platform import STEP_MS
 
 NODES = 5
 SEED = 7  # fixed, so that everyone in a classroom sees the same first leader

@@ -20,7 +20,7 @@ from raftnow.host_ui.client.simulation_control import SimulationControl
 from raftnow.tools.demo.demo import Demo
 from raftnow.tools.demo.node import DemoNode
 from raftnow.tools.demo.running_demo import DemoError
-from raftnow.tools.sim.mutants import MutatedSources, read_catalogue
+from raftnow.tools.sim.faults.mutants import MutatedSources, read_catalogue
 
 NODE = 3  # id of the buggy node
 CALM_S = 3  # fault-free time before each attempt

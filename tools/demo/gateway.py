@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 from raftnow.raft.interfaces import Buffer
 from raftnow.tools.demo.running_demo import DemoError
-from raftnow.tools.sim.memory_router import MemoryNetwork, MemoryRouter
+from raftnow.tools.sim.medium.memory_router import MemoryNetwork, MemoryRouter
 from raftnow.tools.sim.world import World
 
 _PORT = 1883

@@ -24,7 +24,7 @@ from raftnow.raft.message import COMMITTED
 from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.build import ROOT
 from raftnow.tools.demo.node import DemoNode
-from raftnow.tools.sim.board.apps import STEP_MS
+from raftnow.tools.sim.board.app_platform import STEP_MS
 from raftnow.tools.sim.collector_radio import CollectorRadio
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.observer import Observer

@@ -3,7 +3,7 @@
 from raftnow.host_ui.client.simulated import ASLEEP
 from raftnow.tools.sim.board.app_node import CLICK_MS, AppNode
 from raftnow.tools.sim.node import describe_error
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 
 

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from raftnow.firmware.storage.app_files import FROZEN
+from raftnow.firmware.apps.app_files import FROZEN
 from raftnow.tools import build
 from raftnow.tools.app import packing
 from raftnow.tools.image import ImageError, images, partitions

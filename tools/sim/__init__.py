@@ -4,27 +4,21 @@ The seed determines the run. See docs/design/internals.md.
 
 A World is composed of a kind of node, and of observers. From the bottom up:
 
-    links, air                     the radio medium
-    memory_flash, memory_storage   in-memory flash chip, journal storage and files
-    wifi_driver, memory_router     the chip's Wi-Fi driver, and a router
-    observer                       the events that can be observed
-    environment                    virtual time, and the frames in flight
-    clock, radio, journal          the parts of a node
-    timing, timed_files, probes    the execution times of an ESP32
-    node                           the basic kind of node, with its power and its steps
-    checks/                        the observers that check the invariants
-    forms                          how a line of text spells an action
-    world                          the cluster, and the actions that can be applied to it
+    medium/           the air, its frame loss, and a Wi-Fi router
+    observer          the events that can be observed
+    environment       virtual time, and the frames in flight
+    hardware/         the clock, radio and flash of a node
+    timing/           the execution times of an ESP32
+    node              the basic kind of node, with its power and its steps
+    checks/           the observers that check the invariants
+    actions/          what can be done to a cluster, and how a line of text spells it
+    world             the cluster
 
 These can be combined in any World:
 
-    board/                         the kind of node that runs a user's app
-    client, workload               a simulated client, and the commands that it sends
-    holders                        apps that compete for a lock, and the checks of locks
-    faults, attacker               random faults, for the fuzzer and for tests of apps
-    liveness, histories            the checks at the end of a run
-    collector_radio                connects a collector
-    recorder                       records a run for the viewer
-    scenario/                      runs scenario files, such as the lessons
-    mutants                        copies of the firmware with a known bug
+    workloads/        clients and lock holders, and the checks at the end of a run
+    faults/           random faults, an attacker, and mutants of the firmware
+    board/            the kind of node that runs a user's app
+    scenario/         runs scenario files, such as the lessons, and records runs
+    collector_radio   connects a collector
 """

@@ -20,8 +20,8 @@ from raftnow.firmware.config import Config
 from raftnow.firmware.frame_types import Codec
 from raftnow.host_ui.client.client import original_of
 from raftnow.raft.message import Message
-from raftnow.tools.sim.air import Air
-from raftnow.tools.sim.memory_router import MemoryNetwork
+from raftnow.tools.sim.medium.air import Air
+from raftnow.tools.sim.medium.memory_router import MemoryNetwork
 from raftnow.tools.sim.observer import Observer
 
 OUTSIDER = b"\x02client"[:6]

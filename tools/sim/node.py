@@ -12,45 +12,45 @@ from random import Random
 from traceback import walk_tb
 from typing import Self, TypeVar
 
+from raftnow.firmware.apps import settings_files
+from raftnow.firmware.apps.app_files import load
+from raftnow.firmware.apps.trial_and_rollback import AppManager
 from raftnow.firmware.assemble import assemble
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import Console
 from raftnow.firmware.board.housekeeping import RadioCheck, Watchdog
 from raftnow.firmware.config import Config, has_pushed_settings
+from raftnow.firmware.flash.journal import Journal
+from raftnow.firmware.flash.records import JournalDamaged
+from raftnow.firmware.flash.ring_storage import RingStorage
 from raftnow.firmware.frame_types import Codec
 from raftnow.firmware.interfaces import JournalStorage
 from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.node.recovery import MustRejoin
-from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.services.channels import Channels
 from raftnow.firmware.services.leases import Leases
 from raftnow.firmware.services.time_of_day import TimeOfDay
-from raftnow.firmware.storage import settings_files
-from raftnow.firmware.storage.app_files import load
-from raftnow.firmware.storage.base import JournalDamaged
-from raftnow.firmware.storage.journal import Journal
-from raftnow.firmware.storage.ring_storage import RingStorage
 from raftnow.firmware.store.kvstore import KeyValueStore
-from raftnow.host_ui.client.apps import read_modules
+from raftnow.host_ui.client.app_status import read_modules
 from raftnow.raft.core import Raft
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.message import COUNTER_LIMIT, NOBODY, Message
 from raftnow.raft.wire import EPOCH_MS
-from raftnow.tools.sim.clock import NodeClock
 from raftnow.tools.sim.environment import Environment, Violation
-from raftnow.tools.sim.journal import (
+from raftnow.tools.sim.hardware.clock import NodeClock
+from raftnow.tools.sim.hardware.journal import (
     DurableView,
     FlashFaults,
     PowerCut,
     SimulatedStorage,
     WatchedJournal,
 )
-from raftnow.tools.sim.memory_flash import MemoryFlash
-from raftnow.tools.sim.memory_router import MemoryRouter
-from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
-from raftnow.tools.sim.radio import SimulatedRadio
-from raftnow.tools.sim.timed_files import TimedFiles
-from raftnow.tools.sim.timing import FlashTime, Processor, Timing, erased_partition
+from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles, MemoryIdentity, MemoryStorage
+from raftnow.tools.sim.hardware.radio import SimulatedRadio
+from raftnow.tools.sim.medium.memory_router import MemoryRouter
+from raftnow.tools.sim.timing.model import FlashTime, Processor, Timing, erased_partition
+from raftnow.tools.sim.timing.timed_files import TimedFiles
 
 _AGAIN_US = 100  # the shortest time between two steps of a node
 _UNFED_STEPS_MAX = 100  # not a time, because an injected stall must not count

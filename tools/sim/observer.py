@@ -97,12 +97,12 @@ class Observer(Generic[Node]):
         """A read other than a stale one has succeeded."""
 
     def lock_lost(self, node: Node, claim: LockClaim) -> None:
-        """A tools.sim.holders.Holder has lost its lock."""
+        """A tools.sim.workloads.holders.Holder has lost its lock."""
 
     # Actions
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
-        """An action begins. tools.sim.forms.spelled turns it into a scenario line."""
+        """An action begins. tools.sim.actions.forms.spelled turns it into a scenario line."""
 
     def repaired(self) -> None:
         """All faults were cleared."""

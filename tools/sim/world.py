@@ -20,25 +20,25 @@ from random import Random
 from struct import pack
 from typing import TYPE_CHECKING, Any, Generic, Protocol, cast
 
+from raftnow.firmware.apps.app_files import number_of
 from raftnow.firmware.config import Config
 from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.firmware.node.driver import Driver
 from raftnow.firmware.services.time_of_day import FIRST_S
-from raftnow.firmware.storage.app_files import number_of
 from raftnow.host_ui.client.store_text import contents
 from raftnow.raft import membership
 from raftnow.raft.core import Busy, Raft
 from raftnow.raft.membership import VOTERS_MAX
 from raftnow.raft.message import COMMITTED, FIRST_CLIENT_ID, LEADER, LINEARIZABLE, STALE, Message
+from raftnow.tools.sim.actions.forms import Command, form, read_settings
 from raftnow.tools.sim.checks.frames import FrameChecks
 from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.environment import Environment, T
-from raftnow.tools.sim.forms import Command, form, read_settings
+from raftnow.tools.sim.hardware.radio import RXBUF_BYTES
 from raftnow.tools.sim.node import SimulatedNode, chip_of, mac_of
 from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
-from raftnow.tools.sim.radio import RXBUF_BYTES
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.timing.model import Timing
 
 CLUSTER = "simulated"
 SECRET_HEX = "5a" * 32
@@ -75,13 +75,13 @@ def action(*forms: str) -> Callable[[Command], Command]:
 
 
 class Client(Protocol):
-    """A source of requests, such as tools.sim.client.SimulatedClient."""
+    """A source of requests, such as tools.sim.workloads.client.SimulatedClient."""
 
     keeps_running: bool
 
 
 class LockHolder(Client, Protocol):
-    """An app that competes for a lock, such as tools.sim.holders.Holder."""
+    """An app that competes for a lock, such as tools.sim.workloads.holders.Holder."""
 
     @property
     def node(self) -> SimulatedNode: ...
@@ -115,7 +115,7 @@ class World(Environment, Generic[Node]):
         own_app: The app that is built into the firmware, as {module name: source, absolute path of
             a file: contents}. Its first module defines `main`. An AppNode runs it until another one
             is deployed.
-        proposals: The history of all writes, for tools.sim.histories.
+        proposals: The history of all writes, for tools.sim.workloads.histories.
         readings: The history of all reads.
     """
 

@@ -1,6 +1,6 @@
 """The USB link, through which a host reaches its cluster by the cable of any node.
 
-The node's end is firmware/board/tap.py.
+The node's end is firmware/board/usb_tap.py.
 
     locks.py    lock files, with which the commands on one host share the link and the ports
     ports.py    finds and opens the serial ports of boards, also for the flasher

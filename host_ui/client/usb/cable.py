@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-from raftnow.firmware.board import tap
+from raftnow.firmware.board import usb_tap
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.usb import ports
 from raftnow.host_ui.client.usb.line import SILENT_MS, Line, NodeState, Notice
@@ -86,7 +86,7 @@ class Cable:
     def close(self) -> None:
         """Close the tap, and then the port: native USB blocks a node that nobody reads."""
         with contextlib.suppress(*ports.PORT_ERRORS):
-            self._serial.write(tap.GOODBYE)
+            self._serial.write(usb_tap.GOODBYE)
             end_ms = now_ms() + _GOODBYE_MS
             while self.line.node and now_ms() < end_ms:
                 time.sleep(STEP_S)

@@ -1,17 +1,17 @@
-"""The host's end of the protocol on one cable. The node's end is firmware/board/tap.py."""
+"""The host's end of the protocol on one cable. The node's end is firmware/board/usb_tap.py."""
 
 import enum
 import struct
 from collections import deque
 from typing import NamedTuple
 
-from raftnow.firmware.board import tap
+from raftnow.firmware.board import usb_tap
 
 SILENT_MS = 800  # A tap sends its state three times within this time.
 _KNOCK_MS = 100
 _UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
 _SEGMENT_BYTES = 62  # before each KNOCK
-_WINDOW = tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)  # KNOCKs in flight
+_WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)  # KNOCKs in flight
 _UNSENT_MAX = 1024
 _TEXT_MAX = 4096
 # A REPL echoes this character and the backspace, and is then as it was. The firmware ignores both.
@@ -69,7 +69,7 @@ class Line:
         if len(self._unsent) > _UNSENT_MAX:
             return False
         # The first END separates the frame from any noise before it.
-        self._unsent += tap.END + tap.encode(frame)
+        self._unsent += usb_tap.END + usb_tap.encode(frame)
         return True
 
     def outgoing(self, now_ms: int) -> bytes:
@@ -84,7 +84,7 @@ class Line:
         if self.node is None or now_ms - self._knocked_ms >= _UNACKNOWLEDGED_MS:
             self._in_flight = 0
         while self._is_knock_due(now_ms):
-            data += self._unsent[:_SEGMENT_BYTES] + tap.KNOCK
+            data += self._unsent[:_SEGMENT_BYTES] + usb_tap.KNOCK
             self._unsent = self._unsent[_SEGMENT_BYTES:]
             self._in_flight += 1
             self._knocked_ms = now_ms
@@ -99,10 +99,10 @@ class Line:
         """Handle the board's output, which also has what its app prints, and may be damaged."""
         *lines, self._text = (self._text[-_TEXT_MAX:] + data).split(b"\n")
         for line in lines:
-            _, _, content = line.removesuffix(b"\r").partition(tap.CHUNK)
-            if content == tap.CLOSED:
+            _, _, content = line.removesuffix(b"\r").partition(usb_tap.CHUNK)
+            if content == usb_tap.CLOSED:
                 self._lose_node(Notice.CLOSED)
-            elif content == tap.NO_MEMORY:
+            elif content == usb_tap.NO_MEMORY:
                 self._lose_node(Notice.NO_MEMORY)
             elif content[:1].isdigit():
                 self._in_flight = max(0, self._in_flight - int(content[:1]))
@@ -117,15 +117,15 @@ class Line:
         self.notice = notice
 
     def _take_chunk(self, chunk: bytes, now_ms: int) -> None:
-        *records, self._partial = (self._partial[: tap.RECORD_MAX] + chunk).split(tap.END)
-        for record in filter(None, map(tap.decode, records)):
+        *records, self._partial = (self._partial[: usb_tap.RECORD_MAX] + chunk).split(usb_tap.END)
+        for record in filter(None, map(usb_tap.decode, records)):
             self.heard_ms = now_ms
             self._has_probed = False
             (kind,) = struct.unpack_from("b", record)
-            if kind != tap.STATE:
+            if kind != usb_tap.STATE:
                 self.frames.append((kind, record[1:]))
-            elif len(record) == struct.calcsize(tap.STATE_FORMAT):
-                self._take_state(NodeState(*struct.unpack(tap.STATE_FORMAT, record)[1:]))
+            elif len(record) == struct.calcsize(usb_tap.STATE_FORMAT):
+                self._take_state(NodeState(*struct.unpack(usb_tap.STATE_FORMAT, record)[1:]))
 
     def _take_state(self, node: NodeState) -> None:
         if self.node is not None:

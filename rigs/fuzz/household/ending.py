@@ -7,15 +7,15 @@ status` may name only sleeping nodes and weak links. Otherwise the run violates 
 
 from collections.abc import Callable
 
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.admin import ADMIN_FAILS, ADMIN_MOVE
 from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS, TURN
-from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import delete_command, update_command
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.printing import node_label
 from raftnow.raft.message import COMMITTED
 from raftnow.tools.cluster import status
-from raftnow.tools.sim.liveness import demand
+from raftnow.tools.sim.workloads.liveness import demand
 from raftnow.tools.sim.world import CLUSTER
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.house import House, HouseNode

@@ -11,13 +11,13 @@ from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.raft.interfaces import Buffer
 from raftnow.raft.message import Message
 from raftnow.raft.wire import FRAME_MAX, HEADER_SIZE, cluster_of
-from raftnow.tools.sim.air import Frame, Station
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.environment import reader_of
-from raftnow.tools.sim.faults import AssumedFaults
-from raftnow.tools.sim.memory_storage import MemoryFiles, MemoryIdentity
+from raftnow.tools.sim.faults.random_faults import AssumedFaults
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles, MemoryIdentity
+from raftnow.tools.sim.medium.air import Frame, Station
+from raftnow.tools.sim.medium.wifi_driver import AccessPoint
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.wifi_driver import AccessPoint
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
 from rigs.fuzz.household import apps
 from rigs.wifi import GATEWAY_SETTINGS, Wifi

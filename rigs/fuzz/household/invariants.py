@@ -16,15 +16,15 @@ from collections.abc import Callable
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_REPAIR, ADMIN_RUN
 from raftnow.firmware.node.metadata import APP, ON_TRIAL, SETTINGS
-from raftnow.firmware.services.gateway import appointer
-from raftnow.firmware.services.gateway.gateway import Gateway
+from raftnow.firmware.wifi import gateway_appointer
+from raftnow.firmware.wifi.gateway import Gateway
 from raftnow.raft.core import Raft
 from raftnow.raft.message import FIRST_CLIENT_ID, Message
 from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.checks.safety import Seen
-from raftnow.tools.sim.histories import check_linearizability, recorded
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal, SimulatedRead
+from raftnow.tools.sim.workloads.histories import check_linearizability, recorded
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.house import House, HouseNode
 
@@ -156,7 +156,7 @@ class Invariants(Observer[HouseNode]):
 
     def stepped(self, node: HouseNode) -> None:
         gateway = node.config.gateway and node.service(Gateway)
-        if gateway and gateway.own_report == appointer.FAILED:
+        if gateway and gateway.own_report == gateway_appointer.FAILED:
             raise self.world.violation("no node fails", "the gateway of node %d raises" % node.id)
 
     def wiping(self, node: HouseNode) -> None:

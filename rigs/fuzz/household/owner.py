@@ -14,9 +14,9 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.node.corruption import CHECK_ENTRIES
 from raftnow.firmware.node.metadata import APP, SETTINGS
-from raftnow.firmware.storage import nvs
 from raftnow.firmware.store.kvstore import KeyValueStore, set_command
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.host_ui.client.usb.ports import Port
@@ -33,7 +33,7 @@ from raftnow.tools.cli import config as config_commands
 from raftnow.tools.cli import store as store_commands
 from raftnow.tools.cli.common import connect
 from raftnow.tools.cluster.removal import remove_node
-from raftnow.tools.sim.liveness import demand
+from raftnow.tools.sim.workloads.liveness import demand
 from rigs.fuzz.household import apps
 from rigs.fuzz.household.host import Host
 from rigs.fuzz.household.house import CRASHING, ROOMS, UNHEARD, Board, House, HouseNode

@@ -9,12 +9,11 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
-from raftnow.firmware.api import runner
+from raftnow.firmware.apps import runner, settings_rollout, trial_and_rollback
 from raftnow.firmware.board import housekeeping
-from raftnow.firmware.services import apps, rollout
-from raftnow.firmware.services.gateway import appointer, gateway
 from raftnow.firmware.store.kvstore import update_command
-from raftnow.tools.sim.liveness import demand
+from raftnow.firmware.wifi import gateway, gateway_appointer
+from raftnow.tools.sim.workloads.liveness import demand
 from rigs.fuzz.household.ending import Ending
 from rigs.fuzz.household.house import FEATURES, House
 from rigs.fuzz.household.invariants import SERIAL, Invariants
@@ -25,12 +24,12 @@ ACTIONS = [name.removeprefix("do_") for name in vars(Owner) if name.startswith("
 FAULTS = [name.removeprefix("fault_") for name in vars(House) if name.startswith("fault_")]
 # Idle time costs as much as any other, so all but a few runs shorten the firmware's long timers.
 SHORT_TIMERS: dict[object, dict] = {
-    apps: {"_APP_TRIAL_MS": 8000, "_APP_TRIAL_MAX_MS": 16_000},
+    trial_and_rollback: {"_APP_TRIAL_MS": 8000, "_APP_TRIAL_MAX_MS": 16_000},
     runner: {"_STABLE_MS": 8000},
-    rollout: {"TRIAL_MS": 15_000, "TURN_MS": 30_000},
+    settings_rollout: {"TRIAL_MS": 15_000, "TURN_MS": 30_000},
     housekeeping: {"_DEAF_MS": 3000},
     gateway: {"_RETRY_MS": 15_000},
-    appointer: {"_BROKER_MS": 15_000},
+    gateway_appointer: {"_BROKER_MS": 15_000},
 }
 _STEP_S = 6  # a run has one step for so many of its `seconds`
 _FAULT_SHARE = 0.4  # of the steps

@@ -5,7 +5,8 @@ Both interfaces share one station, with the MAC of the STA interface. `wifi` in 
 the host's. The board loses its connection when the router changes channel
 (VirtualBoards.move_router).
 
-The station is tools/sim/wifi_driver.py. Its scan advances only when one of its methods is called.
+The station is tools/sim/medium/wifi_driver.py. Its scan advances only when one of its methods is
+called.
 """
 
 import _chip

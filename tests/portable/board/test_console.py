@@ -4,7 +4,7 @@ from struct import calcsize, pack, unpack
 
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.console import HEAD, POSITION_MASK, QUERY, Console
-from raftnow.tools.sim.memory_storage import MemoryFiles
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 
 
 def new_console():

@@ -5,8 +5,8 @@ import os
 from raftnow.firmware.board import crashes
 from raftnow.firmware.board.crashes import CRASHES_MAX, LOG, LOG_MAX, OLD_LOG, Crashes
 from raftnow.firmware.board.files import Files
-from raftnow.firmware.storage.nvs import RESTARTS
-from raftnow.tools.sim.memory_storage import MemoryIntegers
+from raftnow.firmware.flash.nvs import RESTARTS
+from raftnow.tools.sim.hardware.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
 

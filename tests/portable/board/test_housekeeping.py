@@ -98,7 +98,7 @@ def test_garbage_is_collected_in_quiet_moments_before_the_threshold_is_reached()
     garbage = IdleGc(heap.collect, heap.free)
     least = heap.left
     for received in range(1, 10_000):
-        heap.left -= 800  # bytes per frame: see tools/sim/costs.json
+        heap.left -= 800  # bytes per frame: see tools/sim/timing/costs.json
         least = min(least, heap.left)
         garbage.collect_if_quiet(received, lambda received=received: received % 10 == 0)
     assert heap.size - least < GARBAGE_MAX

@@ -2,11 +2,11 @@
 
 from struct import calcsize
 
+from raftnow.firmware.apps.trial_and_rollback import HEAD, AppManager
 from raftnow.firmware.auth import SecretRing
 from raftnow.firmware.frame_types import ADMIN_REQUEST, HELLO, POLL, STATUS, Codec
 from raftnow.firmware.node.admin import ADMIN_TRANSFER, APP_STATUS, NEIGHBOURS, WEAR
 from raftnow.firmware.node.peers import echo
-from raftnow.firmware.services.apps import HEAD, AppManager
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.pages import PAGE_HEAD_SIZE
 from raftnow.host_ui.client.counters import decode_wear

@@ -1,5 +1,6 @@
 """Node identity rule: nodes that are new, have lost their flash, or are clones."""
 
+from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.frame_types import (
     ANNOUNCE,
     DISCOVER,
@@ -14,7 +15,6 @@ from raftnow.firmware.node.join import Joining
 from raftnow.firmware.node.peers import Peers
 from raftnow.firmware.node.persistence import Persistence
 from raftnow.firmware.node.replica import Replica
-from raftnow.firmware.storage.journal import Journal
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.core import Raft
 from raftnow.raft.membership import MEMBERS_MAX, change, change_role
@@ -27,7 +27,7 @@ from raftnow.raft.message import (
     VOTER,
     identity,
 )
-from raftnow.tools.sim.memory_storage import MemoryIdentity, MemoryStorage
+from raftnow.tools.sim.hardware.memory_storage import MemoryIdentity, MemoryStorage
 from tests.portable.network import make_message, raises, with_leader
 from tests.portable.testbed import bootstrapped
 

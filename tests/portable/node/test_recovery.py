@@ -7,7 +7,7 @@ from raftnow.firmware.node.corruption import CorruptionCheck
 from raftnow.firmware.node.recovery import MustRejoin
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import LEADER, LEARNER, REMOVED
-from raftnow.tools.sim.memory_storage import MemoryStorage
+from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
 from tests.portable.network import raises
 from tests.portable.testbed import QUICK, Testbed
 

@@ -1,9 +1,9 @@
 """Restarts by radio (firmware.services.restarts)."""
 
+from raftnow.firmware.flash import nvs
 from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.firmware.node.admin import ADMIN_RESTART, RESTARTS
 from raftnow.firmware.services.restarts import STABLE_MS, Restarts
-from raftnow.firmware.storage import nvs
 from tests.portable.testbed import bootstrapped
 
 

@@ -9,20 +9,20 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftnow.firmware.api import runner
-from raftnow.firmware.api.run import Run
+from raftnow.firmware.apps import runner
+from raftnow.firmware.apps.run import Run
+from raftnow.firmware.apps.trial_and_rollback import AppManager
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
 from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
-from raftnow.firmware.services.apps import AppManager
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.apps import AppStatus
+from raftnow.host_ui.client.app_status import AppStatus
 from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools.app.packing import pack
-from raftnow.tools.sim.board.apps import SimulatedPlatform
+from raftnow.tools.sim.board.app_platform import SimulatedPlatform
 from tests.demo.test_world import LEADER_MS
 from tests.portable.network import make_message
 from tests.portable.testbed import Testbed
-from tests.sim.board.test_apps import runs, shown
+from tests.sim.board.test_app_platform import runs, shown
 from tests.support import app_endings
 from tests.support.settings_pushes import push_settings, revision_of
 

@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.testing import Simulation
 from raftnow.tools.sim.board.app_node import AppNode
-from raftnow.tools.sim.board.apps import SimulatedPlatform
+from raftnow.tools.sim.board.app_platform import SimulatedPlatform
 
 # Each task waits in another way, and prints when it wakes.
 APP = """

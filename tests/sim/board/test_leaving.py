@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftnow.firmware.api.restart_policy import RestartPolicy
+from raftnow.firmware.apps.restart_policy import RestartPolicy
 from raftnow.raft.message import LEARNER, REMOVED
 from raftnow.tools.sim.board.app_node import AppNode
 from raftnow.tools.sim.observer import Observer
@@ -10,7 +10,7 @@ from raftnow.tools.sim.world import World
 from rigs import lock_apps
 from rigs.lock_apps import BODIES, LEFT_ON, OUTPUT
 from tests.sim.board.test_app_life_cycle import IDLE, boots, push, reports, texts
-from tests.sim.board.test_apps import runs
+from tests.sim.board.test_app_platform import runs
 from tests.support import app_endings
 from tests.support.sleeping_apps import HANDLER_SLEEPS
 

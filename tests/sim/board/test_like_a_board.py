@@ -7,7 +7,7 @@ import pytest
 
 from rigs import lock_apps
 from rigs.virtual.cluster import VirtualCluster
-from tests.sim.board.test_apps import runs
+from tests.sim.board.test_app_platform import runs
 from tests.support import app_endings, sleeping_apps
 
 _LIMIT_S = 30

@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board.app_node import AppNode
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 
 READS_CONFIG = b"""

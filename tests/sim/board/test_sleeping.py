@@ -6,11 +6,11 @@ import pytest
 
 from raftnow.host_ui.client.link import Link
 from raftnow.tools.app.packing import pack
-from raftnow.tools.sim.board import apps
+from raftnow.tools.sim.board import app_platform
 from rigs import lock_apps
 from rigs.bench.sleeping import SLEEPS, measure
 from tests.sim.board.test_app_life_cycle import IDLE, boots, push, reports, texts
-from tests.sim.board.test_apps import runs
+from tests.sim.board.test_app_platform import runs
 from tests.sim.board.test_leaving import Pumps
 from tests.support import sleeping_apps
 from tests.support.cli import output_of
@@ -69,7 +69,10 @@ def test_holder_in_a_long_sleep_is_cancelled_as_soon_as_one_that_awaits():
         assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
         return pumps.world.now_ms - began_ms
 
-    assert leaves_after_ms("time.sleep(100)") <= leaves_after_ms("await forever()") + apps.STEP_MS
+    assert (
+        leaves_after_ms("time.sleep(100)")
+        <= leaves_after_ms("await forever()") + app_platform.STEP_MS
+    )
 
 
 def test_app_that_never_yields_is_replaced(slow_chip):
@@ -118,7 +121,7 @@ def test_finally_block_may_sleep_after_machine_reset():
 
 
 def test_without_threads_a_sleep_blocks_the_node(monkeypatch):
-    monkeypatch.setattr(apps, "HAS_THREADS", False)
+    monkeypatch.setattr(app_platform, "HAS_THREADS", False)
     world, output = runs("import time\nasync def main(cluster):\n    time.sleep_ms(750)")
     world.run(100)
     assert texts(output) == ["app.py line 3 blocked this node for 750 ms: " + ADVICE]

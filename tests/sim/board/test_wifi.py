@@ -8,8 +8,8 @@ from raftnow.firmware.frame_types import ADMIN_REQUEST
 from raftnow.raft.wire import TYPE_AT
 from raftnow.testing import Simulation
 from raftnow.tools.sim.board.app_node import AppNode, Output
-from raftnow.tools.sim.timing import Timing
-from raftnow.tools.sim.wifi_driver import AccessPoint
+from raftnow.tools.sim.medium.wifi_driver import AccessPoint
+from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 from rigs.bench.router import LAYOUTS, Home
 from rigs.wifi import GATEWAY_SETTINGS, Wifi

@@ -12,7 +12,7 @@ from raftnow.tools.build import ROOT
 from raftnow.tools.sim.checks import invariants
 from raftnow.tools.sim.checks.invariants import Checks
 from raftnow.tools.sim.environment import Violation
-from raftnow.tools.sim.histories import LINEARIZABILITY, check_linearizability
+from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_linearizability
 from raftnow.tools.sim.world import World
 from rigs.fuzz import api_runs, campaign, expiry_runs, fixed_house, output_runs
 from rigs.fuzz.campaign import fuzz

@@ -18,7 +18,7 @@ from raftnow.tools.sim.checks.linearizability import (
     check,
     execute,
 )
-from raftnow.tools.sim.workload import Workload
+from raftnow.tools.sim.workloads.writes import Workload
 
 A1, A2, B1, ADD = (
     set_command("a", 1),

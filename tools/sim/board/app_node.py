@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Self
 
-from raftnow.firmware.storage.settings_files import give_up
-from raftnow.tools.sim.board.apps import STEP_MS, SimulatedPlatform
+from raftnow.firmware.apps.settings_files import give_up
+from raftnow.tools.sim.board.app_platform import STEP_MS, SimulatedPlatform
 from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.fakes._models import (
     DEEPSLEEP_RESET,
@@ -15,7 +15,7 @@ from raftnow.tools.sim.board.fakes._models import (
 from raftnow.tools.sim.environment import Environment
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
 
 BOOT_MS = 700  # from a reset or a wake-up to the first step, as on an emulated ESP32

@@ -22,9 +22,9 @@ from traceback import walk_stack
 from types import CodeType, FrameType, ModuleType, SimpleNamespace
 from typing import Any
 
-from raftnow.firmware.api.lock_guard import LOCK_OVERDUE, WATCH_MS
-from raftnow.firmware.api.run import BLOCKED, NO_ESPNOW
-from raftnow.firmware.api.runner import INTERRUPTS_MAX, Runner
+from raftnow.firmware.apps.lock_guard import LOCK_OVERDUE, WATCH_MS
+from raftnow.firmware.apps.run import BLOCKED, NO_ESPNOW
+from raftnow.firmware.apps.runner import INTERRUPTS_MAX, Runner
 from raftnow.tools.app import subset
 from raftnow.tools.app.source import parse
 from raftnow.tools.build import ROOT
@@ -33,8 +33,8 @@ from raftnow.tools.sim.board.circuit import Circuit
 from raftnow.tools.sim.board.filesystem import FileSystem
 from raftnow.tools.sim.board.networking import WLAN, Networking
 from raftnow.tools.sim.board.part_names import name_in_caller
-from raftnow.tools.sim.memory_router import MemoryRouter
-from raftnow.tools.sim.memory_storage import MemoryFiles
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
+from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
 FAKES = Path(__file__).parent / "fakes"
 _APP_TIME = ROOT / "firmware" / "board" / "app_time.py"

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, Self
 
-from raftnow.tools.sim.memory_storage import MemoryFiles
-from raftnow.tools.sim.timing import ERASE_US
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
+from raftnow.tools.sim.timing.model import ERASE_US
 
 _BLOCK = 4096
 _INLINE_MAX = 128  # a longer file has blocks of its own, each of which is erased before a write

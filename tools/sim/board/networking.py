@@ -12,11 +12,11 @@ from functools import partial
 from typing import Any, NoReturn, Self
 from urllib.parse import urlsplit
 
-from raftnow.firmware.api.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
+from raftnow.firmware.apps.lock_guard import NEEDS_TIMEOUT, SOCKET_WAIT_MS
 from raftnow.firmware.services import is_ip_address
-from raftnow.firmware.services.dns import DNS_TRIES, TRY_MS
+from raftnow.firmware.wifi.dns import DNS_TRIES, TRY_MS
 from raftnow.tools.sim.board.filesystem import errno, os_error
-from raftnow.tools.sim.memory_router import MemoryRouter
+from raftnow.tools.sim.medium.memory_router import MemoryRouter
 
 _FOREVER_US = 1 << 40  # until the node stops its app
 _ROUND_TRIPS_MS = 50  # to a name server and to a time server
@@ -186,7 +186,7 @@ def _setting(settings: dict[str, Any], name: str, *value: object) -> Any:
 
 
 class WLAN:
-    """What firmware.api.wlan leaves to the chip's class of that name."""
+    """What firmware.apps.wlan leaves to the chip's class of that name."""
 
     IF_STA, IF_AP = 0, 1
     PM_NONE, PM_PERFORMANCE, PM_POWERSAVE = 0, 1, 2

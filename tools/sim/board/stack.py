@@ -9,8 +9,8 @@ from collections.abc import Collection
 from pathlib import Path
 from traceback import walk_stack
 
-from raftnow.firmware.api import wlan
-from raftnow.firmware.api.run import STACK_BYTES
+from raftnow.firmware.apps import wlan
+from raftnow.firmware.apps.run import STACK_BYTES
 
 CALL_BYTES = 400
 MAIN_BYTES = 3536 - 2 * CALL_BYTES

@@ -24,11 +24,11 @@ from raftnow.raft.message import (
     VOTE_REQUEST,
     Message,
 )
-from raftnow.tools.sim.forms import CommandError, form
-from raftnow.tools.sim.histories import check_linearizability
+from raftnow.tools.sim.actions.forms import CommandError, form
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Proposal
-from raftnow.tools.sim.recorder import report_of
+from raftnow.tools.sim.scenario.recorder import report_of
+from raftnow.tools.sim.workloads.histories import check_linearizability
 from raftnow.tools.sim.world import World
 
 _GLYPHS = {FOLLOWER: ".", PRE_CANDIDATE: "~", CANDIDATE: "?", LEADER: "*"}

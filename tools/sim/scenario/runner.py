@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from raftnow.firmware.storage.journal import Journal
+from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.store.kvstore import add_command, cas_command, set_command, update_command
 from raftnow.host_ui.client.cluster_config import check_size
 from raftnow.raft.message import (
@@ -22,15 +22,15 @@ from raftnow.raft.message import (
     VOTER,
     identity,
 )
-from raftnow.tools.sim.air import Frame, Station
-from raftnow.tools.sim.client import SimulatedClient, start_client
-from raftnow.tools.sim.forms import ALL, LAST, CommandError, find, form, read_settings
-from raftnow.tools.sim.holders import start_holder
-from raftnow.tools.sim.liveness import settle
+from raftnow.tools.sim.actions.forms import ALL, LAST, CommandError, find, form, read_settings
+from raftnow.tools.sim.medium.air import Frame, Station
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal
 from raftnow.tools.sim.scenario.output import ScenarioOutput, SentFrame, check_kind
-from raftnow.tools.sim.timing import Timing
+from raftnow.tools.sim.timing.model import Timing
+from raftnow.tools.sim.workloads.client import SimulatedClient, start_client
+from raftnow.tools.sim.workloads.holders import start_holder
+from raftnow.tools.sim.workloads.liveness import settle
 from raftnow.tools.sim.world import World
 
 LIMIT_MS = 5000  # default timeout of `until`

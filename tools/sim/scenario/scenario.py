@@ -19,9 +19,9 @@ from raftnow.host_ui.model.lessons import TOPICS
 from raftnow.host_ui.model.recording import ANSWER, QUESTION, SHOWS, STEP
 from raftnow.host_ui.model.timeline import Live
 from raftnow.tools.build import ROOT
+from raftnow.tools.sim.actions.forms import CommandError
 from raftnow.tools.sim.environment import Violation
-from raftnow.tools.sim.forms import CommandError
-from raftnow.tools.sim.recorder import StateRecorder
+from raftnow.tools.sim.scenario.recorder import StateRecorder
 from raftnow.tools.sim.scenario.runner import METHODS, ScenarioRunner, run_line
 
 LESSONS_FOLDER = pathlib.Path(__file__).with_name("lessons")

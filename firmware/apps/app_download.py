@@ -1,0 +1,116 @@
+"""Writing the file of an app (app_files) as its chunks arrive. Only a deployment loads this."""
+
+from errno import EINVAL
+
+from raftnow.firmware.apps.app_files import APP_CHUNKS_MAX, PREFIX, count_chunks, verify
+from raftnow.firmware.flash.records import FULL
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from raftnow.firmware.interfaces import Files
+
+_NEW = PREFIX + "new"  # an app that is incomplete or not yet verified
+_MISSING = const(0xFF)
+
+
+class Download:
+    """A download in progress of app `number`, which has `total` bytes.
+
+    Raises:
+        OSError: The flash is full, or the app is too large.
+    """
+
+    def __init__(self, files: "Files", number: int, total: int) -> None:
+        if count_chunks(total) > APP_CHUNKS_MAX:
+            raise OSError(EINVAL)
+        self._files = files
+        self._number = number
+        self._slots = bytearray(bytes([_MISSING]) * count_chunks(total))
+        self._total = total
+        self.saved_chunks = 0
+        self._uses_reserve = False
+        self._file = files.open(_NEW, "wb")
+
+    def wanted(self, start: int = 0) -> int:
+        """Return the offset of the first missing chunk from `start` on; it is negative if none."""
+        return bytes(self._slots).find(bytes([_MISSING]), start // APP_CHUNK_MAX) * APP_CHUNK_MAX
+
+    def missing(self) -> bytes:
+        """Return a bitmap in which the bits of missing chunks are set."""
+        bits = bytearray((len(self._slots) + 7) // 8)
+        for number, slot in enumerate(self._slots):
+            if slot == _MISSING:
+                bits[number // 8] |= 1 << number % 8
+        return bytes(bits)
+
+    def needs_chunk(self, offset: int) -> bool:
+        """Return True if the chunk at `offset` is missing."""
+        number = offset // APP_CHUNK_MAX
+        return number < len(self._slots) and self._slots[number] == _MISSING
+
+    def take(self, offset: int, data: bytes) -> bool:
+        """Store the chunk at `offset`, unless it is a duplicate or malformed.
+
+        Returns:
+            True if this completes the app. The caller must then `check` it.
+
+        Raises:
+            OSError: The flash is full.
+        """
+        size = min(APP_CHUNK_MAX, self._total - offset)
+        if size <= 0 or len(data) != size or offset % APP_CHUNK_MAX or not self.needs_chunk(offset):
+            return False
+        self._write(data)
+        self._slots[offset // APP_CHUNK_MAX] = self.saved_chunks
+        self.saved_chunks += 1
+        if self.saved_chunks < len(self._slots):
+            self._write(bytes(APP_CHUNK_MAX - size))
+            return False
+        self._write(self._slots)
+        self._write(self._total.to_bytes(2, "little"))
+        return True
+
+    def check(self) -> "Iterator[bool | None]":
+        """Verify the complete app, reading one chunk per iteration.
+
+        Yields:
+            None until the result is known. Then True if the app is ready for use, or False if it
+            was damaged and has been deleted.
+
+        Raises:
+            OSError: The flash is full.
+        """
+        self._file.close()  # not with the last write: each of the two may erase a sector
+        for is_valid in verify(self._files, _NEW, self._number):
+            if is_valid:
+                self._files.rename(_NEW, PREFIX + str(self._number))
+            elif is_valid is not None:
+                self.close()
+            yield is_valid
+
+    def _write(self, data: bytes | bytearray) -> None:
+        """Write all of `data`. If the flash is full, use the reserve."""
+        end = self._file.tell() + len(data)
+        while self._file.tell() < end:
+            try:
+                self._file.write(data[self._file.tell() - end :])
+            except OSError as error:
+                if error.errno != FULL:
+                    raise
+                self._files.release_reserve()
+                self._uses_reserve = True
+
+    def close(self) -> None:
+        """Abort the download and delete the partial file."""
+        try:
+            self._file.close()
+        except OSError:
+            pass  # the flash may be full
+        self._files.remove(_NEW)
+        if self._uses_reserve:
+            for _ in self._files.keep_reserve():
+                pass  # reserve all blocks at once, before the running app can use the space

@@ -1,0 +1,227 @@
+"""Flash storage for apps that were deployed by radio. Each app is one file, named by its number.
+
+The number is derived from the SHA-256 of the bundle of modules that `raftnow app push` sends:
+
+    "lamp 1234:5e1f.. rooms 567:09c3.." newline | lamp.mpy, which has `main` | rooms.mpy | files
+
+Each module has a name, like "microdot/__init__" in a package, and a size. If a digest follows, a
+board that has frozen code with that digest runs it instead (docs/design/decisions.md).
+Simulated nodes get source files. Each of the app's other files follows with a line of its own:
+
+    "5 9c1185a5c5e9fc54 www/index.html" newline | its 5 bytes
+
+The second word is its stamp: the beginning of the SHA-256 of its contents (app_unpack).
+
+Chunks are stored in their order of arrival, so that none is buffered in memory or written twice:
+
+    chunks, APP_CHUNK_MAX bytes each | position of each chunk, u8 each | size of the app u16
+
+`raftnow flash --app` writes a file of the same format, which is app number 0.
+
+`files` is always a firmware.interfaces.Files.
+"""
+
+import errno
+import io
+from hashlib import sha256
+
+from raftnow.firmware.flash.records import APP_FOLDER
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from raftnow.firmware.interfaces import Files
+
+APP_CHUNKS_MAX = const(254)
+READ_ERRORS = OSError, ValueError, IndexError  # raised when reading a damaged file
+FLASHED = "raftnow-app.bundle"  # the file of app 0
+FROZEN = "raftnow_app"  # the frozen package that has a folder for each digest in its DIGESTS
+PREFIX = APP_FOLDER + "/"  # of an app's path, which ends with its number
+STAMP_DIGITS = const(16)
+_GET_BUFFER_SIZE = const(11)  # MP_STREAM_GET_BUFFER_SIZE (py/stream.h)
+_IS_FILE = const(0x8000)
+_IS_FOLDER = const(0x4000)
+
+
+def number_of(digest: bytes) -> int:
+    """Return the number of the app whose SHA-256 is `digest`: 0 < number < 2**29."""
+    return int.from_bytes(digest[:4], "little") % ((1 << 29) - 1) + 1
+
+
+def count_chunks(total: int) -> int:
+    """Return the number of chunks in an app of `total` bytes."""
+    return (total + APP_CHUNK_MAX - 1) // APP_CHUNK_MAX
+
+
+def loaded_bytes(size: int) -> int:
+    """Return about how much heap a module takes that is imported from `size` bytes of .mpy data."""
+    return size * 3 // 2
+
+
+def file_data(bundle: bytes) -> bytes:
+    """Return the contents of the file that holds `bundle`, with its chunks in order."""
+    count = count_chunks(len(bundle))
+    padding = bytes(count * APP_CHUNK_MAX - len(bundle))
+    return bundle + padding + bytes(range(count)) + len(bundle).to_bytes(2, "little")
+
+
+def numbers(files: "Files") -> list[int]:
+    """Return the numbers of all apps in flash."""
+    names = [name[len(PREFIX) :] for name in files.names() if name.startswith(PREFIX)]
+    return [int(name) for name in names if name.isdigit()]
+
+
+def remove(files: "Files", number: int) -> None:
+    """Delete app `number`."""
+    files.remove(PREFIX + str(number))
+
+
+def is_intact(files: "Files", number: int) -> bool:
+    """Return True if app `number` exists and is intact; delete it if damaged. Takes ~100 ms."""
+    if number not in numbers(files):
+        return False
+    if True in verify(files, PREFIX + str(number), number):
+        return True
+    remove(files, number)
+    return False
+
+
+def verify(files: "Files", name: str, number: int) -> "Iterator[bool | None]":
+    """Verify that file `name` holds app `number`, reading one chunk per iteration.
+
+    Yields None until the result is known, then True or False.
+    """
+    try:
+        app = AppFile(files, name)
+        digest = sha256()
+        for at in range(0, app.total, APP_CHUNK_MAX):
+            digest.update(app.read(at))
+            yield None
+        app.close()
+        yield number_of(digest.digest()) == number
+    except READ_ERRORS:
+        yield False
+
+
+class AppFile:
+    """The app in file `name`. Raises OSError or ValueError if the file is missing or damaged."""
+
+    def __init__(self, files: "Files", name: str) -> None:
+        self._file = files.open(name, "rb")
+        end = self._file.seek(0, 2) - 2
+        self._file.seek(max(0, end))
+        self.total = int.from_bytes(self._file.read(2), "little")
+        if end < count_chunks(self.total):
+            self.close()
+            raise ValueError("the app is not complete")
+        self._file.seek(end - count_chunks(self.total))
+        self._slots = self._file.read(count_chunks(self.total))
+
+    def read(self, at: int) -> bytes:
+        """Return the bytes from offset `at` to the end of its chunk."""
+        start = at % APP_CHUNK_MAX
+        self._file.seek(self._slots[at // APP_CHUNK_MAX] * APP_CHUNK_MAX + start)
+        return self._file.read(min(APP_CHUNK_MAX - start, self.total - at))
+
+    def read_line(self, at: int) -> bytes:
+        """Return the bytes from offset `at` to the next newline, or to the end."""
+        line = b""
+        while b"\n" not in line and at + len(line) < self.total:
+            line += self.read(at + len(line)) or b"\n"  # a damaged file may be too short
+        return line.split(b"\n")[0]
+
+    def close(self) -> None:
+        self._file.close()
+
+
+def load(files: "Files", number: int) -> AppFile:
+    """Open app `number` as an AppFile. Raises OSError or ValueError if that fails."""
+    return AppFile(files, PREFIX + str(number) if number else FLASHED)
+
+
+class AppFileSystem:
+    """A read-only MicroPython VFS that serves the modules of an app, except the frozen ones.
+
+    Args:
+        app: The app.
+        frozen: The digests of the code that is frozen on this board.
+
+    Attributes:
+        names: The names of all modules.
+        frozen: Those of the digests that the app uses.
+        heap_bytes: About how much heap the other modules take once they are imported.
+        files_at: The offset at which the modules end, and the other files begin.
+
+    Raises:
+        ValueError: The app's header line is damaged.
+    """
+
+    def __init__(self, app: "AppFile", frozen: tuple = ()) -> None:
+        self._app = app
+        head = app.read_line(0)
+        words = str(head, "utf8").split()
+        if not words or len(words) % 2:
+            raise ValueError("the app's header is invalid")
+        self.names = words[::2]
+        self.frozen = set()
+        self.heap_bytes = 0
+        self._spans = {}
+        at = len(head) + 1
+        for i in range(0, len(words), 2):
+            size, _, digest = words[i + 1].partition(":")
+            end = at + int(size)
+            if digest in frozen:
+                self.frozen.add(digest)
+            else:
+                self._spans["/" + words[i] + ".mpy"] = at, end
+                self.heap_bytes += loaded_bytes(end - at)
+            at = end
+        self.files_at = at
+
+    def mount(self, readonly: bool, mkfs: bool) -> None:
+        pass
+
+    def umount(self) -> None:
+        self._app.close()
+
+    def ilistdir(self, path: str) -> "Iterator[tuple]":
+        """List nothing: tools that walk all files, as `raftnow flash` does, find the bundle."""
+        return iter(())
+
+    def stat(self, path: str) -> tuple[int, ...]:
+        if path in self._spans:
+            return (_IS_FILE, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        path += "/"
+        for file in self._spans:
+            if file.startswith(path):
+                return (_IS_FOLDER, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+        raise OSError(errno.ENOENT)
+
+    def open(self, path: str, mode: str) -> "_Module":
+        return _Module(self._app, *self._spans[path])
+
+
+class _Module(io.IOBase):
+    """An open module file, as read by MicroPython's import."""
+
+    def __init__(self, app: "AppFile", at: int, end: int) -> None:
+        self._app = app
+        self._at = at
+        self._end = end
+
+    def readinto(self, buffer: bytearray) -> int:
+        """Fill `buffer` completely except at EOF: MicroPython treats a short read as EOF."""
+        count = 0
+        size = min(len(buffer), self._end - self._at)
+        while count < size:
+            data = self._app.read(self._at)[: size - count]
+            buffer[count : count + len(data)] = data
+            count += len(data)
+            self._at += len(data)
+        return count
+
+    def ioctl(self, request: int, argument: int) -> int:
+        return APP_CHUNK_MAX if request == _GET_BUFFER_SIZE else 0

@@ -1,0 +1,181 @@
+"""Writing the files of an app's bundle (app_files) to the file system. Only such apps load this.
+
+A file is written if it is missing, or differs from the one that this node wrote there last time.
+So what an app saves stays, until a push or a rollback changes that file. A file that came with an
+earlier app, and that this app lacks, is deleted unless an app has changed it.
+
+The record, UNPACKED_FILES, has a line "stamp path" for each file that was written. Invariant: such
+a file is missing, or began as that version. A power cut at any step therefore only repeats work.
+"""
+
+from hashlib import sha256
+
+from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.app_files import PREFIX, STAMP_DIGITS
+from raftnow.firmware.flash.records import FULL, UNPACKED_FILES
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable, Iterator
+
+    from raftnow.firmware.interfaces import Files
+
+_CHANGED = "+"  # This follows the stamp of a file that is known to be changed, and so is kept.
+# A file is written under this name in its own folder. If littlefs loses power while it moves a file
+# to another folder, it cannot find other files until its next write.
+_NEW = "raftnow-new"
+_BLOCK = const(4096)  # a file that grows into a block erases it
+_CHECKS = const(4)  # files that are looked up in one step
+_READ_BYTES = const(256)
+_PUSHED_BYTES_MAX = const(0xFFFF)  # No bundle is larger.
+
+
+def unpack(files: "Files", number: int | None) -> "Iterator[None]":
+    """Give this node the files of app `number`, in steps that erase at most one sector.
+
+    None stands for an app without files.
+
+    Raises:
+        OSError: The flash is full, or the app has put a file where a folder must be.
+        ValueError, IndexError: The app's file is damaged.
+    """
+    record = _read_record(files)
+    leftovers = [path for path in record if not record[path].endswith(_CHANGED)]
+    if number is None:
+        yield from _delete_unchanged(files, leftovers, record)
+        return
+    app = app_files.load(files, number)
+    try:
+        for count, (path, _, _, _) in enumerate(_entries(app), 1):
+            if path in leftovers:
+                leftovers.remove(path)
+            if count % _CHECKS == 0:
+                yield
+        yield from _delete_unchanged(files, leftovers, record)
+        for count, (path, stamp, at, size) in enumerate(_entries(app), 1):
+            if not record.get(path, "").startswith(stamp) or _read(files, path, 0) is None:
+                record[path] = stamp
+                yield from _replace(files, path, _chunks(app, at, size), record)
+            elif count % _CHECKS == 0:
+                yield
+    finally:
+        app.close()
+
+
+def _entries(app: "app_files.AppFile") -> "Iterator[tuple[str, str, int, int]]":
+    """Yield (path, stamp, offset, size in bytes) of each file of `app`."""
+    at = app_files.AppFileSystem(app).files_at
+    while at < app.total:
+        line = app.read_line(at)
+        size, stamp, path = str(line, "utf8").split(" ", 2)
+        at += len(line) + 1
+        yield path, stamp, at, int(size)
+        at += int(size)
+
+
+def _read_record(files: "Files") -> dict[str, str]:
+    """Return {path: stamp} of the files that this node has written."""
+    record = {}
+    for line in str(_read(files, UNPACKED_FILES) or b"", "utf8").split("\n"):
+        stamp, _, path = line.partition(" ")
+        if path:
+            record[path] = stamp
+    return record
+
+
+def _record_lines(record: dict[str, str]) -> "Iterator[bytes]":
+    for path, stamp in record.items():
+        yield (stamp + " " + path + "\n").encode()
+
+
+def _delete_unchanged(files: "Files", paths: list[str], record: dict[str, str]) -> "Iterator[None]":
+    """Delete those of `paths` that no app has changed, and update the record."""
+    if not paths:
+        return
+    for path in paths:
+        if _read(files, path, 0) is None:
+            del record[path]
+        elif (yield from _has_stamp(files, path, record[path])):
+            files.remove(path)
+            del record[path]
+        else:
+            record[path] += _CHANGED
+        yield
+    try:
+        yield from _write(files, PREFIX + _NEW, _record_lines(record))
+        files.rename(PREFIX + _NEW, UNPACKED_FILES)
+    except OSError as error:
+        # The old record is still true, and this app may be the one that frees the flash.
+        if error.args[0] != FULL:
+            raise
+    yield
+
+
+def _has_stamp(files: "Files", path: str, stamp: str) -> "Generator[None, None, bool]":
+    if files.size(path) > _PUSHED_BYTES_MAX:
+        return False
+    digest = sha256()
+    file = files.open(path, "rb")
+    try:
+        while data := file.read(_READ_BYTES):
+            digest.update(data)
+            if file.tell() % _BLOCK == 0:
+                yield
+    finally:
+        file.close()
+    return digest.digest().hex()[:STAMP_DIGITS] == stamp
+
+
+def _chunks(app: "app_files.AppFile", at: int, size: int) -> "Iterator[bytes]":
+    while size:
+        data = app.read(at)[:size]
+        yield data
+        at, size = at + len(data), size - len(data)
+
+
+def _replace(
+    files: "Files", path: str, chunks: "Iterable[bytes]", record: dict[str, str]
+) -> "Iterator[None]":
+    """Write a file and the record. What needs space comes first: a full flash changes nothing."""
+    folder = ""
+    for name in path.split("/")[:-1]:
+        if files.make_folder(folder + name):
+            yield
+        folder += name + "/"
+    yield from _write(files, folder + _NEW, chunks)
+    yield from _write(files, PREFIX + _NEW, _record_lines(record))
+    if _read(files, path, 0) is not None:
+        files.remove(path)
+        yield
+    files.rename(PREFIX + _NEW, UNPACKED_FILES)
+    yield
+    files.rename(folder + _NEW, path)
+    yield
+
+
+def _write(files: "Files", path: str, chunks: "Iterable[bytes]") -> "Iterator[None]":
+    file = files.open(path, "wb")
+    try:
+        for data in chunks:
+            file.write(data)
+            if file.tell() % _BLOCK < len(data):
+                yield
+        file.close()
+    except OSError:
+        files.remove(path)  # first, so that closing needs no space
+        file.close()
+        raise
+    yield
+
+
+def _read(files: "Files", path: str, size: int = -1) -> bytes | None:
+    """Return up to `size` bytes of a file, or None if there is none."""
+    try:
+        file = files.open(path, "rb")
+    except OSError:
+        return None
+    try:
+        return file.read(size)
+    finally:
+        file.close()

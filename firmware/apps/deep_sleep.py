@@ -1,0 +1,73 @@
+"""The deep sleep that an app has requested. Few apps do, so this module is loaded on first use.
+
+A node that always sleeps before it learns of a newer app could never be fixed by radio. So it first
+catches up with the leader, through a linearizable read. A download does not survive the sleep, so
+the node stays awake for as long as one advances.
+"""
+
+from raftnow.firmware.apps.restart_policy import describe
+from raftnow.firmware.apps.settings import SettingsManager
+from raftnow.raft.message import NOBODY, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.apps.interfaces import CrashCounter, Platform
+    from raftnow.firmware.apps.run import SleepRequest
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
+    from raftnow.firmware.node.replica import Replica
+
+_UPDATE_MS = const(30_000)  # how long a node waits for the next chunk of a newer app or settings
+_FOLLOWED_MS = const(1000)  # a client that follows the logs polls more often than this
+
+
+class DeepSleep:
+    """A pending call of machine.deepsleep, whose app has already stopped.
+
+    Attributes:
+        request: The exception that stopped the app. It has the call's arguments and traceback.
+    """
+
+    def __init__(self, replica: "Replica", apps: "AppManager", request: "SleepRequest") -> None:
+        self.request = request
+        self._replica = replica
+        self._apps = apps
+        self._read_ms: int | None = None  # when the read ended
+        self._most_chunks = 0  # A download that keeps starting over must not drain the battery.
+        self._advanced_ms = 0  # when `_most_chunks` last grew
+        replica.read(self._on_read)
+
+    def _on_read(self, code: int) -> None:
+        self._read_ms = self._replica.now_ms()  # even without a leader, to save the battery
+
+    def is_due(self, now_ms: int) -> bool:
+        """Return True once the node has nothing left to do before it sleeps."""
+        settings = self._replica.find(SettingsManager)
+        if settings.is_trying():
+            return False  # each wake-up would use up one of the boots that new settings get
+        if self._read_ms is not None:
+            polled_ms = self._replica.logs_polled_ms
+            if max(0, now_ms - _FOLLOWED_MS) < polled_ms < self._read_ms:
+                return False  # somebody follows the logs, and has yet to fetch the last lines
+            if not (self._apps.is_outdated() or settings.is_outdated()):
+                return True
+            chunks = self._apps.deployment().saved_chunks()
+            if chunks > self._most_chunks:
+                self._most_chunks = chunks
+                self._advanced_ms = now_ms
+            return now_ms >= max(self._read_ms, self._advanced_ms) + _UPDATE_MS
+        # The time since the boot counts as waiting for a leader, or an app would wait twice.
+        raft = self._replica.raft
+        has_waited = now_ms - self._replica.started_ms >= raft.settings.proposal_ms
+        return has_waited and raft.leader == NOBODY
+
+    def begin(self, platform: "Platform", crashes: "CrashCounter") -> str | None:
+        """Put the node to sleep, or return why that is impossible. Only a simulation gets None."""
+        raft = self._replica.raft
+        if raft.identity in raft.configuration.voters:
+            return "a voter must not deep-sleep, as the quorum needs it: use asyncio.sleep"
+        crashes.forget()  # a sleeping node is never up long enough to reset the count
+        try:
+            platform.deepsleep(*self.request.args)
+        except Exception as error:  # invalid arguments or wake-up sources
+            return describe(error)
+        return None

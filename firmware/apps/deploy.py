@@ -1,0 +1,303 @@
+"""Deployment of an app to all nodes by radio, in chunks.
+
+The client (`raftnow app push`) broadcasts each chunk once, polls the nodes for missing chunks, and
+retransmits those. Finally, it asks the leader to run the app on all nodes
+(firmware.apps.trial_and_rollback). A node that was offline in the meantime fetches the chunks from
+its peers:
+
+    client                 node                   node that was offline      node
+     | ---- APP_CHUNK -----> |                     | ---- CHUNK_REQUEST -----> |
+     | --- POLL: missing? -> |                     | <---- APP_CHUNK --------- |  broadcast
+     | ---- ADMIN_RUN -----> |  leader
+
+A node accepts chunks of only one app at a time, the wanted app. Only a client's chunk can change
+which app that is. This module is loaded only while in use. To it, a bundle of settings
+(firmware.apps.settings_rollout) is an app like any other.
+
+Changing a file can block a node for a heartbeat period or two. So a few chunks wait in memory, and
+deferred jobs (firmware.node.replica) write them. Further chunks are dropped, and sent again.
+"""
+
+from errno import EINVAL
+
+from raftnow.firmware import frame_types
+from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.app_download import Download
+from raftnow.firmware.flash.records import FULL
+from raftnow.firmware.node.metadata import APP, ON_TRIAL, PREVIOUS_APP, PREVIOUS_SETTINGS, SETTINGS
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterable, Iterator
+
+    from raftnow.firmware.interfaces import Files
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.raft.message import Message
+
+SPARE_KB = 8  # flash kept free for the crash log
+_ALL_MISSING = b"\xff" * 32
+_FIRST_MISSING = b"\x01"
+_WAITING_MAX = const(6)  # chunks in memory: what a client sends between two steps of a job
+_CHECK_CHUNKS = const(16)  # chunks verified in one step
+_PAUSE_MS = const(25)  # pause after each chunk, to use only a tenth of the airtime
+_ANSWER_MS = const(100)
+_RARELY_MS = const(5000)  # request interval when no peer answers
+_TRIES = const(3)  # requests to one peer before trying the next
+_TRIES_MAX = const(60)  # unanswered requests before slowing down to _RARELY_MS
+_BACKOFF_MIN_MS = const(1000)
+_BACKOFF_MAX_MS = const(60_000)
+_PUSH_MS = const(3000)  # a client that is silent for this long has abandoned its push
+_PREFETCH_MS = const(120_000)  # then a prefetch is abandoned: maybe no node has that app any more
+
+
+class Deployment:
+    """One node's side of deployment: downloading and serving apps.
+
+    Args:
+        replica: The node's replica.
+        files: A firmware.interfaces.Files.
+        write_files: firmware.apps.trial_and_rollback.AppManager.write_files.
+        running: Returns the number of the app that this node runs.
+        on_push: Called when a client starts to send a different app.
+    """
+
+    def __init__(
+        self,
+        replica: "Replica",
+        files: "Files",
+        write_files: "Callable[[Iterable[object]], object]",
+        running: "Callable[[], int]",
+        on_push: "Callable[[], object]",
+    ) -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self._running = running
+        self._on_push = on_push
+        self._files = files
+        self._write_files = write_files
+        # Numbers of the complete apps, with the most recently wanted one last.
+        self._complete = []
+        self._wanted = 0  # number of the app whose chunks we accept
+        self._download = None  # the Download of that app
+        self._waiting: dict[int, bytes] = {}  # {offset: chunk} that the job `_save` will write
+        self._is_saving = False  # that job is pending; meanwhile, only it may change `_wanted`
+        self._served_ms = -_PAUSE_MS  # when a request was last answered
+        self._free_kb = 0  # free KB if that was not enough for an app, else 0
+        # When a client last sent a chunk, and when a peer last asked for one.
+        self._pushed_ms = self._asked_ms = -2 * _RARELY_MS
+        self._due_ms = 0  # when to request the next chunk
+        self._backoff_ms = 0  # the pause after a damaged download, which has worn the flash
+        self._tries = 0  # requests since the last answer
+        self._peer_position = 0  # selects the peer to ask
+        self._prefetch_end_ms = 0  # 0 if there is no prefetch
+        write_files(self._find_apps())
+
+    def _find_apps(self) -> "Iterator[None]":
+        self._complete = app_files.numbers(self._files)
+        yield from ()
+
+    def holds(self, number: int) -> bool:
+        """Return True if this node has all of app `number`, or if `number` is 0."""
+        return not number or number in self._complete
+
+    def is_idle(self, now_ms: int) -> bool:
+        """Return True unless a push is unfinished or has lacked space, or a peer may ask again."""
+        # A new Deployment cannot answer its first request, so it must last until the second.
+        is_used = now_ms - max(self._pushed_ms, self._asked_ms) < 2 * _RARELY_MS
+        return self._wanted in (0, self._running()) and not (is_used or self._free_kb)
+
+    def tick(self, missing: int, now_ms: int) -> int:
+        """Continue a download, and return the next deadline (ms).
+
+        `missing` is the number of the cluster's app if this node lacks it, otherwise 0.
+        """
+        if not missing:
+            return now_ms + _RARELY_MS
+        if now_ms >= self._due_ms and now_ms - self._pushed_ms >= _PUSH_MS:
+            self._ask(missing, now_ms)
+        return now_ms + _PAUSE_MS if self._is_saving else max(now_ms + _PAUSE_MS, self._due_ms)
+
+    def prefetch(self, number: int, now_ms: int) -> bool:
+        """Continue to download app `number`, after any other. Return False once that has ended."""
+        self._prefetch_end_ms = self._prefetch_end_ms or now_ms + _PREFETCH_MS
+        if self._is_saving or (not self.holds(number) and now_ms < self._prefetch_end_ms):
+            if self._wanted == number or self.holds(self._wanted):
+                self.tick(0 if self.holds(number) else number, now_ms)
+            return True
+        if self._wanted == number:
+            self._want(0)
+        self._prefetch_end_ms = self._free_kb = 0
+        return False
+
+    def on_app_chunk(self, message: "Message") -> None:
+        """Handle an APP_CHUNK."""
+        number, now_ms = message.digest, self._raft.now_ms
+        if number != self._wanted:
+            # While one client is pushing an app, ignore other clients.
+            is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
+            if is_busy or self._is_saving or message.src < codes.FIRST_CLIENT_ID:
+                return
+            self._want(number)
+            self._on_push()
+        if self.holds(number) or message.offset in self._waiting:
+            return
+        if self._download is not None and not self._download.needs_chunk(message.offset):
+            return  # a duplicate may be a replay
+        self._tries = 0
+        # Add jitter, so that nodes that lack the same chunk do not all request it at once.
+        self._due_ms = now_ms + _PAUSE_MS + self._raft.random_below(_PAUSE_MS)
+        if message.src >= codes.FIRST_CLIENT_ID:
+            self._pushed_ms = now_ms
+        if len(self._waiting) < _WAITING_MAX:
+            self._waiting[message.offset] = bytes(message.data)
+        if not self._is_saving:
+            self._is_saving = True
+            self._write_files(self._save(message.total))
+
+    def _save(self, total: int) -> "Iterator[None]":
+        """Write the waiting chunks of the wanted app, which has `total` bytes. This is a job."""
+        try:
+            if self.holds(self._wanted):  # which was not known yet when its chunk arrived
+                self._want(self._wanted)
+                return
+            download = self._download or (yield from self._begin(total))
+            if any([download.take(*self._waiting.popitem()) for _ in range(len(self._waiting))]):
+                yield
+                yield from self._verify(download)
+        except OSError as error:
+            print("raftnow: app %d cannot be saved: %s" % (self._wanted, error))
+            self._want(0)
+            self._due_ms = self._raft.now_ms + _RARELY_MS
+            if error.args[0] not in (FULL, EINVAL):  # EINVAL: the app is too large
+                raise
+        finally:
+            self._waiting.clear()
+            self._is_saving = False
+
+    def _begin(self, total: int) -> "Generator[None, None, Download]":
+        """Make space for the wanted app, and return its Download."""
+        yield from self.remove_old()
+        free_kb = self._files.free_kb()
+        is_short = free_kb < total // 1024 + SPARE_KB
+        self._free_kb = free_kb if is_short else 0
+        if is_short:
+            raise OSError(FULL, "not enough free flash")
+        yield
+        self._download = Download(self._files, self._wanted, total)
+        yield
+        return self._download
+
+    def _verify(self, download: Download) -> "Iterator[None]":
+        for count, is_valid in enumerate(download.check(), 1):
+            if is_valid:
+                self._complete.append(self._wanted)
+                self._backoff_ms = 0
+            elif is_valid is not None:
+                self._backoff_ms = min(2 * self._backoff_ms + _BACKOFF_MIN_MS, _BACKOFF_MAX_MS)
+                self._due_ms = self._raft.now_ms + self._backoff_ms
+                self._peer_position += 1  # that peer's copy may be damaged, so ask another
+            elif count % _CHECK_CHUNKS == 0:
+                yield
+        self._download = None
+
+    def _want(self, number: int) -> None:
+        if self._download is not None:
+            self._write_files(_discard(self._download))
+            self._download = None
+        if number in self._complete:
+            self._complete.remove(number)
+            self._complete.append(number)
+        self._wanted = number
+
+    def remove_old(self) -> "Iterator[None]":
+        """Delete apps that are no longer needed, one in each step of this generator.
+
+        Keep the running app, those that the cluster may run or roll back to, and the most recently
+        wanted one, which its client may not have activated yet. Delete nothing while this node does
+        not know the cluster's current app.
+        """
+        while self._raft.is_current():
+            metadata = self._replica.metadata()
+            kept = self._complete[-1:] + [self._running(), metadata[APP], metadata[SETTINGS]]
+            kept += [metadata[PREVIOUS_APP] % ON_TRIAL, metadata[PREVIOUS_SETTINGS] % ON_TRIAL]
+            old = [number for number in self._complete if number not in kept]
+            if not old:
+                return
+            self._complete.remove(old[0])
+            app_files.remove(self._files, old[0])
+            yield
+
+    def _ask(self, number: int, now_ms: int) -> None:
+        """Request the next missing chunk, from the same peer for as long as it answers."""
+        raft = self._raft
+        if number != self._wanted and not self._is_saving:
+            self._want(number)
+        offset = self._next_offset()
+        if number != self._wanted or offset < 0 or now_ms < raft.throttled_until_ms:
+            return
+        self._due_ms = now_ms + (_RARELY_MS if self._tries >= _TRIES_MAX else _ANSWER_MS)
+        self._tries += 1
+        if self._tries % _TRIES == 0:
+            self._peer_position += 1
+        configuration = raft.configuration
+        others = [peer for peer in configuration.identities if configuration.contains(peer)]
+        if raft.identity in others:
+            others.remove(raft.identity)
+        if others:
+            peer = others[self._peer_position % len(others)]
+            request = self._replica.send(frame_types.CHUNK_REQUEST, codes.id_of(peer))
+            request.digest = number
+            request.offset = offset
+
+    def _next_offset(self) -> int:
+        """Return the offset of the chunk to request, or a negative number if none can be taken."""
+        if self._download is None:
+            return -1 if self._is_saving else 0
+        offset = self._download.wanted()
+        while offset in self._waiting:
+            offset = self._download.wanted(offset + app_files.APP_CHUNK_MAX)
+        return offset if len(self._waiting) < _WAITING_MAX else -1
+
+    def on_chunk_request(self, message: "Message") -> None:
+        """Answer a CHUNK_REQUEST, unless one was just answered: all nodes receive each chunk."""
+        number, now_ms = message.digest, self._replica.now_ms()
+        self._asked_ms = now_ms
+        if number not in self._complete or now_ms < self._served_ms + _PAUSE_MS:
+            return
+        try:
+            app = app_files.load(self._files, number)
+            data = app.read(message.offset)
+        except app_files.READ_ERRORS:  # also raised if there is no such chunk
+            return
+        self._served_ms = now_ms
+        chunk = self._replica.send(frame_types.APP_CHUNK, codes.EVERYONE)
+        chunk.digest = number
+        chunk.total = app.total
+        chunk.offset = message.offset
+        chunk.data = data
+        app.close()
+
+    def saved_chunks(self) -> int:
+        """Return how many chunks the current download has saved, or 0 if there is none."""
+        return 0 if self._download is None else self._download.saved_chunks
+
+    def progress(self) -> tuple[int, bytes, int]:
+        """Return the progress of the current download.
+
+        Returns:
+            (app number, bitmap of its missing chunks, free KB if that is not enough for it or else
+            0).
+        """
+        missing = b"" if self.holds(self._wanted) else _ALL_MISSING
+        if self._download is not None:
+            missing = self._download.missing()
+        if self._is_saving and (self._download is None or not any(missing)):
+            missing = _FIRST_MISSING  # makes the client poll again
+        return self._wanted, missing, self._free_kb
+
+
+def _discard(download: Download) -> "Iterator[None]":
+    download.close()
+    yield from ()

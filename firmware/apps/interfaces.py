@@ -1,0 +1,119 @@
+"""What the app runner needs from the board or the simulated node that it runs on.
+
+Like `firmware.interfaces`, this module exists for readers and type checkers, and is not on boards.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Any, Protocol
+
+
+class Platform(Protocol):
+    """What firmware.apps.runner.Runner needs from a board or a simulated node."""
+
+    def load(self, number: int) -> tuple[list[str], bool]:
+        """Make app `number` importable, where 0 is the local app. Raises if it cannot be read.
+
+        Returns:
+            The names of its modules, starting with the one that has `main`, and whether its
+            bundle has other files.
+
+        Raises:
+            MemoryError: Its code does not fit into the heap.
+        """
+        ...
+
+    def open(self, run: Any) -> None:
+        """Create an empty event loop for `run`.
+
+        From now on, asyncio.create_task and POWER_FUNCTIONS are redirected to `run`, and unhandled
+        task exceptions to `run.fail`. The node runs during sleeps and waits on sockets, and
+        `network.WLAN` comes from `Runner.guard_wlan`.
+        """
+        ...
+
+    def close(self) -> None:
+        """Drop the event loop and the app's modules."""
+        ...
+
+    def free_memory(self) -> int:
+        """Return the bytes that the app may still allocate; below 0 if it has taken too many."""
+        ...
+
+    def is_heap_full(self) -> bool:
+        """Return True if the app has just filled the heap. This is cheaper than `free_memory`."""
+        ...
+
+    def create_task(self, coroutine: Any) -> Any:
+        """Start a task in that event loop."""
+        ...
+
+    def origin_of(self, coroutine: Any) -> str:
+        """Return words by which a user finds the task that is being started for `coroutine`."""
+        ...
+
+    def begin_import(self) -> Callable[[str], Any]:
+        """Return the function that imports a module of the app.
+
+        The caller calls it, which leaves the module's code 400 more bytes of an ESP32's stack.
+        """
+        ...
+
+    def end_import(self) -> None:
+        """Called when that import has succeeded."""
+        ...
+
+    def classify(self, error: BaseException) -> str | None:
+        """Return the violation if the platform raised `error` to stop the app, otherwise None.
+
+        If `error` must end the firmware, as Ctrl-C does, the platform sees to that.
+        """
+        ...
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        """Return (file, line) for each frame in the traceback of `error`, innermost last."""
+        ...
+
+    def suspended_at(self, task: Any) -> list[tuple[str, int]]:
+        """Return the frames in which `task` waits, like `traceback`. It need not survive that."""
+        ...
+
+    def print_line(self, text: str) -> None:
+        """Print a line on the console."""
+        ...
+
+    def rtc_memory(self, *data: bytes) -> Any:
+        """Read or write bytes that survive a restart, like machine.RTC().memory."""
+        ...
+
+    def force_restart(self, why: str) -> None:
+        """Release all pins at once, and restart the node. This never returns."""
+        ...
+
+    def reset(self) -> None:
+        """Reset the chip, like machine.reset."""
+        ...
+
+    def deepsleep(self, *time_ms: int) -> None:
+        """Enter deep sleep, like machine.deepsleep."""
+        ...
+
+    def log(self, error: BaseException, prefix: str) -> Iterable[object]:
+        """Print `error`, and return the steps that write it to the crash log."""
+        ...
+
+    def log_line(self, text: str) -> None:
+        """Write `text` to the crash log, if there is one."""
+        ...
+
+    def on_stable(self) -> None:
+        """Called when the app has run for a minute without a failure."""
+        ...
+
+
+class CrashCounter(Protocol):
+    """What a node remembers of its crashes and resets: firmware.board.crashes.Crashes."""
+
+    def record_app_reset(self, backoff_s: int) -> None: ...
+    def take_app_reset(self) -> int: ...
+    def forget(self) -> None: ...
+    def is_last_try(self) -> bool: ...

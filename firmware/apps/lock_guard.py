@@ -1,0 +1,127 @@
+"""The leaving rule: a lock's body must have left before another node can enter the lock.
+
+firmware.api.lock cancels the body of a lost lock. If the body still does not leave in time, or an
+interrupt may have cut its `finally` block short, these functions restart the node in a way that
+releases its pins. In all of them, `run` is the app's current Run, and `policy` does the restart.
+"""
+
+import asyncio
+
+from raftnow.firmware.apps.restart_policy import OUTAGES
+from raftnow.firmware.apps.run import OUT_OF_MEMORY
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from raftnow.firmware.api.lock import LockState
+    from raftnow.firmware.apps.restart_policy import RestartPolicy
+    from raftnow.firmware.apps.run import Run
+
+LOCK_OVERDUE = (
+    "did not leave the lock %r in time:"
+    " look for a blocking call, a bare `except:` or a slow `finally`"
+)
+WATCH_MS = const(100)  # between two calls of `watch`; two fit into half of a lock's margin
+# While one task waits on a socket, no other can switch an output off. So a holder's wait must end.
+SOCKET_WAIT_MS = const(10_000)
+NEEDS_TIMEOUT = const("ETIMEDOUT: inside a lock, a socket waits 10 s unless you call settimeout")
+
+
+def check(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
+    """End the app by force if it was interrupted inside a lock, or is stuck in one."""
+    if run.interrupted is not None:
+        _end_interrupted(run, policy)
+    lock = _stuck_lock(run, now_ms)
+    if lock is None:
+        return
+    if lock.task.done():
+        text = "%s has a task that ended inside the lock %r: use `async with`"
+        policy.force_restart(text, policy.file, lock.name)
+    run.on_interrupt(LOCK_OVERDUE, now_ms)  # the task may block now
+    _end_by_force(run, policy, lock, run.platform.suspended_at(lock.task))
+
+
+def check_in_sleep(run: "Run", policy: "RestartPolicy", now_ms: int) -> None:
+    """Do the work of `check` inside a task's time.sleep.
+
+    Raises:
+        asyncio.CancelledError: The app is stuck in a lock. Only an exception can show the line of a
+            running task, so the node restarts at the next check instead.
+    """
+    lock = _stuck_lock(run, now_ms)
+    if lock is not None and run.interrupted is None and not lock.task.done():
+        run.on_interrupt(LOCK_OVERDUE, now_ms)
+        run.interrupt = asyncio.CancelledError()
+        raise run.interrupt
+    check(run, policy, now_ms)
+
+
+def watch(run: "Run", policy: "RestartPolicy", now_ms: int) -> bool:
+    """Do the work of `check` from a timer. Return True if a blocking app must be interrupted.
+
+    The interrupt runs the app's `finally` blocks, and shows its line. The next call no longer waits
+    for `check`, and ends the app by force.
+    """
+    if run.interrupted is not None and now_ms - run.interrupted[2] >= WATCH_MS // 2:
+        _end_interrupted(run, policy)
+    if _overdue_lock(run, now_ms) is None:
+        return False
+    lock = _overdue_lock(run, now_ms - WATCH_MS)
+    if lock is not None:
+        _end_by_force(run, policy, lock, ())
+    return True
+
+
+def confirm_left(run: "Run", policy: "RestartPolicy") -> None:
+    """End the app by force unless it has left all its locks by itself."""
+    lock = run.backend.held_lock() if run.interrupted is None else run.interrupted[0]
+    if lock is not None:
+        _end_by_force(run, policy, lock, ())
+
+
+def _stuck_lock(run: "Run", now_ms: int) -> "LockState | None":
+    """Return a lock whose body has ended without leaving, or has had its time to leave."""
+    for lock in run.backend.locks:
+        if lock.task is not None and lock.task.done():
+            return lock
+    return run.backend.held_lock() if run.is_late(now_ms) else _overdue_lock(run, now_ms)
+
+
+def _overdue_lock(run: "Run", now_ms: int) -> "LockState | None":
+    """Return a lost lock whose body only force can still end in time. A timer may call this."""
+    for lock in run.backend.locks:
+        if lock.is_overdue(now_ms):
+            return lock
+    return None
+
+
+def _end_interrupted(run: "Run", policy: "RestartPolicy") -> None:
+    """Restart the node, whose app was interrupted while it held a lock."""
+    assert run.interrupted is not None
+    lock, violation, _ = run.interrupted
+    try:
+        frames = [] if run.interrupt is None else run.platform.traceback(run.interrupt)
+        if isinstance(run.interrupt, asyncio.CancelledError):  # it has slept, not blocked
+            _end_by_force(run, policy, lock, frames)
+        if violation == LOCK_OVERDUE:
+            policy.force_restart("%s " + violation, policy.line_of(frames), lock.name)
+        policy.raise_backoff(violation)
+        text = "%s %s inside the lock %r"
+        policy.force_restart(text, policy.line_of(frames), violation, lock.name)
+    except MemoryError:
+        policy.stop_by_force(OUT_OF_MEMORY)
+
+
+def _end_by_force(
+    run: "Run", policy: "RestartPolicy", lock: "LockState", frames: "Sequence[tuple[str, int]]"
+) -> None:
+    """Restart the node, whose app is still inside `lock` at `frames`."""
+    # What would happen again after each boot needs a backoff.
+    backoff = run.error is not None and not isinstance(run.error, OUTAGES)
+    try:
+        where = policy.line_of(frames)
+        policy.force_restart("%s " + LOCK_OVERDUE, where, lock.name, backoff=backoff)
+    except MemoryError:
+        policy.stop_by_force(OUT_OF_MEMORY)

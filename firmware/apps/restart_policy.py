@@ -1,0 +1,191 @@
+"""What follows a failure of an app: its report, and the delay until the app starts again.
+
+Each error of the app is printed, logged, and sent to clients. The delay is an exponential backoff,
+unless an outage was the cause. The backoff survives a restart of the node that the app has caused.
+"""
+
+from raftnow.firmware.api.errors import Indeterminate, LockLost, Unavailable
+from raftnow.firmware.apps.run import BLOCKED, BLOCKED_MS, OUT_OF_MEMORY
+from raftnow.firmware.flash.records import FULL
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from raftnow.firmware.apps.interfaces import CrashCounter, Platform
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
+
+# These are not the app's fault, so they are neither logged nor reported, and cause no backoff.
+OUTAGES = (Unavailable, Indeterminate, LockLost)
+_BACKOFF_MIN_MS = const(1000)  # delay before restarting the app, doubled after each failure
+_BACKOFF_MAX_MS = const(60_000)
+# A forced restart has no time to write to flash, so it leaves a note in RTC memory: this prefix,
+# a byte for what the next boot does, one for the backoff in s, and the reason, which is logged.
+_NOTE = b"raftnow:"
+_LOG = const(0)
+_REPORT = const(1)
+_RETRY = const(2)
+
+
+class RestartPolicy:
+    """The error reports and the backoff of one app on one node.
+
+    Args:
+        apps: The node's AppManager, which shows errors to clients and votes for a rollback.
+        platform: The board or simulated node.
+        crashes: The node's crash counter.
+        is_replaced: Returns True once the node must switch to another app. Clients would blame
+            that one for an error, so errors are then only logged.
+
+    Attributes:
+        modules: The names of the app's modules, starting with the one that has `main`.
+    """
+
+    def __init__(
+        self,
+        apps: "AppManager",
+        platform: "Platform",
+        crashes: "CrashCounter",
+        is_replaced: "Callable[[], bool]",
+    ) -> None:
+        self.modules = ["app"]
+        self._apps = apps
+        self._platform = platform
+        self._crashes = crashes
+        self._is_replaced = is_replaced
+        self._backoff_ms = _BACKOFF_MIN_MS
+
+    @property
+    def file(self) -> str:
+        """The name of the file that has `main`."""
+        return self.modules[0] + ".py"
+
+    def line_of(self, frames: "Sequence[tuple[str, int]]") -> str:
+        """Return the app's innermost location in `frames`, like "app.py line 6"."""
+        for file, line in reversed(frames):
+            if file[:-3] in self.modules:
+                return "%s line %d" % (file, line)
+        return self.file
+
+    def report(self, text: str) -> None:
+        """Print an error of the app, and show it to clients."""
+        self._platform.print_line(text)
+        self._apps.failed(text)
+
+    def on_failure(
+        self, error: BaseException, violation: str | None, free_bytes: int
+    ) -> int | None:
+        """Log and report why a run has failed. Return the ms until the next, or None for never.
+
+        Args:
+            error: The run's `error`.
+            violation: Its `violation`.
+            free_bytes: The heap that was free for the app when the run began.
+        """
+        is_outage = isinstance(error, OUTAGES)
+        if not is_outage:
+            self._log(error)
+        if self._is_replaced():
+            return None
+        where = self.line_of(self._platform.traceback(error))
+        if violation is None:
+            return self._retry("%s: %s" % (where, describe(error)), is_outage)
+        if violation == OUT_OF_MEMORY:
+            text = "%s %s and was stopped: %d KB were free for its code, data and tasks"
+            return self._retry(text % (where, violation, max(0, free_bytes) // 1024))
+        self.raise_backoff(violation)
+        return self._retry("%s %s and was stopped: use await" % (where, violation))
+
+    def _log(self, error: BaseException) -> None:
+        try:
+            self._apps.write_files(self._platform.log(error, self.file + ": "))
+        except Exception as reason:  # it needs memory, and calls the app's __repr__
+            self._platform.print_line(
+                "%s: the error cannot be logged: %s" % (self.file, type(reason))
+            )
+
+    def _retry(self, text: str, is_outage: bool = False) -> int:
+        """Report the failure `text`, and return the delay until the next run (ms)."""
+        if is_outage:
+            self._platform.print_line(text)
+            delay_ms = _BACKOFF_MIN_MS
+        else:
+            self.report(text)
+            delay_ms = self._backoff_ms
+            self._backoff_ms = min(2 * delay_ms, _BACKOFF_MAX_MS)
+        if delay_ms > _BACKOFF_MIN_MS:
+            self._apps.give_up()  # the second failure in a row is a vote for a rollback
+        self._platform.print_line("%s restarts in %d s" % (self.file, delay_ms // 1000))
+        return delay_ms
+
+    def raise_backoff(self, violation: str) -> None:
+        """Leave the node as much time as the app may block it, or it could not get a new app."""
+        if violation == BLOCKED:
+            self._backoff_ms = max(self._backoff_ms, BLOCKED_MS)
+
+    def reset_backoff(self) -> None:
+        """Forget the earlier failures, because the app has become stable."""
+        self._backoff_ms = _BACKOFF_MIN_MS
+
+    # Restarts of the whole node.
+
+    def reset_node(self) -> None:
+        """Reset the chip for an app that has called machine.reset. This counts as a failure."""
+        self._crashes.record_app_reset(0 if self._is_replaced() else self._backoff_ms // 1000)
+        self._platform.reset()
+
+    def stop_by_force(self, violation: str) -> None:
+        """Restart the node, because its app could not be stopped."""
+        self.raise_backoff(violation)
+        try:
+            self.force_restart("%s %s and could not be stopped", self.file, violation)
+        except MemoryError:  # even without a note, the pins must be released
+            self._platform.force_restart(violation)
+
+    def force_restart(self, text: str, *details: str, backoff: bool = True) -> None:
+        """Release the pins and restart the node, which then reports `text % details`.
+
+        This never returns. Without `backoff`, the app starts again as soon as the node has booted.
+        """
+        try:
+            text %= details
+            action = _RETRY if backoff else _REPORT
+            if self._is_replaced():
+                action = _LOG
+            head = _NOTE + bytes((action, self._backoff_ms // 1000))
+            self._platform.rtc_memory(head + text.encode())
+        finally:
+            self._platform.force_restart(text)
+
+    def on_boot(self) -> int:
+        """If the app has caused this boot, report that. Return the delay until it starts (ms)."""
+        action, backoff_s = _RETRY, self._crashes.take_app_reset()
+        text = "%s has called machine.reset" % self.file
+        memory = self._platform.rtc_memory()
+        if memory.startswith(_NOTE):
+            self._platform.rtc_memory(b"")
+            action, backoff_s = memory[len(_NOTE)], memory[len(_NOTE) + 1]
+            text = str(memory[len(_NOTE) + 2 :], "utf8")
+            self._platform.log_line("was restarted by force: " + text)
+        if action == _LOG:
+            self._platform.print_line(text)
+        elif backoff_s:
+            self._backoff_ms = 1000 * backoff_s
+            if action == _RETRY:
+                return self._retry(text)
+            self.report(text)
+        return 0
+
+
+def describe(error: BaseException) -> str:
+    """Return the type and message of an app's exception, even if its methods raise."""
+    name = type(error).__name__
+    try:
+        if isinstance(error, OSError) and error.errno == FULL:
+            return name + ": the flash is full, so delete old files"
+        text = "%s: %s" % (name, getattr(error, "msg", error))  # `msg` lacks the file and line
+        text.encode()  # raises for lone surrogates
+        return text
+    except Exception:
+        return name

@@ -1,0 +1,311 @@
+"""One run of an app: its tasks, its limits on memory and time, and how it is cancelled.
+
+firmware.apps.runner decides when a run begins and when it must stop.
+"""
+
+import asyncio
+
+from raftnow.firmware import unload
+from raftnow.firmware.api.asyncio_internals import awaits
+from raftnow.firmware.api.backend import Backend
+from raftnow.firmware.api.cluster import Cluster
+from raftnow.firmware.api.errors import LockLost
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+    from raftnow.firmware.api.lock import LockState
+    from raftnow.firmware.apps.interfaces import Platform
+    from raftnow.firmware.apps.stray_tasks import StrayTasks
+    from raftnow.firmware.node.replica import Replica
+
+# The violations for which a platform stops an app, besides lock_guard.LOCK_OVERDUE.
+BLOCKED = "blocked this node for too long"
+OUT_OF_MEMORY = "ran out of memory"
+
+BLOCKED_MS = const(8000)  # the longest time slice: a socket may have a timeout of 5 s
+SLOW_MS = const(100)  # two heartbeats: a time slice this long counts as blocking
+SERVING_MS = const(20)  # a shorter sleep usually does not step the node, so that it stays exact
+# A sleep steps the node only if the app has used no more stack than this, in bytes. An ESP32 has
+# 15,360, and a step needs up to 7,900 of them. The rest is for a handler that interrupts the step.
+STACK_BYTES = const(6000)
+NO_ESPNOW = const("ESP-NOW belongs to the node: share data through the store instead")
+# The functions of `machine` that switch off the radio. A platform replaces them while an app runs.
+POWER_FUNCTIONS = ("deepsleep", "reset", "lightsleep", "sleep", "bootloader")
+
+_CALL_BYTES = const(512)  # at most this much heap for a new task, or for a call that waits
+# Cancelling a task takes heap too. The node's reserve covers the first few, as `make ram` checks.
+_CANCEL_BYTES = const(224)
+_COVERED_TASKS = const(10)
+_STOPPING_MS = const(800)  # the longest time slice of an app that is being stopped
+_BLOCKED_RATIO = const(3)  # in the long run, an app may block this much longer than its node runs
+_OVERDUE_MS = const(30)  # once the node has waited this long, every sleep steps it
+_PATIENCE_MS = const(50)  # a task may finish sleeps this short before it is cancelled: it may await
+_GRACE_MS = const(500)  # how long the `finally` blocks of a cancelled app may wait
+_FORCED_TURNS = const(8)  # time slices after that; each cancels one more nested `await`
+
+
+class SleepRequest(BaseException):
+    """Raised to terminate an app that calls machine.deepsleep. Carries that call's arguments."""
+
+
+class ResetRequest(BaseException):
+    """Raised to terminate an app that calls machine.reset."""
+
+
+class _OutOfMemory(BaseException):
+    """Raised to terminate an app that has begun to use the memory that its node needs."""
+
+
+class Run:
+    """One run of an app, from its import until its last task has finished.
+
+    Attributes:
+        platform: The board or simulated node.
+        cluster: The argument for the app's `main`.
+        backend: The state behind `cluster`.
+        error: The first exception that terminated the app, or None.
+        violation: The violation for which the platform raised that exception, otherwise None.
+        interrupt: The first exception that the platform raised to stop the app, or None.
+        interrupted: (lock, violation, ms) if the app was interrupted while it held a lock, or None.
+        cancel_ms: The current task is cancelled if it would sleep until then. None: never.
+        is_out_of_memory: True once the node lacks memory until this run has ended.
+        wlan: The app's firmware.apps.wlan.GuardedWlan, once it has used `network.WLAN`.
+        strays: Watches the tasks that the app has started inside a lock, once there is one.
+    """
+
+    wlan: "Any" = None
+    strays: "StrayTasks | None" = None
+
+    def __init__(self, replica: "Replica", platform: "Platform") -> None:
+        self.platform = platform
+        self.backend = Backend(replica, self._before_growing)
+        self.cluster = Cluster(self.backend)
+        self.error: BaseException | None = None
+        self.violation: str | None = None
+        self.interrupt: BaseException | None = None
+        self.interrupted: tuple[LockState, str, int] | None = None
+        self.cancel_ms: int | None = None
+        self.is_out_of_memory = False
+        self._tasks = []
+        self._prune_at = 0  # with this many tasks, the finished ones are dropped
+        self._no_memory = _OutOfMemory()  # made while there is memory for it
+        self._load_max = 1  # with more tasks and calls than this, the free memory is measured
+        self._deadline_ms: int | None = None  # end of the grace period; None: not cancelled yet
+        self._forced_turns = 0
+        self._was_interrupted = False
+        self._repaid_ms = 0  # when the node will have had its share of time for all blocking
+
+    async def main(self, module: str) -> None:
+        """Import the app and run its `main`. Its other tasks outlive this task."""
+        try:
+            import_module = self.platform.begin_import()
+            app = import_module(module)
+            self.platform.end_import()
+            await app.main(self.cluster)
+        except Exception as error:
+            self.fail(error)
+
+    def create_task(self, coroutine: "Any") -> "asyncio.Task":
+        """Replace asyncio.create_task to track the app's tasks, which MicroPython does not do."""
+        if not hasattr(coroutine, "send"):
+            raise TypeError("coroutine expected")
+        if len(self._tasks) >= self._prune_at:
+            self._prune()
+        self._before_growing()
+        task = self.platform.create_task(self._guard(coroutine))
+        self._tasks.append(task)
+        if self.backend.held_lock() is not None:
+            if self.strays is None:
+                from raftnow.firmware.apps.stray_tasks import StrayTasks
+
+                unload("apps.stray_tasks")
+                self.strays = StrayTasks(self.backend, self.platform)
+            self.strays.add(task, coroutine)
+        return task
+
+    def _prune(self) -> None:
+        self._tasks = [task for task in self._tasks if not task.done()]
+        self._prune_at = len(self._tasks) * 9 // 8  # so that starting n tasks takes linear time
+
+    def _before_growing(self) -> None:
+        """Terminate the app unless there is memory for one more task or call.
+
+        In one time slice, they could otherwise take more than the platform can ever reclaim.
+        """
+        if self.is_out_of_memory:
+            raise asyncio.CancelledError
+        load = len(self._tasks) + self.backend.calls
+        if load >= self._load_max or self.platform.is_heap_full():
+            self.check_memory()
+            if self.is_out_of_memory:
+                raise self._no_memory  # its traceback shows where
+
+    def check_memory(self) -> None:
+        """Fail the app if it has left the node too little memory. This collects the garbage."""
+        if self.is_out_of_memory:
+            return
+        free_bytes = self.platform.free_memory()
+        if free_bytes >= 0 and len(self._tasks) > _COVERED_TASKS:
+            self._prune()
+            free_bytes -= _CANCEL_BYTES * max(0, len(self._tasks) - _COVERED_TASKS)
+        self._load_max = len(self._tasks) + self.backend.calls + free_bytes // _CALL_BYTES
+        if free_bytes < 0:
+            self.fail(self._no_memory, OUT_OF_MEMORY)
+
+    async def _guard(self, coroutine: "Any") -> object:
+        """Convert an interrupt or sys.exit() into a cancellation.
+
+        It would otherwise break out of MicroPython's event loop, and tasks that await this one
+        would never resume.
+        """
+        try:
+            return await coroutine
+        except BaseException as error:
+            coroutine = None  # on MicroPython, a finished task would keep all its variables alive
+            if isinstance(error, (Exception, asyncio.CancelledError, GeneratorExit)):
+                raise
+            self.fail(error, self.platform.classify(error))
+        raise asyncio.CancelledError
+
+    def power_functions(self) -> "dict[str, Callable[..., None]]":
+        """Return {name: replacement} for each of POWER_FUNCTIONS."""
+        functions: dict = {name: _reject_power_down for name in POWER_FUNCTIONS}
+        functions["deepsleep"] = lambda *time_ms: self._terminate(SleepRequest(*time_ms))
+        functions["reset"] = lambda: self._terminate(ResetRequest())
+        return functions
+
+    def _terminate(self, request: BaseException) -> None:
+        """Terminate the app, so that its `finally` blocks run before the Runner takes `request`."""
+        self.fail(request)  # even if the app catches it
+        raise request
+
+    def fail(self, error: BaseException, violation: str | None = None) -> None:
+        """Fail the entire app with `error`: its other tasks may depend on the one that raised."""
+        if isinstance(error, MemoryError):
+            violation = OUT_OF_MEMORY
+        if self.error is None:
+            self.error, self.violation = error, violation
+        if violation is not None and self.interrupt is None:
+            self.interrupt = error
+        if violation == OUT_OF_MEMORY:
+            self.is_out_of_memory = True
+
+    def on_interrupt(self, violation: str, now_ms: int) -> None:
+        """Call this before interrupting the app: that may cut a lock's `finally` block short."""
+        self._was_interrupted = True
+        lock = self.backend.held_lock()
+        if lock is not None and self.interrupted is None:
+            self.interrupted = lock, violation, now_ms
+
+    def allowed_ms(self, began_ms: int) -> int:
+        """Return how long a time slice from `began_ms` may last before the app is BLOCKED.
+
+        Recent blocking counts too, or one step between two long calls would satisfy the limit.
+        """
+        if self._was_interrupted or self._deadline_ms is not None:
+            return _STOPPING_MS
+        return max(SLOW_MS, BLOCKED_MS - _BLOCKED_RATIO * max(0, self._repaid_ms - began_ms))
+
+    def charge(self, began_ms: int, took_ms: int) -> None:
+        """Count a time slice that has blocked the node against the later ones."""
+        self._repaid_ms = max(self._repaid_ms, began_ms) + took_ms + took_ms // _BLOCKED_RATIO
+
+    def is_late(self, now_ms: int) -> bool:
+        """Return True if the app was cancelled, and its grace period is over."""
+        return self._deadline_ms is not None and now_ms >= self._deadline_ms
+
+    def cancel_if_late(self, now_ms: int) -> None:
+        """Raise CancelledError in a task that sleeps although the app has had its time to stop.
+
+        Call this before the time slice ends: an app that keeps catching it is then BLOCKED.
+        """
+        if self.is_late(now_ms) and self.backend.held_lock() is None:
+            raise asyncio.CancelledError
+
+    def cancel_sleep_if_due(self, must_stop: bool, now_ms: int, end_ms: int) -> None:
+        """Raise in the current task, which sleeps until `end_ms`, what it would get at an `await`.
+
+        As there, a task is cancelled only once, so that its `finally` blocks can sleep too.
+        """
+        self.cancel_if_late(now_ms)
+        sleeper, lost = asyncio.current_task(), self.backend.lost_locks(now_ms)
+        own = [lock for lock in lost if awaits(lock.task, sleeper)]
+        is_leaving = self._deadline_ms is not None or any([lock.is_cancelled for lock in own])
+        if is_leaving or not (must_stop or lost):
+            self.cancel_ms = None
+            return
+        self.cancel_ms = self.cancel_ms or now_ms + _PATIENCE_MS
+        if end_ms < self.cancel_ms:
+            return
+        self.cancel_ms = None
+        if own:
+            cancellations = [lock.cancel_in_sleep() for lock in own]
+            raise cancellations[0]
+        if not must_stop:
+            # The body cannot leave until this sleep ends, and a sleep must not return early.
+            self.fail(LockLost("the lock %r was lost during time.sleep" % lost[0].name))
+        self._stop_in_sleep(now_ms, sleeper)
+
+    def _stop_in_sleep(self, now_ms: int, sleeper: "asyncio.Task | None") -> None:
+        """Cancel the app from within its task `sleeper`, in which the cancellation is raised."""
+        self.wind_down(now_ms, sleeper)
+        if isinstance(self.error, (SleepRequest, ResetRequest)):
+            return  # this may be the sleep of a `finally` block that is already running
+        if self.interrupt is not None and self.violation == OUT_OF_MEMORY:
+            raise self.interrupt  # its traceback shows where
+        raise asyncio.CancelledError
+
+    def needs_polling(self) -> bool:
+        """Return True if the app needs frequent time slices even while none of its tasks is due."""
+        is_ending = self.error is not None or self._deadline_ms is not None
+        return is_ending or self.backend.needs_polling()
+
+    def wind_down(self, now_ms: int, sleeper: "asyncio.Task | None" = None) -> bool:
+        """Cancel the app. Call this before each time slice until it returns False.
+
+        Tasks are first cancelled only once, so that their `finally` blocks can await. Those that
+        outlive the grace period are cancelled in every time slice, and eventually dropped. A task
+        inside a lock is left to firmware.apps.lock_guard. The caller must cancel the task
+        `sleeper`.
+        """
+        if self._deadline_ms is None:
+            if not self.backend.begin_stopping():
+                return True
+            # The node cannot send until a greedy app has freed its memory.
+            self._deadline_ms = now_ms + (0 if self.is_out_of_memory else _GRACE_MS)
+            self._cancel(sleeper)
+        elif self.backend.held_lock() is not None:
+            return True
+        elif now_ms >= self._deadline_ms:
+            self._forced_turns += 1
+            self._cancel()
+        return self._forced_turns <= _FORCED_TURNS and not all([t.done() for t in self._tasks])
+
+    def _cancel(self, sleeper: "asyncio.Task | None" = None) -> None:
+        for task in self._tasks:
+            if not awaits(task, sleeper):
+                task.cancel()
+
+    def close(self) -> None:
+        """Drop what is left of the app."""
+        self._cancel()  # detach the tasks from events that the node's loop may still set
+        self._tasks = []
+        self.strays = None
+        self.backend.end_leases()
+        if self.wlan is not None:
+            self.wlan.close()
+        self.platform.close()
+
+
+def must_serve(sleep_ms: int, slice_ms: int) -> bool:
+    """Return True if the node must run during a sleep that begins `slice_ms` into a time slice."""
+    return sleep_ms >= SERVING_MS or slice_ms >= _OVERDUE_MS
+
+
+def _reject_power_down(*arguments: object) -> None:
+    """Reject a call that stops the radio and the watchdog: the node could not be fixed remotely."""
+    raise RuntimeError("this would switch off the radio: use asyncio.sleep or machine.deepsleep")

@@ -1,0 +1,330 @@
+"""The life cycle of an app, shared by boards and simulated nodes.
+
+The node keeps running whatever the app does. If any of its tasks raises, or it runs out of memory,
+blocks for too long or resets the board, the app is restarted. If the node crashes repeatedly, the
+app gets a long pause, so that a new one can be deployed by radio. However the firmware ends, the
+app is stopped first. The details are in `run`, `lock_guard`, `restart_policy` and `deep_sleep`.
+
+    WAITING --its delay is over--> RUNNING --a minute has passed--> STABLE
+       ^                              |                               |
+       |                              +-------------------------------+
+       |                              | an error, `halt`, a diverged store
+       |                              v
+       +------a failure----------- STOPPING --sys.exit, machine.reset--> ENDED
+                                      | machine.deepsleep                  ^
+                                      v                                    |
+                                 BEFORE_SLEEP --the node sleeps------------+
+                                      | it must not, or cannot
+                                      v
+    the app cannot be loaded, --> DISABLED --ten minutes have passed--> RETIRED
+    or keeps crashing the node
+
+Before each run, an app passes through UNPACKING and UNPACKED if it has files to be written, or an
+earlier app has left some to be deleted.
+Between two runs, a diverged store leads to SUSPENDED, which lasts until the repair restarts the
+node. From any state, a new app leads to RETIRED. That state is final: a run that is still going on
+is stopped, and then a new Runner takes over.
+
+This module neither uses hardware nor drives the event loop. An `interfaces.Platform` does both
+(firmware.board.board_runner, tools.sim.board.app_platform), in this order:
+
+    while not runner.is_replaced():
+        if runner.start_if_due():
+            while runner.supervise():
+                ...  # runner.run.backend.wake_tasks(), one time slice of the app
+                runner.check_locks()
+                ...  # one node step
+            runner.finish()
+
+Meanwhile it calls `watch_locks` from a timer. Before the firmware ends, it calls `halt`,
+continues the inner loop, and calls `confirm_stopped`.
+
+If a task calls time.sleep and `must_serve`, the platform ends the time slice. It alternates
+between node steps and `check_sleep` until the time is over, and then begins a new slice
+(docs/design/decisions.md).
+"""
+
+from raftnow.firmware import unload
+from raftnow.firmware.apps import lock_guard
+from raftnow.firmware.apps.restart_policy import RestartPolicy, describe
+from raftnow.firmware.apps.run import ResetRequest, Run, SleepRequest
+from raftnow.firmware.flash.records import UNPACKED_FILES
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from typing import Any
+
+    from raftnow.firmware.apps.deep_sleep import DeepSleep
+    from raftnow.firmware.apps.interfaces import CrashCounter, Platform
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
+    from raftnow.firmware.node.replica import Replica
+
+INTERRUPTS_MAX = const(2)  # an app that catches more in one time slice forces a node restart
+IDLE_APP_MS = const(250)  # an app none of whose tasks is due is supervised this often
+
+_STABLE_MS = const(60_000)  # an app that has run for this long without a failure is stable
+_PAUSE_MS = const(600_000)  # before another try of an app that has been disabled
+_WARN_MS = const(10_000)  # minimum interval between warnings about blocking
+
+_WAITING = const(0)
+_RUNNING = const(1)
+_STABLE = const(2)
+_STOPPING = const(3)
+_ENDED = const(4)
+_BEFORE_SLEEP = const(5)
+_DISABLED = const(6)
+_SUSPENDED = const(7)
+_RETIRED = const(8)
+_UNPACKING = const(9)
+_UNPACKED = const(10)
+
+
+class Runner:
+    """The supervisor of a node's current app, until that app is replaced.
+
+    Args:
+        replica: The node's firmware.node.replica.Replica.
+        apps: The node's firmware.apps.trial_and_rollback.AppManager.
+        platform: The board or simulated node.
+        crashes: The node's firmware.board.crashes.Crashes.
+        is_boot: True if this is the first app since boot.
+
+    Attributes:
+        run: The Run between `start_if_due` and `finish`, otherwise None.
+    """
+
+    def __init__(
+        self,
+        replica: "Replica",
+        apps: "AppManager",
+        platform: "Platform",
+        crashes: "CrashCounter",
+        is_boot: bool,
+    ) -> None:
+        self.run: Run | None = None
+        self._replica = replica
+        self._apps = apps
+        self._platform = platform
+        self._crashes = crashes
+        self._number = self._apps.running_app
+        apps.must_restart = False
+        self._policy = policy = RestartPolicy(apps, platform, crashes, self.is_replaced)
+        self._state = _WAITING
+        self._until_ms = replica.now_ms()  # when WAITING, RUNNING or DISABLED ends by itself
+        self._sleep: DeepSleep | None = None  # in BEFORE_SLEEP
+        self._free_bytes = 0  # for the app, when its current run began
+        self._warned_ms: int | None = None  # of blocking; None if that was long ago
+        self._has_files, problem = False, None
+        try:
+            policy.modules, self._has_files = platform.load(self._number)
+        except MemoryError as error:
+            problem = "the heap is too small: %s" % error
+        except Exception as error:  # whatever is in the file, the node keeps running
+            problem = "the new app cannot be read: %r" % error
+        apps.started(policy.modules[0])
+        if is_boot:
+            self._enter(_WAITING, policy.on_boot())
+            if crashes.is_last_try():
+                text = "%s is disabled for %d minutes: this node has crashed repeatedly with it"
+                problem = text % (policy.file, _PAUSE_MS // 60_000)
+        else:
+            crashes.forget()  # crashes with the previous app do not count against this one
+        if problem:
+            self._disable(problem)
+
+    def _enter(self, state: int, duration_ms: int = 0) -> None:
+        if self._state != _RETIRED:
+            self._state, self._until_ms = state, self._replica.now_ms() + duration_ms
+
+    def _disable(self, reason: str) -> None:
+        """Vote for a rollback, and load the app again only after a long pause."""
+        self._enter(_DISABLED, _PAUSE_MS)
+        self._policy.report(reason)
+        self._apps.give_up()
+
+    def retire(self) -> None:
+        """Stop the app permanently, to make way for the next one."""
+        self._state = _RETIRED
+
+    def is_replaced(self) -> bool:
+        """Return True once the node must switch to another app, or load this one again.
+
+        This stays True if the same app is requested again while it is being stopped: the next
+        Runner then starts it afresh.
+        """
+        if self._apps.running_app != self._number or self._apps.must_restart:
+            self.retire()
+        return self._state == _RETIRED
+
+    # Between two runs.
+
+    def start_if_due(self) -> Run | None:
+        """Start the app if it is due, and return its Run or None. Poll this between runs."""
+        now_ms = self._replica.now_ms()
+        if self._replica.is_diverged and self._state != _SUSPENDED:
+            self._enter(_SUSPENDED)
+            text = "%s is stopped, because this node's store has diverged"
+            self._policy.report(text % self._policy.file)
+        elif self._state == _BEFORE_SLEEP and self._sleep.is_due(now_ms):
+            self._begin_sleep()
+        elif self._state == _DISABLED and now_ms >= self._until_ms:
+            self.retire()
+        elif self._state == _WAITING and now_ms >= self._until_ms and self._must_unpack():
+            self._enter(_UNPACKING)
+            self._replica.defer(self._unpack())
+        elif self._state in (_WAITING, _UNPACKED) and now_ms >= self._until_ms:
+            self._enter(_RUNNING, _STABLE_MS)
+            self._warned_ms = None
+            self._free_bytes = self._platform.free_memory()
+            self.run = Run(self._replica, self._platform)
+            self._platform.open(self.run)
+            self.run.create_task(self.run.main(self._policy.modules[0]))
+        return self.run
+
+    def _must_unpack(self) -> bool:
+        return self._has_files or self._apps.files.size(UNPACKED_FILES) > 0
+
+    def _unpack(self) -> "Iterator[None]":
+        """Write the app's files. This is a job, so the node does not miss a heartbeat."""
+        try:
+            from raftnow.firmware.apps.app_unpack import unpack
+
+            unload("apps.app_unpack")
+            yield from unpack(self._apps.files, self._number if self._has_files else None)
+        except Exception as error:
+            if not self.is_replaced():
+                text = "the files of %s cannot be written: %s"
+                self._disable(text % (self._policy.file, describe(error)))
+        if self._state == _UNPACKING:
+            self._enter(_UNPACKED)
+
+    def _begin_sleep(self) -> None:
+        sleep, self._sleep = self._sleep, None
+        self._enter(_ENDED)
+        problem = sleep.begin(self._platform, self._crashes)
+        if problem is not None:
+            where = self._policy.line_of(self._platform.traceback(sleep.request))
+            self._disable("%s: %s" % (where, problem))
+
+    # During a run.
+
+    def supervise(self) -> bool:
+        """Check the app before each of its time slices. Return False when `finish` is due."""
+        now_ms = self._replica.now_ms()
+        self.run.cancel_ms = None
+        if self._must_stop():
+            return self.run.wind_down(now_ms)
+        self._note_progress(now_ms)
+        return True
+
+    def _must_stop(self) -> bool:
+        if self.run.error is not None or self.is_replaced() or self._replica.is_diverged:
+            self._enter(_STOPPING)
+        return self._state != _RUNNING and self._state != _STABLE
+
+    def _note_progress(self, now_ms: int) -> None:
+        if self.run.strays is not None:
+            self.run.strays.check(now_ms)
+        if self._warned_ms is not None and now_ms - self._warned_ms >= _STABLE_MS:
+            self._warned_ms = None
+            self._apps.started(self._policy.modules[0])  # clears the warning
+        if self._state == _RUNNING and now_ms >= self._until_ms:
+            self._enter(_STABLE)
+            self._policy.reset_backoff()
+            self._apps.mark_stable()
+            self._platform.on_stable()
+
+    def check_sleep(self, end_ms: int) -> None:
+        """Do the work of `check_locks` and `supervise` in a task that sleeps until `end_ms`.
+
+        Raises:
+            asyncio.CancelledError: The task must leave a lock, or the app must stop.
+        """
+        assert self.run is not None
+        now_ms = self._replica.now_ms()
+        lock_guard.check_in_sleep(self.run, self._policy, now_ms)
+        must_stop = self._must_stop()
+        if not must_stop:
+            self._note_progress(now_ms)
+        self.run.cancel_sleep_if_due(must_stop, now_ms, end_ms)
+
+    def guard_wlan(self, new_wlan: "Any", sleep_ms: "Callable[[int], object]") -> type:
+        """Return what the app gets instead of the chip's class `new_wlan`."""
+        assert self.run is not None
+        if self.run.wlan is None:
+            from raftnow.firmware.apps.wlan import guarded_station
+
+            unload("apps.wlan")
+            self.run.wlan = guarded_station(new_wlan, self._apps.station, sleep_ms)
+        return type(self.run.wlan)
+
+    def note_blocking(self, began_ms: int, took_ms: int, frames: list[tuple[str, int]]) -> None:
+        """Account for a time slice of at least SLOW_MS, and warn of it, at `frames` if known."""
+        self.run.charge(began_ms, took_ms)
+        if self._must_stop():
+            return
+        is_repeated = self._apps.note_blocking()
+        if self._warned_ms is None or began_ms - self._warned_ms >= _WARN_MS:
+            text = "%s blocked this node for %d ms: look for a slow call, or a loop without await"
+            text %= self._policy.line_of(frames), took_ms
+            if is_repeated:
+                self._warned_ms = began_ms
+                self._apps.failed(text)
+            self._platform.print_line(text)
+
+    def check_locks(self) -> None:
+        """End the app by force if that is due. Call this before the node can release a lock."""
+        assert self.run is not None
+        lock_guard.check(self.run, self._policy, self._replica.now_ms())
+
+    def watch_locks(self, now_ms: int) -> bool:
+        """Do the work of `check_locks` while the app or the node blocks. Call it every WATCH_MS.
+
+        Returns:
+            True if a blocking app must be interrupted for LOCK_OVERDUE.
+        """
+        return self.run is not None and lock_guard.watch(self.run, self._policy, now_ms)
+
+    # The end of a run.
+
+    def halt(self, crash: Exception | None) -> None:
+        """Begin to stop the app, because the firmware ends: with the error `crash`, or on request.
+
+        The platform then gives it time slices as usual, but no longer steps the node.
+        """
+        self._enter(_STOPPING)
+        self.run.error = crash
+
+    def confirm_stopped(self) -> None:
+        """End the app by force if stopping it has failed, for example for lack of memory."""
+        assert self.run is not None
+        lock_guard.confirm_left(self.run, self._policy)
+
+    def stop_by_force(self, violation: str) -> None:
+        """Restart the node, because its app could not be stopped."""
+        self._policy.stop_by_force(violation)
+
+    def finish(self) -> None:
+        """Unload the app, report why it terminated, and decide whether to restart it."""
+        error, violation = self.run.error, self.run.violation
+        self.run.close()
+        self.run = None
+        self._enter(_ENDED)
+        if isinstance(error, SystemExit):
+            if not self.is_replaced():
+                self._policy.report("%s has ended" % self._policy.file)
+        elif isinstance(error, SleepRequest):
+            # The app's memory has just been freed, so the module fits however full the heap was.
+            from raftnow.firmware.apps.deep_sleep import DeepSleep
+
+            unload("apps.deep_sleep")
+            self._sleep = DeepSleep(self._replica, self._apps, error)
+            self._enter(_BEFORE_SLEEP)
+        elif isinstance(error, ResetRequest):
+            self._policy.reset_node()
+        elif error is not None:
+            delay_ms = self._policy.on_failure(error, violation, self._free_bytes)
+            if delay_ms is not None:
+                self._enter(_WAITING, delay_ms)

@@ -1,0 +1,115 @@
+"""Selection of the pushed settings that this node runs with.
+
+Their number is in the cluster metadata, like that of the app; 0 stands for the flashed settings.
+This module has only what must always be loaded. The change itself is in
+firmware.apps.settings_rollout. The leader begins, ends and rolls back their trial like an app's, in
+firmware.apps.trial_and_rollback.
+"""
+
+from struct import pack
+
+from raftnow.firmware import unload
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.metadata import SETTINGS, TURN
+from raftnow.firmware.node.replica import IDLE_MS, LEADER_CHANGE, METADATA
+from raftnow.raft.message import LEADER, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
+    from raftnow.firmware.config import Config
+    from raftnow.firmware.interfaces import Integers
+    from raftnow.firmware.node.replica import Replica
+
+# The numbers of this node's settings and of the cluster's; nvs.TRIAL; the id of the node whose turn
+# it is, or 0; then the `stamp` of this node's config.
+STATUS = "<IIiBIII"
+_UNSETTLED = const(-1)
+
+
+class SettingsManager:
+    """The manager of one node's settings.
+
+    Args:
+        replica: The node's replica.
+        apps: The app manager, which downloads settings as it does apps.
+        config: The config with which the node has booted.
+        numbers: The node's persistent integers.
+        restart: `restart(reason)` resets the chip.
+    """
+
+    due_ms = 0
+    wakes_on = METADATA | LEADER_CHANGE
+
+    def __init__(
+        self,
+        replica: "Replica",
+        apps: "AppManager",
+        config: "Config",
+        numbers: "Integers",
+        restart: "Callable[[str], object]",
+    ) -> None:
+        self._replica = replica
+        self._apps = apps
+        self._numbers = numbers
+        self._restart = restart
+        self._number = config.pushed
+        self._stamp = config.stamp
+        # The number of the cluster's settings for which this node has nothing left to do.
+        self._settled = _UNSETTLED if numbers.get(nvs.TRIAL) > 0 else config.pushed
+        self._rollout = None  # the generator of a change in progress
+        replica.on_poll(admin.SETTINGS_STATUS, self.status)
+        replica.on_poll(admin.SETTINGS_VALUES, self._report)
+        replica.on_admin(admin.ADMIN_TURN, self._pass_turn)
+
+    def tick(self, now_ms: int) -> int:
+        """Begin or continue a change, and return the next deadline (ms)."""
+        replica = self._replica
+        if self._rollout is None:
+            must_watch = replica.metadata()[TURN] & 0xFF and replica.raft.role == LEADER
+            if not (must_watch or self.is_outdated()):
+                return now_ms + IDLE_MS
+            from raftnow.firmware.apps.settings_rollout import Rollout
+
+            unload("apps.settings_rollout")
+            parts = replica, self._apps, self._numbers, self._restart
+            self._rollout = Rollout(*parts, self._number).run()
+            self._settled = _UNSETTLED
+        try:
+            return now_ms + next(self._rollout)
+        except StopIteration as end:
+            self._rollout, self._settled = None, end.value
+            return now_ms + IDLE_MS
+
+    def is_outdated(self) -> bool:
+        """Return True while this node has work left in a change of the settings."""
+        metadata = self._replica.metadata()
+        return metadata[SETTINGS] != self._settled or metadata[TURN] & 0xFF == self._replica.raft.id
+
+    def is_trying(self) -> bool:
+        """Return True while this node has yet to confirm the settings with which it has booted."""
+        return 0 < self._numbers.get(nvs.TRIAL) == self._number
+
+    def status(self) -> bytes:
+        """Return the answer to a POLL for SETTINGS_STATUS."""
+        metadata, trial = self._replica.metadata(), self._numbers.get(nvs.TRIAL)
+        turn = metadata[TURN] & 0xFF
+        return pack(STATUS, self._number, metadata[SETTINGS], trial, turn, *self._stamp)
+
+    def _report(self) -> bytes:
+        """Return the answer to a POLL for SETTINGS_VALUES. It is empty if they cannot be read."""
+        try:
+            from raftnow.firmware.apps.settings_files import report
+
+            unload("apps.settings_files")
+            return report(self._apps.files, self._number)
+        except (OSError, ValueError, MemoryError):
+            return b""
+
+    def _pass_turn(self, sender: int, turn: int) -> None:
+        """As leader, compare and set: of all requests derived from one value, only one succeeds."""
+        if turn >> 8 == ((self._replica.metadata()[TURN] >> 8) + 1) & 0xFFFF:
+            self._replica.set_metadata({TURN: turn})

@@ -1,0 +1,217 @@
+"""The files of the settings that `raftnow config push` sends by radio (settings_rollout.py).
+
+They arrive as a bundle, which is stored and identified like that of an app (app_files):
+
+    "settings 7" newline | sealed JSON: [[node ids, {setting: value}], ...]
+
+7 is its revision. When a node first boots with a bundle, it saves its own part as a SETTINGS_FILE.
+That replaces the PUSHED settings of the flashed config, unless this has at least the same revision.
+The flashed config is never changed.
+
+Sealed JSON has an IV of 16 bytes, and whole blocks of AES-128-CBC. The IV is the truncated
+HMAC-SHA256 of the plaintext, so it is also the tag. Frames are encrypted anyway, but hosts show and
+record them decrypted, and the settings include passwords.
+
+Boards load this module only at boot and for a client's poll, and then unload it.
+"""
+
+import json
+from binascii import unhexlify
+
+from raftnow.firmware.auth import Authenticator, aes, derive
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.flash.records import APP_FOLDER
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+    from raftnow.firmware.interfaces import Files, Integers
+
+FLASHED = "raftnow-config.json"
+SETTINGS_FILE = APP_FOLDER + "/%d.json"  # by the number of its bundle
+# The keys of a config that a push replaces. Nodes may disagree about each of them.
+PUSHED = (
+    "name",
+    "vote",
+    "timezone",
+    "zone_rules",
+    "gateway",
+    "gateway_nodes",
+    "txpower",
+    "led",
+    "led_low",
+    "cpu_mhz",
+    "watchdog_s",
+    "relay",
+    "app_wifi",
+    "ephemeral_s",
+    "planned_voters",
+    "digest",
+    "revision",
+)
+# Nodes must agree on the first two. A wrong button would stop a board before its trial begins.
+USB_ONLY = ("rate", "bytes_max", "button", "faults")
+_BLOCK = const(16)
+_CBC = const(2)
+
+
+def load_pushed(
+    files: "Files",
+    numbers: "Integers",
+    new_config: "Callable[[dict, int], Any]",
+    log: "Callable[[str], object]",
+) -> "Any":
+    """Return the config for this boot, with the pushed settings that are on trial or confirmed.
+
+    Args:
+        files, numbers: The node's files and persistent integers.
+        new_config: firmware.config.Config, which validates values. The flashed ones must be valid.
+        log: Is told why settings are not used.
+    """
+    flashed = _read(files, FLASHED)
+    number = numbers.get(nvs.SETTINGS)
+    try:
+        values = _merged(flashed, files, number)
+        config = new_config(values, number)
+    except (OSError, ValueError) as error:
+        log("the pushed settings cannot be read, so they are fetched again: %s" % error)
+        numbers.set(nvs.PREVIOUS_SETTINGS, 0)
+        numbers.set(nvs.SETTINGS, 0)
+        number, values, config = 0, flashed, new_config(flashed, 0)
+    trial = numbers.get(nvs.TRIAL)
+    if trial > 0 and trial != number:
+        try:
+            _count_boot(numbers)
+            _extract(flashed, files, trial, number)
+            new_values = _merged(flashed, files, trial)
+            config = new_config(new_values, trial)
+            # What changes nothing cannot fail, as on a new board.
+            if new_values | {"revision": 0} == values | {"revision": 0}:
+                numbers.set(nvs.SETTINGS, trial)
+        except (OSError, ValueError, IndexError, MemoryError) as error:
+            log("the new settings cannot be used: %s" % error)
+            numbers.set(nvs.CRASHES, 0)  # those of the trial do not count against the app
+            numbers.set(nvs.TRIAL, -trial)
+    if trial == numbers.get(nvs.SETTINGS):
+        numbers.set(nvs.TRIAL, 0)
+    return config
+
+
+def give_up(files: "Files", numbers: "Integers") -> bool:
+    """Mark the pushed settings as failed, after repeated crashes. Return False if none are in use.
+
+    Confirmed settings can fail too: a node may become the gateway long after its trial. It then
+    boots with the flashed ones, because nobody can reach a board in safe mode by radio.
+    """
+    trial, number = numbers.get(nvs.TRIAL), numbers.get(nvs.SETTINGS)
+    if trial > 0 and trial != number:
+        return numbers.set(nvs.TRIAL, -trial)
+    try:
+        flashed = _read(files, FLASHED)
+        is_pushed = _merged(flashed, files, number) is not flashed
+    except (OSError, ValueError):
+        return False
+    return (
+        is_pushed
+        and numbers.set(nvs.TRIAL_BOOTS, 0)
+        and numbers.set(nvs.TRIAL, -number)
+        and numbers.set(nvs.SETTINGS, 0)
+    )
+
+
+def _count_boot(numbers: "Integers") -> None:
+    """End a trial that keeps resetting the board. A brownout does not count as a crash."""
+    boots = numbers.get(nvs.TRIAL_BOOTS)
+    if not (boots and numbers.set(nvs.TRIAL_BOOTS, boots - 1)):
+        raise ValueError("the board keeps restarting with them")
+
+
+def _extract(flashed: dict, files: "Files", number: int, confirmed: int) -> None:
+    """Save this node's part of bundle `number`. Delete the other parts, except `confirmed`."""
+    from raftnow.firmware.apps import app_files
+
+    for name in files.names():
+        if name.endswith(".json") and name != SETTINGS_FILE % confirmed:
+            files.remove(name)
+    bundle = app_files.load(files, number)
+    chunks = [bundle.read(at) for at in range(0, bundle.total, app_files.APP_CHUNK_MAX)]
+    bundle.close()
+    head, sealed = b"".join(chunks).split(b"\n", 1)
+    own = {}
+    # A board that was flashed later needs nothing from the bundle, and may have a newer secret.
+    if int(head.split()[1]) > flashed.get("revision", 0):
+        for node_ids, values in unseal(newest_secret(flashed), sealed):
+            if flashed["id"] in node_ids:
+                own.update(values)
+        if confirmed and not own:  # the host's cluster file lacks this node
+            own = _read(files, SETTINGS_FILE % confirmed)
+    file = files.open(SETTINGS_FILE % number, "wb")
+    try:
+        file.write(json.dumps(own).encode())
+    finally:
+        file.close()
+
+
+def _merged(flashed: dict, files: "Files", number: int) -> dict:
+    """Return the values of the config with the pushed settings `number`, or with none for 0."""
+    own = _read(files, SETTINGS_FILE % number) if number else {}
+    if own.get("revision", 0) <= flashed.get("revision", 0):
+        return flashed
+    kept = {name: flashed[name] for name in flashed if name not in PUSHED}
+    return kept | {name: own[name] for name in own if name in PUSHED}
+
+
+def _read(files: "Files", name: str) -> dict:
+    file = files.open(name, "rb")
+    try:
+        return json.load(file)
+    finally:
+        file.close()
+
+
+def comparable(values: dict) -> dict:
+    """Return what a host compares of a config's `values`: no secret, and the zone only by name."""
+    names = [name for name in PUSHED + USB_ONLY if name not in ("zone_rules", "digest", "revision")]
+    return {name: values[name] for name in names if name in values}
+
+
+def report(files: "Files", number: int) -> bytes:
+    """Return the sealed `comparable` values of a node that runs the pushed settings `number`."""
+    values = _merged(_read(files, FLASHED), files, number)
+    return seal(newest_secret(values), json.dumps(comparable(values)).encode())
+
+
+def newest_secret(values: dict) -> bytes:
+    """Return the secret that seals settings. A config keeps `next_secret` after a rotation."""
+    return unhexlify(values.get("next_secret") or values["secret"])
+
+
+def seal(secret: bytes, text: bytes) -> bytes:
+    """Encrypt and authenticate the JSON `text`."""
+    data = bytearray(text)
+    data.extend(b" " * (-len(data) % _BLOCK))
+    iv = tag(secret, data)
+    _cipher(secret, iv).encrypt(data, data)
+    return iv + data
+
+
+def unseal(secret: bytes, sealed: bytes) -> "Any":
+    """Decode the JSON that `seal` was given. Raises ValueError if it was not sealed so."""
+    iv, data = sealed[:_BLOCK], bytearray(sealed[_BLOCK:])
+    if data:
+        _cipher(secret, iv).decrypt(data, data)
+    if tag(secret, data) != iv:
+        raise ValueError("they are damaged, or were sealed with another secret")
+    return json.loads(bytes(data))
+
+
+def tag(secret: bytes, data: bytes | bytearray) -> bytes:
+    """Return 16 bytes that identify `data`, but do not help to guess a password in it."""
+    return Authenticator(derive(secret, b"settings tag")).digest(data)[:_BLOCK]
+
+
+def _cipher(secret: bytes, iv: bytes) -> aes:
+    return aes(derive(secret, b"settings cipher")[:_BLOCK], _CBC, iv)

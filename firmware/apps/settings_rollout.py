@@ -1,0 +1,204 @@
+"""A node's part in a change of the settings. It needs no host once the leader has begun it.
+
+Settings take effect at a restart, and could cut a node off. So each node gives them a trial:
+
+    1. It fetches their bundle like an app (firmware.apps.deploy), if it has missed the push.
+    2. It takes the turn, a field of the cluster metadata. So one node restarts at a time.
+    3. It sets nvs.TRIAL to their number, and restarts with them (firmware.apps.settings_files).
+    4. If it completes a linearizable read, it confirms them by setting nvs.SETTINGS. Otherwise it
+       negates nvs.TRIAL, and restarts with its old settings. The only voter must also be received
+       by a learner or a client.
+    5. It releases the turn.
+
+After a failure, it makes the leader roll back if the push is ON_TRIAL
+(firmware.apps.trial_and_rollback). Otherwise it tries again while it has boots left, because the
+cause may have been an outage.
+
+Each durable step changes one persistent integer, so a power cut leaves the old settings or the new
+ones. This module is loaded only during a change.
+"""
+
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.metadata import ON_TRIAL, PREVIOUS_SETTINGS, SETTINGS, TURN
+from raftnow.raft.message import COMMITTED, LEADER, NO_LEADER, NOBODY, const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+    from raftnow.firmware.apps.trial_and_rollback import AppManager
+    from raftnow.firmware.interfaces import Integers
+    from raftnow.firmware.node.replica import Replica
+
+TRIAL_MS = const(30_000)
+TRIAL_BOOTS_MAX = const(3)
+TURN_MS = const(60_000)  # then the leader takes the turn from a node, which may be off
+_STEP_MS = const(100)
+_REPEAT_MS = const(300)  # between two requests to the leader
+_LAST_MS = const(1500)  # the leader lets the others go first, so that leadership changes once
+_TRANSFER_MS = const(1000)
+
+
+class Rollout:
+    """One node's side of a change. Its generators yield the ms until they are to be resumed.
+
+    Args:
+        replica, apps, numbers, restart: As for firmware.apps.settings.SettingsManager.
+        number: The number of the settings with which the node has booted.
+    """
+
+    def __init__(
+        self,
+        replica: "Replica",
+        apps: "AppManager",
+        numbers: "Integers",
+        restart: "Callable[[str], object]",
+        number: int,
+    ) -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self._apps = apps
+        self._numbers = numbers
+        self._restart = restart
+        self._number = number
+        trial = numbers.get(nvs.TRIAL)
+        self._is_on_trial = 0 < trial == number
+        self._failed = 0 if self._is_on_trial else abs(trial)  # a full NVS may not be negated
+        self._may_retry = trial < 0 < numbers.get(nvs.TRIAL_BOOTS)
+        self._turn = None  # the value of that field
+        self._turn_ms = 0  # when this node first saw that value
+        self._request_ms = 0  # when the next request may be sent
+
+    def run(self) -> "Generator[int, None, int]":
+        """Follow the cluster's settings. Return their number once nothing is left to do."""
+        if self._is_on_trial:
+            yield from self._finish_trial()
+        while True:
+            if self._raft.is_current():
+                metadata = self._replica.metadata()
+                if metadata[TURN] != self._turn:
+                    self._turn, self._turn_ms = metadata[TURN], self._replica.now_ms()
+                if (yield from self._advance(metadata)):
+                    return metadata[SETTINGS]
+            yield _STEP_MS
+
+    def _finish_trial(self) -> "Iterator[int]":
+        numbers = self._numbers
+        end_ms = self._replica.started_ms + TRIAL_MS
+        has_contact = yield from self._catch_up(end_ms)
+        if has_contact and self._raft.configuration.voters == (self._raft.identity,):
+            has_contact = yield from self._await_witness(end_ms)
+        if has_contact and numbers.set(nvs.SETTINGS, self._number):
+            numbers.set(nvs.TRIAL, 0)
+            print("raftnow: the new settings work")
+        else:
+            numbers.set(nvs.CRASHES, 0)  # those of the trial do not count against the app
+            numbers.set(nvs.TRIAL, -self._number)
+            yield from self._reboot("the new settings have left it without radio contact")
+
+    def _await_witness(self, end_ms: int) -> "Generator[int, None, bool]":
+        """Return True once a learner acks or a client polls, or False at `end_ms`.
+
+        The only voter reads without its radio, so that proves nothing. A client's frames are
+        accepted only after it has answered a challenge, so it has received this node.
+        """
+        replica, raft = self._replica, self._raft
+        status = replica.status_encoders[admin.SETTINGS_STATUS]
+        is_heard = False
+
+        def on_poll() -> bytes:
+            nonlocal is_heard
+            is_heard = True
+            return status()
+
+        replica.on_poll(admin.SETTINGS_STATUS, on_poll)
+        # A new leader counts all nodes as active for this long.
+        trusted_ms = replica.now_ms() + raft.settings.election_max_ms
+        while not is_heard and replica.now_ms() < end_ms:
+            yield _STEP_MS
+            if raft.now_ms > trusted_ms and any(map(raft.is_recently_active, raft.followers)):
+                is_heard = True
+        replica.on_poll(admin.SETTINGS_STATUS, status)
+        return is_heard
+
+    def _advance(self, metadata: tuple) -> "Generator[int, None, bool]":
+        """Take the next step towards `metadata`. Return True if there is none."""
+        raft, now_ms = self._raft, self._replica.now_ms()
+        wanted, holder = metadata[SETTINGS], metadata[TURN] & 0xFF
+        waited_ms = now_ms - self._turn_ms
+        has_failed = 0 < wanted == self._failed != self._number
+        is_settled = (has_failed and not self._may_retry) or wanted == self._number
+        is_leader = raft.role == LEADER
+        if is_leader and holder and waited_ms >= TURN_MS:
+            self._pass_turn(metadata, NOBODY)
+        elif has_failed and metadata[PREVIOUS_SETTINGS] & ON_TRIAL:
+            self._request(admin.ADMIN_FAILS, wanted)  # before the next node can try them
+        elif is_settled and holder == raft.id:
+            self._pass_turn(metadata, NOBODY)
+        elif is_settled:
+            return not (is_leader and holder)
+        elif not (self._is_known(wanted) or self._apps.deployment().holds(wanted)):
+            if not self._apps.is_outdated():  # a node downloads one bundle at a time
+                self._apps.deployment().tick(wanted, now_ms)
+        elif holder == raft.id:
+            yield from self._switch(metadata)
+        elif not holder and (waited_ms >= _LAST_MS or not is_leader):
+            self._pass_turn(metadata, raft.id)
+        return False
+
+    def _is_known(self, number: int) -> bool:
+        """Return True for the flashed settings, and for those that this node had before."""
+        return number in (0, self._numbers.get(nvs.PREVIOUS_SETTINGS))
+
+    def _switch(self, metadata: tuple) -> "Iterator[int]":
+        """Restart with the settings of `metadata`, unless the turn or the settings change first."""
+        replica, numbers, wanted = self._replica, self._numbers, metadata[SETTINGS]
+        if self._raft.role == LEADER and self._raft.configuration.majority > 1:
+            end_ms = replica.now_ms() + _TRANSFER_MS
+            while self._raft.role == LEADER and replica.now_ms() < end_ms:
+                replica.yield_leadership("restart")
+                yield _STEP_MS
+        # After a restart or in a minority, a node's metadata may be old.
+        is_current = yield from self._catch_up(replica.now_ms() + self._raft.settings.proposal_ms)
+        latest = replica.metadata()
+        if not is_current or (latest[SETTINGS], latest[TURN]) != (wanted, metadata[TURN]):
+            return
+        if self._is_known(wanted):
+            is_saved = numbers.set(nvs.SETTINGS, wanted)
+        else:
+            is_saved = (
+                numbers.set(nvs.PREVIOUS_SETTINGS, self._number)
+                and (wanted == self._failed or numbers.set(nvs.TRIAL_BOOTS, TRIAL_BOOTS_MAX))
+                and numbers.set(nvs.TRIAL, wanted)
+            )
+        if is_saved:
+            yield from self._reboot("the cluster's settings have changed")
+        print("raftnow: the settings cannot be changed, because NVS is full")
+        self._failed, self._may_retry = wanted, False
+
+    def _catch_up(self, end_ms: int) -> "Generator[int, None, bool]":
+        """Return True once a linearizable read succeeds, or False at `end_ms`."""
+        answers = [NO_LEADER]
+        while answers != [COMMITTED]:
+            if self._replica.now_ms() >= end_ms:
+                return False
+            if answers:
+                answers.clear()
+                self._replica.read(answers.append)
+            yield _STEP_MS
+        return True
+
+    def _reboot(self, reason: str) -> "Iterator[int]":
+        self._restart(reason)
+        while True:  # a simulated node first finishes its step
+            yield _STEP_MS
+
+    def _pass_turn(self, metadata: tuple, node_id: int) -> None:
+        serial = ((metadata[TURN] >> 8) + 1) & 0xFFFF
+        self._request(admin.ADMIN_TURN, serial << 8 | node_id)
+
+    def _request(self, operation: int, argument: int) -> None:
+        if self._replica.now_ms() >= self._request_ms:
+            self._request_ms = self._replica.now_ms() + _REPEAT_MS
+            self._replica.send_admin(self._raft.leader, operation, argument)

@@ -1,0 +1,51 @@
+"""The warning about a task that outlives the lock in which it was started.
+
+Such a task may drive an output while another node holds the lock. It is not cancelled, because it
+may as well be harmless. Only an app that starts a task while it holds a lock loads this module.
+"""
+
+import asyncio
+
+from raftnow.firmware.api.asyncio_internals import awaits
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from raftnow.firmware.api.backend import Backend
+    from raftnow.firmware.apps.interfaces import Platform
+
+_GRACE_MS = const(1000)  # a task that the body has cancelled may still have to clean up
+
+
+class StrayTasks:
+    """The tasks that the bodies of locks have started, in one run of an app."""
+
+    def __init__(self, backend: "Backend", platform: "Platform") -> None:
+        self._backend = backend
+        self._platform = platform
+        # Each is [task, its origin, lock, the lock's token, when to warn or None while it is held].
+        self._watched: list[list[Any]] = []
+        self._has_warned = False
+
+    def add(self, task: "asyncio.Task", coroutine: object) -> None:
+        """Watch the new `task`, which runs `coroutine`, if the current task is inside a lock."""
+        for lock in self._backend.locks:
+            if not self._has_warned and awaits(lock.task, asyncio.current_task()):
+                origin = self._platform.origin_of(coroutine)
+                self._watched.append([task, origin, lock, lock.token, None])
+
+    def check(self, now_ms: int) -> None:
+        """Forget the tasks that have ended, and warn of the first that has outlived its lock."""
+        for position in range(len(self._watched) - 1, -1, -1):
+            task, origin, lock, token, warn_ms = self._watched[position]
+            if task.done() or self._has_warned:
+                del self._watched[position]
+            elif warn_ms is None:
+                if lock.task is None or lock.token != token:
+                    self._watched[position][-1] = now_ms + _GRACE_MS
+            elif now_ms >= warn_ms:
+                self._has_warned = True
+                text = "the task of %s has outlived the lock %r: cancel it in a `finally` block"
+                self._platform.print_line(text % (origin, lock.name))

@@ -1,0 +1,367 @@
+"""Selection of the app that this node runs, and the trial rule for apps and settings.
+
+Its number is in the cluster metadata (raft.sessions). The leader proposes a new number, and all
+nodes switch apps once it is committed. A node that was offline switches when it has caught up and
+has all chunks (firmware.apps.deploy). The app runner reads `running_app`, and reports back:
+
+    started -> (failed -> started)... -> mark_stable: no failure for a minute
+                                      -> give_up: a vote for a rollback
+
+Trial rule: a push begins ON_TRIAL, and only then can failures roll it back. The leader ends the
+trial after a limited time, so it also ends if nodes sleep, are off, or keep failing.
+"""
+
+from struct import pack
+
+from raftnow.firmware import frame_types, unload
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.frame_types import STATUS_DATA_MAX
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.metadata import APP, GATEWAY, ON_TRIAL, PREVIOUS_APP, SETTINGS, TURN
+from raftnow.firmware.node.replica import FROM_CLIENTS, FROM_NODES, METADATA
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from raftnow.firmware.apps.deploy import Deployment
+    from raftnow.firmware.interfaces import Files, Integers
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.node.status import Status
+    from raftnow.firmware.wifi.station import Station
+    from raftnow.raft.message import Message
+
+# Header of an app status. Four app numbers: this node's, the cluster's, the previous one, and the
+# one being downloaded. Then: seconds since the last switch; free flash in KB if that is not enough,
+# else 0; length in bytes of the bitmap of missing chunks that follows.
+HEAD = "<IIIIIHB"
+_JOBS_MS = const(100)
+_RARELY_MS = const(5000)
+_REPORT_EVERY_MS = const(1000)
+_APP_TRIAL_MS = const(60_000)  # if the leader's app is stable by then
+_APP_TRIAL_MAX_MS = const(125_000)  # an app that never gets stable has failed twice by then
+_SETTINGS_TRIAL_MS = const(5000)  # without a turn: by then, each node that is awake has had one
+# How long a node does not offer to lead after its app has blocked it: once, and again in that time.
+_BLOCKED_ONCE_MS = const(60_000)
+_BLOCKED_AGAIN_MS = const(86_400_000)
+
+
+class AppManager:
+    """The manager of one node's app.
+
+    Args:
+        replica: A firmware.node.replica.Replica.
+        status: A firmware.node.status.Status.
+        files: A firmware.interfaces.Files.
+        numbers: A firmware.interfaces.Integers.
+
+    Attributes:
+        running_app: The number of the app that this node must run, or 0 if none was deployed.
+        must_restart: True from a client's request until the app has been loaded again.
+        station: The node's Wi-Fi, if its app may use that.
+    """
+
+    due_ms = 0
+    wakes_on = METADATA
+
+    def __init__(
+        self,
+        replica: "Replica",
+        status: "Status",
+        files: "Files",
+        numbers: "Integers",
+        station: "Station | None",
+    ) -> None:
+        self.station = station
+        self._replica = replica
+        self._status = status
+        self.files = files
+        self._numbers = numbers
+        self._deployment = None  # only while it is in use: with its module, it takes 1 KB
+        self._file_error = b""  # the last error of the file system
+        self.running_app = numbers.get(nvs.APP)
+        if self.running_app and not self._is_intact(self.running_app):
+            self.running_app = 0
+        self.must_restart = False
+        self._since_ms = replica.now_ms()
+        self._module = ""  # name of the running module, or empty
+        self._error = b""  # its last error
+        self.rollback_error = b""  # the error of the newer app that was rolled back
+        self._report_ms: int | None = None  # when to report next that the app fails; None: never
+        # An app that this node need not fetch if it is the cluster's previous one.
+        self._previous_app = replica.metadata()[PREVIOUS_APP] % ON_TRIAL
+        if not (self._previous_app and self._is_voter() and self._is_intact(self._previous_app)):
+            self._previous_app = 0
+        # Leader only: what must not change until a trial ends, and since when it has not.
+        self._trial: tuple | None = None
+        self._trial_ms = 0
+        self._failed_nodes = []  # the nodes that have reported the app's failure in that time
+        self._suited_ms = 0  # from when this node offers to relieve a leader
+        self._asked = 0  # how often it has asked to be relieved itself
+        replica.route(frame_types.APP_CHUNK, FROM_NODES | FROM_CLIENTS, self.on_app_chunk)
+        replica.route(frame_types.CHUNK_REQUEST, FROM_NODES, self._on_chunk_request)
+        replica.on_poll(admin.APP_STATUS, self.status)
+        replica.on_admin(admin.ADMIN_RUN, lambda _, number: self.activate(number))
+        replica.on_admin(admin.ADMIN_CONFIGURE, lambda _, number: self.activate(number, SETTINGS))
+        replica.on_admin(admin.ADMIN_FAILS, self.note_failure)
+        replica.on_admin(admin.ADMIN_RELIEVE, self._on_relieve)
+        replica.on_admin(admin.ADMIN_RESTART_APP, self._on_restart)
+
+    def _is_voter(self) -> bool:
+        raft = self._replica.raft
+        return raft.identity in raft.configuration.voters
+
+    def _is_intact(self, number: int) -> bool:
+        from raftnow.firmware.apps import app_files
+
+        try:
+            return app_files.is_intact(self.files, number)
+        except OSError as error:
+            self.note_file_error(error)
+            return False
+
+    def write_files(self, steps: "Iterable[object]") -> None:
+        """Run the `steps` of a file operation between heartbeats. An OSError ends them."""
+
+        def job() -> "Iterator[object]":
+            try:
+                yield from steps
+            except OSError as error:
+                self.note_file_error(error)
+
+        self._replica.defer(job())
+
+    def note_file_error(self, error: OSError) -> None:
+        """Print an error of the file system, and show it to clients unless the app has one."""
+        text = "the file system fails (%r): erase this board's flash, and flash it again" % error
+        if text.encode() != self._file_error:
+            self._file_error = text.encode()
+            print("raftnow:", text)
+
+    def tick(self, now_ms: int) -> int:
+        """Switch apps, download and report as needed. Return the next deadline (ms)."""
+        raft = self._replica.raft
+        metadata = self._replica.metadata()
+        app, previous = metadata[APP], metadata[PREVIOUS_APP] % ON_TRIAL
+        due_ms = min(self._watch_trials(now_ms), self._report_failure(now_ms))
+        missing = 0
+        if app != self.running_app and raft.is_current():
+            missing = app
+            if self.deployment().holds(app):
+                self._change(app, previous, now_ms)
+        elif previous != self._previous_app and raft.is_current() and self._is_voter():
+            # A leader can go back only to an app that it has, however late it has joined.
+            if self.deployment().prefetch(previous, now_ms):
+                return min(due_ms, now_ms + _JOBS_MS)
+            self._previous_app = previous
+        if self._deployment is None:
+            return due_ms
+        if missing or not self._deployment.is_idle(now_ms):
+            return min(due_ms, self._deployment.tick(missing, now_ms))
+        if self._replica.jobs:  # which may be its own
+            return min(due_ms, now_ms + _JOBS_MS)
+        self._deployment = None
+        return due_ms
+
+    def on_app_chunk(self, message: "Message") -> None:
+        """Handle an APP_CHUNK. Only a client's chunk can begin a download."""
+        if self._deployment is not None or message.src >= codes.FIRST_CLIENT_ID:
+            self.deployment().on_app_chunk(message)
+            self._replica.schedule(self)
+
+    def _on_chunk_request(self, message: "Message") -> None:
+        self.deployment().on_chunk_request(message)
+
+    def deployment(self) -> "Deployment":
+        """Return this node's firmware.apps.deploy.Deployment, creating it if necessary."""
+        if self._deployment is None:
+            from raftnow.firmware.apps.deploy import Deployment
+
+            unload("apps.deploy")
+            unload("apps.app_download")
+            self._deployment = Deployment(
+                self._replica, self.files, self.write_files, lambda: self.running_app, self._on_push
+            )
+        return self._deployment
+
+    def _on_push(self) -> None:
+        self.rollback_error = b""
+
+    def _change(self, app: int, before: int, now_ms: int) -> None:
+        self._numbers.set(nvs.APP, app)
+        # `app` equals `before` only after the leader has rolled back a newer app.
+        self.rollback_error = self._error if app == before else b""
+        self._error = b""
+        self._previous_app, self.running_app = self.running_app, app
+        self._since_ms = now_ms
+        self._report_ms, self._suited_ms = None, 0
+        self.write_files(self.deployment().remove_old())
+
+    def _on_restart(self, sender: int, argument: int) -> None:
+        self.must_restart = True
+        self._since_ms = self._replica.now_ms()
+
+    def is_outdated(self) -> bool:
+        """Return True if this node is still downloading the cluster's current app."""
+        return self._replica.metadata()[APP] != self.running_app
+
+    # Reports from the app runner.
+
+    def started(self, module: str) -> None:
+        """Record that `module` is running without errors. An empty name means no app."""
+        self._module = module
+        if self._error:
+            self.failed("")
+
+    def failed(self, text: str) -> None:
+        """Record the app's error `text`, truncated to fit in a frame. An empty text clears it.
+
+        The error is broadcast now, and included in the answer to later polls.
+        """
+        self._error = text.replace("\n", " ").encode()[:STATUS_DATA_MAX]
+        self._status.announce(admin.APP_STATUS, self.status())
+
+    def status(self) -> bytes:
+        """Return the answer to a POLL for APP_STATUS.
+
+        It consists of HEAD, the bitmap of missing chunks, the name of the running module, a
+        newline, and its error. After a rollback, another newline and the error of the rolled-back
+        app follow. Both errors are truncated to fit in one frame.
+        """
+        deployment = self._deployment
+        incoming_app, missing, free_kb = (
+            (0, b"", 0) if deployment is None else deployment.progress()
+        )
+        metadata = self._replica.metadata()
+        app, before = metadata[APP], metadata[PREVIOUS_APP] % ON_TRIAL
+        since_s = (self._replica.now_ms() - self._since_ms) // 1000
+        head = pack(
+            HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
+        )
+        head += missing + self._module.encode() + b"\n"
+        text = self._error or self._file_error
+        if self.rollback_error:
+            # The newer app's error has priority. The other keeps enough for its file and line.
+            free = max(0, STATUS_DATA_MAX - len(head) - 1)
+            text = text[: max(free // 4, free - len(self.rollback_error))]
+            text += b"\n" + self.rollback_error
+        return (head + text)[:STATUS_DATA_MAX]
+
+    def mark_stable(self) -> None:
+        """Record that the app has run for a minute without failing, so its push is not to blame."""
+        self.started(self._module)
+        self._report_ms = None
+        self._numbers.set(nvs.GOOD_APP, self.running_app)
+
+    def give_up(self) -> None:
+        """Report that the app does not work here. If most nodes do so in its trial, all go back."""
+        if self.running_app and self._numbers.get(nvs.GOOD_APP) != self.running_app:
+            self._report_ms = 0
+            self._replica.schedule(self)
+
+    def note_blocking(self) -> bool:
+        """Record that the app has blocked this node. Return True if it keeps doing so.
+
+        A leader then asks the next voter to take over. Only one whose own app does not block
+        accepts, so the leadership never bounces back.
+        """
+        raft, now_ms = self._replica.raft, self._replica.now_ms()
+        is_repeated = now_ms < self._suited_ms
+        self._suited_ms = now_ms + (_BLOCKED_AGAIN_MS if is_repeated else _BLOCKED_ONCE_MS)
+        others = [peer for peer in raft.configuration.voters if peer != raft.identity]
+        if is_repeated and raft.role == codes.LEADER and others:
+            self._asked = (self._asked + 1) % len(others)
+            self._replica.send_admin(codes.id_of(others[self._asked]), admin.ADMIN_RELIEVE, 0)
+        return is_repeated
+
+    def _on_relieve(self, sender: int, argument: int) -> None:
+        replica, raft = self._replica, self._replica.raft
+        is_gateway = replica.metadata()[GATEWAY] & 0xFF == raft.id  # it lacks the heap to lead
+        if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
+            replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
+
+    def _report_failure(self, now_ms: int) -> int:
+        replica = self._replica
+        if self._report_ms is None or not replica.metadata()[PREVIOUS_APP] & ON_TRIAL:
+            return now_ms + _RARELY_MS
+        if now_ms >= self._report_ms:
+            self._report_ms = now_ms + _REPORT_EVERY_MS
+            replica.send_admin(replica.raft.leader, admin.ADMIN_FAILS, self.running_app)
+        return self._report_ms
+
+    # The trial rule, on the leader. `field` is APP or SETTINGS; `field + 1` has the previous one.
+
+    def activate(self, number: int, field: int = APP) -> None:
+        """As leader, propose that all nodes switch to the app or the settings `number`.
+
+        Going back to the previous one begins no trial: nodes must not undo that decision. An app
+        that is failing here in its trial does not become the previous one.
+
+        Raises:
+            Busy: The change cannot be proposed now, or this node does not have the file. In that
+                case, it is possible that no node has it any more.
+        """
+        if not self.deployment().holds(number):
+            raise Busy()
+        metadata = self._replica.metadata()
+        current, previous = metadata[field : field + 2]
+        if number == current:
+            return
+        if number == previous % ON_TRIAL:
+            previous = current
+        elif not (field == APP and previous & ON_TRIAL and self._error):
+            previous = current | ON_TRIAL
+        self._replica.set_metadata({field: number, field + 1: previous})
+
+    def note_failure(self, peer: int, number: int) -> None:
+        """As leader, record that the app or the settings `number` fail on the node `peer`.
+
+        All nodes try an app at once, so it takes most of them to roll it back. Settings are tried
+        by one node at a time, and the first failure spares the others.
+
+        Raises:
+            Busy: The rollback cannot be proposed now.
+        """
+        replica = self._replica
+        metadata, configuration = replica.metadata(), replica.raft.configuration
+        field = APP if number == metadata[APP] else SETTINGS
+        if number != metadata[field] or not metadata[field + 1] & ON_TRIAL:
+            return
+        if field == APP:
+            voters, learners = configuration.voters, configuration.learners
+            failed = [one for one in voters + learners if one == peer or one in self._failed_nodes]
+            self._failed_nodes = failed
+            # A silent learner does not count: it may sleep through the whole trial.
+            awake = [
+                one for one in learners if one in failed or replica.is_online(codes.id_of(one))
+            ]
+            if 2 * len(failed) <= len(voters) + len(awake):
+                return
+        previous = metadata[field + 1] % ON_TRIAL
+        replica.set_metadata({field: previous, field + 1: previous})
+
+    def _watch_trials(self, now_ms: int) -> int:
+        """As leader, end each trial that has lasted long enough. Return the next deadline (ms).
+
+        The time begins again in each term, because no failure can be reported without a leader.
+        """
+        raft, metadata = self._replica.raft, self._replica.metadata()
+        if raft.role != codes.LEADER or max(metadata[APP + 1], metadata[SETTINGS + 1]) < ON_TRIAL:
+            self._trial = None
+            return now_ms + _RARELY_MS
+        trial = raft.term, metadata[APP], metadata[SETTINGS], metadata[TURN]
+        if trial != self._trial:
+            self._trial, self._trial_ms, self._failed_nodes = trial, now_ms, []
+        is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
+        app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
+        for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):
+            is_due = now_ms - self._trial_ms >= trial_ms and not metadata[TURN] & 0xFF
+            if is_due and metadata[field + 1] & ON_TRIAL:
+                try:
+                    self._replica.set_metadata({field + 1: metadata[field + 1] % ON_TRIAL})
+                except Busy:
+                    pass
+        return now_ms + _REPORT_EVERY_MS

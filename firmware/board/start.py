@@ -1,0 +1,180 @@
+"""Firmware startup: read the config, then initialise the board as a node or a collector."""
+
+import sys
+
+from raftnow.firmware import unload
+from raftnow.firmware.board import supervisor
+from raftnow.firmware.board.files import has_local_app
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.board.loop import MainLoop
+    from raftnow.firmware.config import Config
+
+    Started = tuple[Callable[[], object], None] | tuple[None, str]
+
+# Only the start needs these modules of raftnow.firmware. They are imported inside functions, so
+# that they can be unloaded afterwards, which frees about 2 KB of heap.
+_BOOT_MODULES = (
+    "assemble",
+    "board.hardware",
+    "config.values",
+    "config",
+    "node.restore",
+    "flash.journal_reader",
+)
+# The code of these stays in use, but nothing imports them again. Unloading them frees their module
+# objects, and leaves slots in `sys.modules` for the app runner, so that this table need not grow.
+_ASSEMBLED_MODULES = (
+    "board.identity",
+    "node.airtime",
+    "node.corruption",
+    "node.counts",
+    "node.driver",
+    "node.join",
+    "node.neighbours",
+    "node.pacing",
+    "node.persistence",
+    "node.relay",
+    "node.requests",
+    "node.status",
+    "node.transport",
+    "node.uplink",
+    "services.restarts",
+    "flash.journal",
+    "flash.ring_storage",
+    "store.pages",
+)
+
+
+def start(collect: "Callable[[Config], object]") -> "Started":
+    """Initialise the board in its configured role.
+
+    Args:
+        collect: `collect(config)` runs a collector.
+
+    Returns:
+        (run, None), where `run()` is the main loop and never returns. Or (None, reason) after an
+        error that a restart would not fix: the board then stays at the REPL, where mpremote can
+        reach it.
+    """
+    from raftnow.firmware.board.files import Files
+    from raftnow.firmware.board.hardware import set_cpu_mhz
+    from raftnow.firmware.config import Config, ConfigError, has_pushed_settings, load
+    from raftnow.firmware.flash import nvs
+    from raftnow.firmware.flash.records import JournalDamaged
+
+    numbers = supervisor.get_crashes()
+    try:
+        config = load()
+        if has_pushed_settings(numbers):
+            from raftnow.firmware.apps.settings_files import load_pushed
+
+            unload("apps.settings_files")
+            config = load_pushed(Files(), numbers, Config, supervisor.log)
+        print("raftnow: role %s, channel %d" % (config.role, config.channel))
+        set_cpu_mhz(config.cpu_mhz)
+        if config.role == "collector":
+            return lambda: collect(config), None
+        node = start_node(config)
+    except ConfigError as error:
+        trial = numbers.get(nvs.TRIAL)
+        if trial > 0 and numbers.set(nvs.TRIAL, -trial):  # such as an LED at no GPIO of this chip
+            supervisor.restart("the new settings cannot be used: %s" % error)
+        return None, "config: %s" % error
+    except JournalDamaged as error:
+        return None, "the journal cannot be used, so this node does not take part: %s" % error
+    if config.gateway is not None:
+        unload("config.gateway")
+    if node.apps.station is not None:
+        for name in "board.wifi", "wifi.station", "wifi.wifi_reports":
+            unload(name)
+    for name in _BOOT_MODULES + _ASSEMBLED_MODULES:
+        unload(name)
+    _shrink_packages()
+    return _main_loop(node), None
+
+
+def _shrink_packages() -> None:
+    """Make our packages forget their modules, which frees 700 bytes of heap.
+
+    An import still finds these modules in `sys.modules`. A table shrinks only when it is cleared.
+    """
+    for package_name, package in sys.modules.items():
+        if package_name.startswith("raftnow.") and hasattr(package, "__path__"):
+            names = package.__dict__
+            kept = [
+                item for item in names.items() if package_name + "." + item[0] not in sys.modules
+            ]
+            names.clear()
+            names.update(kept)
+
+
+def _main_loop(node: "MainLoop") -> "Callable[[], None]":
+    """Return the function that runs the node forever, with its current app if it has one."""
+
+    def run() -> None:
+        apps = node.apps
+        is_start = True
+        try:
+            while True:
+                if apps.running_app or _has_local_app(node):
+                    # Imported late, because it loads asyncio, which only apps need.
+                    from raftnow.firmware.board.board_runner import BoardPlatform
+
+                    platform = BoardPlatform(node, node.driver.replica, apps, is_start)
+                    while platform.start_run():
+                        platform.run_tasks()
+                        platform.finish_run()
+                    del platform  # the next app needs its heap
+                else:
+                    apps.started("")
+                    node.run(apps.running_app)
+                is_start = False
+        finally:
+            node.stop()
+
+    return run
+
+
+def _has_local_app(node: "MainLoop") -> bool:
+    try:
+        return has_local_app()
+    except OSError as error:
+        node.apps.note_file_error(error)
+        return False
+
+
+def start_node(config: "Config") -> "MainLoop":
+    """Create and start the node.
+
+    Returns:
+        Its firmware.board.loop.MainLoop.
+
+    Raises:
+        ConfigError: The LED's GPIO does not exist.
+        JournalDamaged: The journal cannot be used.
+    """
+    from raftnow.firmware.board.hardware import Board, new_led
+    from raftnow.firmware.board.loop import MainLoop
+
+    led = new_led(config.led, config.led_low)
+    watchdog = supervisor.start_watchdog(config.watchdog_s)
+    board = Board(config)
+    # Only now: its modules would make the heap grow before `Board` has chosen the size.
+    from raftnow.firmware.assemble import assemble
+
+    watchdog.feed()
+    driver = assemble(config, board)
+    watchdog.feed()
+    node = MainLoop(driver, board.radio, watchdog, board.garbage, led)
+    driver.start()
+    print("raftnow: node %d, up" % config.id)
+    bytes_max, lost = driver.persistence.journal.bytes_max, driver.persistence.lost
+    if bytes_max != config.bytes_max:
+        print("raftnow: bytes_max cannot be changed, and stays", bytes_max)
+    if lost:
+        print("raftnow: this node does not vote until the leader admits it:", lost)
+    return node

@@ -1,0 +1,246 @@
+"""The journal: a write-ahead log of all the state that a node must retain across a power cut.
+
+A node acknowledges a write only after its record is in flash, so a power cut during a write loses
+only a record that nothing relies on yet. Records are appended in this format:
+
+    | mark u8 | check u8 | type u8 | length u16 | sequence u32 | payload | CRC-32 u32 |
+
+`check` protects the length, and the CRC protects everything but the mark. The mark (0) is
+programmed last, and before anything depends on the record. Recovery distinguishes four cases:
+
+    CRC good, mark set    a valid record
+    CRC good, no mark     a complete record that was never acknowledged: it is kept and marked
+    CRC bad,  no mark     a record torn by a power cut: it is dropped
+    CRC bad,  mark set    damage: an acknowledged record is lost, so the node must not vote
+
+A torn record that is not the last one is also damage, and so is a gap in the sequence numbers.
+docs/design/internals.md has a diagram.
+"""
+
+from binascii import crc32
+from struct import pack_into
+
+from raftnow.firmware.flash.records import (
+    APPLIED,
+    CHUNK,
+    ENTRIES,
+    ENTRIES_HEAD,
+    EPOCH,
+    FOOT,
+    GENERATION,
+    HARD_STATE,
+    HEAD,
+    IDENTITY,
+    MARK,
+    PAYLOAD_MAX,
+    RECORD_MAX,
+    SNAPSHOT,
+    head_check,
+)
+from raftnow.raft.message import COUNTER_LIMIT
+from raftnow.raft.snapshot import Snapshot
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.flash.journal_reader import Recovered
+    from raftnow.firmware.interfaces import JournalStorage
+    from raftnow.raft.interfaces import Entry
+    from raftnow.raft.log import Log
+
+
+class Journal:
+    """A node's journal. Records are durable once `sync` returns.
+
+    Attributes:
+        storage: The firmware.interfaces.JournalStorage that holds the records.
+        generation: The cluster's generation, as read by `recover`. It is written along with the
+            next identity record.
+        bytes_max: The capacity of the store to which the entries are applied.
+        lease_grant_ms: The longest lease grant that the node has ever been able to give. Both are
+            read by `recover`, are 0 if unknown, and are written along with the next epoch.
+        keep_alive: None, or a function that is called before each record, so that a leader can
+            send heartbeats during a long write. It must not use the journal.
+    """
+
+    def __init__(self, storage: "JournalStorage") -> None:
+        self.storage = storage
+        self.generation = 1
+        self.bytes_max = self.lease_grant_ms = 0
+        self.keep_alive: Callable[[], None] | None = None
+        self._sequence = 0
+        self._identity = None
+        self._epoch = 0
+        self._buf = bytearray(RECORD_MAX)
+        self._view = memoryview(self._buf)
+        # `_buf` may hold an open record of entries that ends at `_end` (0 if there is none). The
+        # other three fields describe the entry that can be added to it.
+        self._end = 0
+        self._next = self._term = self._kind = 0
+
+    def recover(self) -> "Recovered":
+        """Read the entire journal. Call this once, before any other method.
+
+        Returns:
+            Its contents, as a Recovered.
+
+        Raises:
+            JournalDamaged: The journal is corrupt in a way that no power cut explains.
+        """
+        from raftnow.firmware.flash.journal_reader import (
+            Recovery,  # firmware.board.start unloads it again
+        )
+
+        recovery = Recovery(self.storage)
+        try:
+            recovered = recovery.run()
+        finally:
+            # Keep the generation even if the journal is damaged.
+            self.generation = recovery.generation
+        self._sequence = recovery.sequence
+        self._identity, self._epoch = recovered.identity, recovered.epoch
+        self.bytes_max, self.lease_grant_ms = recovery.settings
+        return recovered
+
+    def hard_state(self, term: int, vote: int) -> None:
+        """Write the current term and vote."""
+        self._close()
+        pack_into("<II", self._buf, HEAD, _counter(term), vote)
+        self._append(HARD_STATE, 8)
+
+    def identity(self, member: int, incarnation: int, chip: int) -> None:
+        """Write the identity of the node that owns the journal."""
+        self._close()
+        self._identity = (member, incarnation, chip)
+        pack_into("<BHI", self._buf, HEAD, member, incarnation, chip)
+        self._append(IDENTITY, 7)
+        if self.generation > 1:
+            pack_into("<H", self._buf, HEAD, self.generation)
+            self._append(GENERATION, 2)
+
+    def epoch(self, epoch: int) -> None:
+        """Write the epoch."""
+        self._close()
+        self._epoch = epoch
+        pack_into("<IHH", self._buf, HEAD, _counter(epoch), self.bytes_max, self.lease_grant_ms)
+        self._append(EPOCH, 8)
+
+    def applied(self, index: int) -> None:
+        """Write that the entries up to `index`, which are already in the journal, are applied."""
+        self._close()
+        pack_into("<I", self._buf, HEAD, index)
+        self._append(APPLIED, 4)
+
+    def entry(self, index: int, entry: "Entry", applied_index: int = 0) -> None:
+        """Write `entry`, a (term, kind, data), at `index`, replacing all entries from there on.
+
+        Consecutive entries share a record if they fit. The record also carries `applied_index`,
+        which must be below `index`, and so saves a call of `applied`.
+        """
+        term, kind, data = entry
+        size = 1 + len(data)
+        follows = index == self._next and term == self._term and kind == self._kind
+        if not follows or self._end + size > HEAD + PAYLOAD_MAX:
+            self._close()
+        if not self._end:
+            pack_into(
+                "<IIBI", self._buf, HEAD, _counter(index), _counter(term), kind, applied_index
+            )
+            self._end = HEAD + ENTRIES_HEAD
+            self._term, self._kind = term, kind
+        end = self._end
+        self._buf[end] = len(data)
+        self._buf[end + 1 : end + size] = data
+        self._end += size
+        self._next = index + 1
+
+    def _close(self) -> None:
+        """Append the open record of entries, if there is one."""
+        end = self._end
+        if end:
+            self._end = 0
+            self._append(ENTRIES, end - HEAD)
+
+    def reset(self, member: int, incarnation: int, chip: int) -> None:
+        """Durably replace the journal with an empty one that has a new identity."""
+        self.storage.discard()
+        self._begin()
+        self.identity(member, incarnation, chip)
+        self.epoch(1)
+        self.storage.finish()
+
+    def snapshot(self, snapshot: "Snapshot") -> None:
+        """Write `snapshot`, which replaces the entries up to its index.
+
+        Later entries are retained only if the log has a matching entry at that index (§7).
+        """
+        for offset in range(0, snapshot.size or 1, CHUNK):
+            self._chunk(snapshot, offset)
+
+    def needs_compaction(self) -> bool:
+        """Return True if it is time to `rewrite` the journal, with or without a new snapshot."""
+        return self._identity is not None and self.storage.needs_compaction()
+
+    def rewrite(
+        self, term: int, vote: int, snapshot: "Snapshot", log: "Log", applied_index: int = 0
+    ) -> None:
+        """Compact the journal atomically and durably. A power cut leaves the old or the new one.
+
+        Args:
+            term: The current term.
+            vote: The vote in that term.
+            snapshot: The latest snapshot, which is omitted if its index is 0.
+            log: The log, whose entries after the snapshot are written.
+            applied_index: The last applied index.
+        """
+        self._begin()
+        self.identity(*self._identity)
+        self.epoch(self._epoch)
+        self.hard_state(term, vote)
+        if snapshot.index:
+            self.snapshot(snapshot)
+        for index in range(snapshot.index + 1, log.last_index + 1):
+            self.entry(index, log.entry(index))
+        if applied_index > snapshot.index:
+            self.applied(applied_index)
+        self._close()
+        self.storage.finish()
+
+    def _begin(self) -> None:
+        self.storage.begin()
+        self._sequence = self._end = 0
+
+    def _chunk(self, snapshot: "Snapshot", offset: int) -> None:
+        self._close()
+        pack_into(
+            "<IIHH",
+            self._buf,
+            HEAD,
+            _counter(snapshot.index),
+            _counter(snapshot.term),
+            snapshot.size,
+            offset,
+        )
+        self._append(SNAPSHOT, 12 + snapshot.read_into(offset, self._view[HEAD + 12 : -FOOT]))
+
+    def _append(self, kind: int, length: int) -> None:
+        if self.keep_alive is not None:
+            self.keep_alive()
+        buf = self._buf
+        self._sequence += 1
+        pack_into("<BBBHI", buf, 0, MARK, head_check(length, kind), kind, length, self._sequence)
+        end = HEAD + length
+        pack_into("<I", buf, end, crc32(self._view[1:end]))
+        self.storage.append(self._view[: end + FOOT], self._sequence)
+
+    def sync(self) -> None:
+        """Block until everything written so far is durable."""
+        self._close()
+        self.storage.sync()
+
+
+def _counter(value: int) -> int:
+    if not 0 <= value < COUNTER_LIMIT:
+        raise ValueError("%d does not fit into the journal: numbers end at 2**30" % value)
+    return value

@@ -1,0 +1,224 @@
+"""The reader of a journal (firmware.flash.journal), which a node needs only when it starts."""
+
+from binascii import crc32
+from struct import unpack_from
+
+from raftnow.firmware.flash.records import (
+    APPLIED,
+    CHUNK,
+    ENTRIES,
+    ENTRIES_HEAD,
+    EPOCH,
+    FOOT,
+    GENERATION,
+    HARD_STATE,
+    HEAD,
+    IDENTITY,
+    MARK,
+    PAYLOAD_MAX,
+    SNAPSHOT,
+    JournalDamaged,
+    head_check,
+)
+from raftnow.raft.message import COUNTER_LIMIT, METADATA, NOBODY
+from raftnow.raft.snapshot import Snapshot
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import JournalStorage
+    from raftnow.raft.interfaces import Buffer
+
+# The minimum and maximum payload size of each record type, in bytes.
+SIZES = {
+    HARD_STATE: (8, 8),
+    ENTRIES: (ENTRIES_HEAD + 1, PAYLOAD_MAX),
+    APPLIED: (4, 4),
+    EPOCH: (8, 8),
+    SNAPSHOT: (12, 12 + CHUNK),
+    IDENTITY: (7, 7),
+    GENERATION: (2, 2),
+}
+
+
+class Recovered:
+    """The contents of a journal.
+
+    Attributes:
+        identity: The owner's (id, incarnation, chip), or None if there is no owner.
+        term, vote, epoch: The last values written.
+        snapshot: The latest complete snapshot, or None.
+        entries: The log entries after the snapshot, each (term, kind, data).
+        applied_index: The entries up to this index were applied, so they are committed.
+    """
+
+    def __init__(self) -> None:
+        self.identity: tuple | None = None
+        self.term = 0
+        self.vote = NOBODY
+        self.epoch = 0
+        self.snapshot: Snapshot | None = None
+        self.entries = []
+        self.applied_index = 0
+
+    def holds_a_log(self) -> bool:
+        return self.snapshot is not None or len(self.entries) > 0
+
+
+class Recovery:
+    """A replay of the journal in `storage`, a `firmware.interfaces.JournalStorage`.
+
+    Attributes:
+        generation: The cluster's generation, according to the records read so far.
+        settings: The recorded (bytes_max, lease_grant_ms).
+        sequence: The sequence number of the last record read.
+    """
+
+    def __init__(self, storage: "JournalStorage") -> None:
+        self.storage = storage
+        self.generation = 1
+        self.settings = 0, 0
+        self.sequence = 0
+        # Data of a snapshot that is still incomplete.
+        self._partial_snapshot: bytearray | None = None
+        self._partial_index = 0
+        self._partial_size = 0  # how much of it was read
+
+    def run(self) -> Recovered:
+        """Replay all records and return a Recovered. Raises JournalDamaged."""
+        recovered = Recovered()
+        storage = self.storage
+        storage.find()
+        while True:
+            torn_at = self._read_part(recovered)
+            before = storage.next_part()
+            if before is None:
+                break
+            if before != self.sequence:
+                raise JournalDamaged("records are missing before %s" % storage.location(0))
+        if torn_at is not None:
+            storage.cut(torn_at)
+        return recovered
+
+    def _read_part(self, recovered: "Recovered") -> int | None:
+        """Replay the current part. Return the offset of a torn record, or None."""
+        at = 0
+        while True:
+            head = self.storage.read(HEAD)
+            if not head:
+                return None
+            size = self._read_record(head, recovered, at)
+            if not size:
+                return at
+            at += size
+
+    def _read_record(self, head: "Buffer", recovered: "Recovered", at: int) -> int:
+        """Replay the record at offset `at` with header `head`. Return its size, or 0 if torn."""
+        storage = self.storage
+        is_short = len(head) < HEAD
+        rest = b""
+        if not is_short:
+            mark, check, kind, length, sequence = unpack_from("<BBBHI", head)
+            if check == head_check(length, kind) and length <= PAYLOAD_MAX:
+                rest = storage.read(length + FOOT)
+                is_short = len(rest) < length + FOOT
+        if not rest or is_short or _crc(head, rest, length) != unpack_from("<I", rest, length)[0]:
+            if storage.is_torn(at, is_short):
+                return 0
+            raise JournalDamaged("the record at %s is damaged" % storage.location(at))
+        if sequence != self.sequence + 1:
+            raise JournalDamaged("records are missing before %s" % storage.location(at))
+        self.sequence = sequence
+        self._restore(kind, rest[:length], recovered, at)
+        if mark != MARK:
+            storage.mark(at)
+        return HEAD + length + FOOT
+
+    def _restore(self, kind: int, payload: "Buffer", recovered: "Recovered", at: int) -> None:  # noqa: C901
+        if kind not in SIZES:
+            raise JournalDamaged("unknown record type %d at %s" % (kind, self.storage.location(at)))
+        least, most = SIZES[kind]
+        if not least <= len(payload) <= most:
+            raise JournalDamaged(
+                "the record at %s has %d bytes, type %d has %d to %d"
+                % (self.storage.location(at), len(payload), kind, least, most)
+            )
+        if kind == HARD_STATE:
+            recovered.term, recovered.vote = self._numbers("<II", payload, at)
+        elif kind == EPOCH:
+            recovered.epoch = self._numbers("<I", payload, at)[0]
+            self.settings = unpack_from("<HH", payload, 4)
+        elif kind == IDENTITY:
+            recovered.identity = self._numbers("<BHI", payload, at)
+        elif kind == GENERATION:
+            self.generation = self._numbers("<H", payload, at)[0]
+        elif kind == APPLIED:
+            self._note_applied(self._numbers("<I", payload, at)[0], recovered, at)
+        elif kind == ENTRIES:
+            index, term, entry_kind, applied_index = self._numbers("<IIBI", payload, at)
+            position = index - (0 if recovered.snapshot is None else recovered.snapshot.index)
+            if not 1 <= position <= len(recovered.entries) + 1:
+                raise JournalDamaged(
+                    "entry %d at %s leaves a gap in the log" % (index, self.storage.location(at))
+                )
+            if entry_kind > METADATA:
+                raise JournalDamaged(
+                    "the entry at %s is of unknown kind %d"
+                    % (self.storage.location(at), entry_kind)
+                )
+            while len(recovered.entries) >= position:
+                recovered.entries.pop()
+            start = ENTRIES_HEAD
+            while start < len(payload):
+                end = start + 1 + payload[start]
+                if end > len(payload):
+                    raise JournalDamaged("an entry at %s is too long" % self.storage.location(at))
+                recovered.entries.append((term, entry_kind, payload[start + 1 : end]))
+                start = end
+            self._note_applied(applied_index, recovered, at)
+        elif kind == SNAPSHOT:
+            index, term, total, offset = self._numbers("<IIHH", payload, at)
+            if index < (1 if recovered.snapshot is None else recovered.snapshot.index):
+                raise JournalDamaged(
+                    "the snapshot at %s replaces no entries" % self.storage.location(at)
+                )
+            if offset == 0:
+                self._partial_index, self._partial_size = index, 0
+                self._partial_snapshot = bytearray(total)  # growing it would fragment the heap
+            partial = self._partial_snapshot
+            if partial is None or self._partial_index != index or offset != self._partial_size:
+                raise JournalDamaged("the snapshot at %s has a gap" % self.storage.location(at))
+            self._partial_size += len(payload) - 12
+            partial[offset : self._partial_size] = payload[12:]
+            if self._partial_size >= total:
+                self._partial_snapshot = None
+                _install_snapshot(recovered, Snapshot(index, term, [partial]))
+
+    def _note_applied(self, index: int, recovered: Recovered, at: int) -> None:
+        recovered.applied_index = max(recovered.applied_index, index)
+        base_index = 0 if recovered.snapshot is None else recovered.snapshot.index
+        if recovered.applied_index > base_index + len(recovered.entries):
+            raise JournalDamaged("an applied entry is missing at %s" % self.storage.location(at))
+
+    def _numbers(self, layout: str, payload: "Buffer", at: int) -> tuple[int, ...]:
+        """Unpack and range-check the leading integers of the record at offset `at`."""
+        numbers = unpack_from(layout, payload)
+        if max(numbers) >= COUNTER_LIMIT:
+            raise JournalDamaged(
+                "a number in the record at %s is beyond 2**30" % self.storage.location(at)
+            )
+        return numbers
+
+
+def _install_snapshot(recovered: "Recovered", snapshot: "Snapshot") -> None:
+    """Keep later entries only if the log has the snapshot's last entry (Figure 13, steps 6, 7)."""
+    position = snapshot.index - (0 if recovered.snapshot is None else recovered.snapshot.index)
+    entries = recovered.entries
+    # `position` is 0 if the same snapshot is written again: then all entries stay.
+    if position and (position > len(entries) or entries[position - 1][0] != snapshot.term):
+        position = len(entries)
+    recovered.entries = entries[position:]
+    recovered.snapshot = snapshot
+
+
+def _crc(head: "Buffer", rest: "Buffer", length: int) -> int:
+    return crc32(rest[:length], crc32(head[1:]))

@@ -1,0 +1,588 @@
+"""Journal storage on raw NOR flash: a ring of 4 KB sectors that are erased in advance.
+
+    | erased: magic u32, erases u32, CRC-32 u32 |                                  bytes 0-11
+    | opened: number u32, previous u32, before u32, CRC-32 u32 | complete | closed |    12-29
+    | records ...                                                                       32-4095
+
+Programming clears bits, and an erase sets all bits of a sector. The "erased" header is written
+after each erase, so a sector without it may be only partly erased. The "opened" header is written
+when the sector is allocated. Its `number` is higher than all earlier ones. The sectors of one
+version of the journal form a chain: `previous` is the number of the preceding sector, or 0 in the
+first one, and `before` is the sequence number of the preceding sector's last record.
+
+`complete` and `closed` are marks: bytes that are programmed to 0, and read by a majority of their
+bits. A new chain becomes valid when its first sector is marked `complete`, and only then is the old
+chain erased. A sector is marked `closed` when the next one is opened. So if the newest sector found
+at boot is closed, sectors are missing, and the node must not vote. Together, these rules ensure
+that an older chain is never mistaken for the newest. docs/design/internals.md has a diagram.
+
+The spool borrows erased sectors for a snapshot in transit. They lose their "erased" header before
+they receive data, and never get an "opened" one. So after a restart, they are merely dirty.
+"""
+
+from array import array
+from binascii import crc32
+from struct import pack_into, unpack_from
+
+from raftnow.firmware.flash.records import JournalDamaged, WearCounters, is_marked
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from raftnow.raft.interfaces import Buffer
+
+SECTOR = const(4096)
+_SECTORS_MIN = const(8)
+_MAGIC = const(0x316E7272)  # "rrn1"
+_OPENED = const(12)
+_COMPLETE = const(28)
+_CLOSED = const(29)
+_RECORDS = const(32)
+
+# Sector states.
+_DIRTY = const(0)  # unused, and must be erased
+_READY = const(1)  # unused and erased
+_TAKEN = const(2)  # part of the current chain, or of the new one that is being written
+_BAD = const(3)  # cannot be erased or read
+_SPOOLED = const(4)  # lent to the spool
+
+_AHEAD_AT_BOOT = const(2)
+_RESERVE = const(3)  # sectors: enough for one compaction
+_GROWS_MAX = const(6)  # sectors that a chain may grow before compaction; boot reads them all
+_RUN_MAX = const(512)  # bytes of records that are programmed together
+_ERASE = const(6)  # ioctl
+_NUMBERS_APART = const(1000)  # more than consecutive incomplete chains can skip
+_ENOSPC = const(28)
+_EIO = const(5)
+_INVALID_HEADER = bytes(_COMPLETE)  # invalidates a header without changing the marks
+_NO_RECORD = const(8)  # this many zeros after a record's mark invalidate the record
+_BLANK = b"\xff" * 128
+_MARK = b"\0"
+
+
+class RingStorage(WearCounters):
+    """Journal storage on `partition`, an `esp32.Partition` with 4096-byte blocks.
+
+    Raises:
+        ValueError: The partition is too small, or has a different block size.
+    """
+
+    def __init__(self, partition: "Any") -> None:
+        super().__init__()
+        count = partition.ioctl(4, 0)
+        if count < _SECTORS_MIN or partition.ioctl(5, 0) != SECTOR:
+            raise ValueError(
+                "the partition has %d sectors, but the journal needs %d of %d bytes"
+                % (count, _SECTORS_MIN, SECTOR)
+            )
+        self.sectors = count
+        self.spool = Spool(self, partition)
+        self._flash = partition
+        self._uses = bytearray(count)  # each sector's state
+        self._erases = array("I", [0] * count)  # each sector's lifetime erase count
+        self._chain = []  # sectors of the current chain, oldest first
+        self._previous_sequences = []  # during recovery: `before` of each sector in the chain
+        self._rewriting = False
+        self._replaced = -1  # the newest sector of the chain that is being replaced
+        self._length_at_rewrite = 1  # length of the chain after the last compaction
+        self._newest = -1  # the sector that is being written
+        self._number = 0  # number of that sector
+        self._lent = -1  # the sector that was last lent to the spool
+        self._highest = 0  # the highest number that any sector has had
+        self._opened = 0  # sectors opened since boot
+        self._at = SECTOR  # offset of the next record
+        self._run = bytearray(_RUN_MAX)  # buffered records, not yet programmed
+        self._run_view = memoryview(self._run)
+        self._starts = []  # offset of each record in `_run`
+        self._length = 0  # bytes of all records in `_run`
+        self._small = bytearray(len(_BLANK))
+        self._view = memoryview(self._small)
+        self._part = 0  # position in `_chain` of the sector that is being read
+        self._buffer = None  # contents of that sector
+        self._pos = 0  # read offset in `_buffer`
+        self._end = 0  # end of the records in `_buffer`; only blank bytes follow
+
+    def erases_incurred(self) -> int:
+        return self._opened
+
+    def lifetime_erases(self) -> int:
+        return sum(self._erases)
+
+    # Recovery.
+
+    def find(self) -> None:
+        """Find the newest complete chain and seek to its start. Call this once, before `read`.
+
+        Raises:
+            JournalDamaged: A sector is missing, duplicated or unreadable.
+        """
+        opened, orphan, torn = self._scan()
+        chain = []
+        lost = 0
+        while opened:
+            number = max(opened)
+            chain, lost = _chain_to(number, opened)
+            if lost or self._has_mark(opened[chain[0]][0], _COMPLETE):
+                break
+            # Power failed before this chain was complete, so it was never valid. Invalidate its
+            # newest sector first: after another power cut, the rest is still an incomplete chain.
+            while chain:
+                number = chain.pop()
+                self.invalidate_sector(opened.pop(number)[0])
+        if lost:
+            raise JournalDamaged("sector number %d of the journal is missing" % lost)
+        if not chain:
+            if orphan >= 0:
+                raise JournalDamaged("sector %d of the journal has lost its header" % orphan)
+            self._settle(torn)
+            self._newest = -1
+            self._erase_ahead()
+            return
+        self._newest = opened[number][0]
+        self._number = number
+        if self._has_mark(self._newest, _CLOSED):
+            raise JournalDamaged("the sector after number %d of the journal is missing" % number)
+        # A power cut may have skipped or torn the following writes, so repeat them.
+        self._settle(torn)
+        self._head(self._newest, number, *opened[number][1:])
+        self._mark(opened[chain[0]][0], _COMPLETE)
+        older = [n for n in opened if n < chain[0]]
+        if older:
+            self._mark(opened[max(older)][0], _CLOSED)
+        for number in chain[:-1]:
+            self._mark(opened[number][0], _CLOSED)
+        for number in chain:
+            self._chain.append(opened[number][0])
+            self._previous_sequences.append(opened[number][2])
+            self._use(opened[number][0], _TAKEN)
+        self._erase_ahead()
+        self._buffer = bytearray(SECTOR)
+        self._load(0)
+
+    def _scan(self) -> tuple[dict[int, tuple[int, int, int]], int, list[int]]:
+        """Read all sector headers.
+
+        Returns:
+            (opened, orphan, torn). `opened` is {number: (sector, previous, before)} for the sectors
+            in use, `orphan` is a sector with records but no valid header or else -1, and `torn`
+            lists the sectors with a torn header.
+        """
+        opened = {}
+        orphan = -1
+        torn = []
+        head = self._view[:_RECORDS]
+        self.dirty = self.sectors
+        for sector in range(self.sectors):
+            try:
+                self._flash.readblocks(sector, head, 0)
+            except OSError:
+                self._use(sector, _BAD)
+                continue
+            erased = _is_good(head, 0, _OPENED) and unpack_from("<I", head)[0] == _MAGIC
+            if erased:
+                self._erases[sector] = unpack_from("<I", head, 4)[0]
+            if _is_good(head, _OPENED, _COMPLETE):
+                number, previous, before = unpack_from("<III", head, _OPENED)
+                if number in opened:
+                    raise JournalDamaged("two sectors of the journal have number %d" % number)
+                opened[number] = (sector, previous, before)
+            elif erased and head[_OPENED:] == _BLANK[: _RECORDS - _OPENED]:
+                self._use(sector, _READY)
+            else:
+                if head[:_COMPLETE] != _INVALID_HEADER:
+                    torn.append(sector)
+                if erased and is_marked(head[_COMPLETE]) and not self._is_blank(sector, _RECORDS):
+                    orphan = sector
+        if opened:
+            self._highest = max(opened)
+            self._newest = opened[self._highest][0]
+        if self.bad:
+            # A bad sector may become readable again. Its number must not be the highest then.
+            self._highest += _NUMBERS_APART
+        most = max(self._erases)
+        for sector in range(self.sectors):
+            # A power cut right after an erase loses the count. Wear is even, so use the maximum.
+            self._erases[sector] = self._erases[sector] or most
+        return opened, orphan, torn
+
+    def _settle(self, torn: list) -> None:
+        """Invalidate torn headers permanently.
+
+        A bit that a power cut left half programmed may read as 0 or 1, so the same header could
+        appear valid at the next boot.
+        """
+        for sector in torn:
+            self.invalidate_sector(sector)
+
+    def _load(self, part: int) -> None:
+        self._part = part
+        try:
+            self._flash.readblocks(self._chain[part], self._buffer, 0)
+        except OSError:
+            raise JournalDamaged("sector %d of the journal cannot be read" % self._chain[part])
+        end = SECTOR
+        while end and self._buffer[end - len(_BLANK) : end] == _BLANK:
+            end -= len(_BLANK)
+        while end > _RECORDS and self._buffer[end - 1] == 0xFF:
+            end -= 1
+        self._pos = _RECORDS
+        self._end = max(end, _RECORDS)
+
+    def read(self, n: int) -> "Buffer":
+        """Read the next `n` bytes of the current part (a sector), or fewer at its end."""
+        if self._pos >= self._end:
+            return b""
+        chunk = bytes(self._buffer[self._pos : self._pos + n])
+        self._pos += len(chunk)
+        return chunk
+
+    def next_part(self) -> int | None:
+        """Advance to the next part.
+
+        Returns:
+            The sequence number of the last record before it, or None if there are no more parts.
+        """
+        if self._part + 1 < len(self._chain):
+            self._load(self._part + 1)
+            return self._previous_sequences[self._part]
+        if self._chain:
+            self._at = self._pos
+        self._buffer = None
+        self._previous_sequences = []
+        return None
+
+    def location(self, at: int) -> str:
+        """Describe offset `at` of the current part, for error messages."""
+        if not self._chain:
+            return "the empty journal"
+        return "byte %d of sector %d" % (_RECORDS + at, self._chain[self._part])
+
+    def is_torn(self, at: int, is_short: bool) -> bool:
+        """Return True if a power cut explains the invalid record at offset `at` of this part.
+
+        `is_short` means that the part ends within the record.
+        """
+        at += _RECORDS
+        return not is_marked(self._buffer[at]) and self._end - at <= _RUN_MAX
+
+    def mark(self, at: int) -> None:
+        """Set the missing mark of the complete record at offset `at` of the current part.
+
+        Call this before anything depends on the record.
+        """
+        # A bit of the record itself may be half programmed, so program it again (see _settle).
+        begin = _RECORDS + at
+        sector = self._chain[self._part]
+        self._program(sector, begin + 1, self._buffer[begin + 1 : self._pos])
+        self._mark(sector, begin)
+
+    def cut(self, at: int) -> None:
+        """Drop the torn record at offset `at` of the last part, and stop using that sector."""
+        begin = _RECORDS + at + 1
+        try:
+            self._program(self._newest, begin, bytes(min(_NO_RECORD, SECTOR - begin)))
+        except OSError:
+            pass  # if one bit cannot be programmed, the other zeros suffice
+        self._at = SECTOR
+
+    # Writing.
+
+    def append(self, record: "Buffer", sequence: int) -> None:
+        super().append(record, sequence)
+        size = len(record)
+        if self._length + size > _RUN_MAX or self._at + size > SECTOR:
+            self.sync()
+        if self._at + size > SECTOR:
+            self._open(sequence - 1)
+        begin = self._length
+        self._run[begin : begin + size] = record
+        self._run[begin] = 0xFF
+        self._starts.append(begin)
+        self._length += size
+        self._at += size
+
+    def sync(self) -> None:
+        """Block until all appended records are durable.
+
+        The buffered records are programmed together, and then their marks. Programming 0xFF leaves
+        a byte unchanged.
+        """
+        if not self._length:
+            return
+        at = self._at - self._length
+        self._program(self._newest, at, self._run_view[: self._length])
+        end = self._starts[-1] + 1
+        for begin in range(0, end, len(_BLANK)):
+            size = min(len(_BLANK), end - begin)
+            self._run[begin : begin + size] = _BLANK[:size]
+        for start in self._starts:
+            self._run[start] = 0
+        self._flash.writeblocks(self._newest, self._run_view[:end], at)
+        for start in self._starts:
+            if not self._has_mark(self._newest, at + start):
+                raise OSError(_EIO)
+        self._starts.clear()
+        self._length = 0
+
+    def begin(self) -> None:
+        """Begin a new chain, which receives all records that are appended until `finish`."""
+        self._starts.clear()
+        self._length = 0
+        self._replaced = self._newest
+        self._rewriting = True
+        self._chain = []
+        self._at = SECTOR
+
+    def finish(self) -> None:
+        """Atomically and durably replace the old chain with the new one.
+
+        A power cut before this point leaves the old chain intact.
+        """
+        self.sync()
+        self._program(self._chain[0], _COMPLETE, _MARK)
+        if self._replaced >= 0 and self._replaced not in self._chain:
+            self._mark(self._replaced, _CLOSED)
+        self._rewriting = False
+        self._length_at_rewrite = len(self._chain)
+        for sector in range(self.sectors):
+            if self._uses[sector] == _TAKEN and sector not in self._chain:
+                self._use(sector, _DIRTY)
+
+    def discard(self) -> None:
+        """Give up the old chain, so that it may be erased before a new one is complete."""
+        for sector in self._chain:
+            self._use(sector, _DIRTY)
+
+    def needs_compaction(self) -> bool:
+        """Return True if rewriting the journal would free a lot of space."""
+        most = min(_GROWS_MAX, (self.sectors - self.bad) // 4)
+        return len(self._chain) - self._length_at_rewrite >= most
+
+    def _open(self, before: int) -> None:
+        """Open the next sector. `before` is the sequence number of the last record so far."""
+        previous = self._number if self._chain else 0
+        while True:
+            sector = self.take_sector()
+            self._highest += 1
+            try:
+                self._head(sector, self._highest, previous, before)
+                break
+            except OSError:
+                self.invalidate_sector(sector)
+                self._use(sector, _BAD)
+        if self._chain:
+            self._mark(self._newest, _CLOSED)
+        elif not self._rewriting:
+            self._program(sector, _COMPLETE, _MARK)  # there is no older chain
+        self._use(sector, _TAKEN)
+        self._chain.append(sector)
+        self._opened += 1
+        self._newest = sector
+        self._number = self._highest
+        self._at = _RECORDS
+
+    def _head(self, sector: int, number: int, previous: int, before: int) -> None:
+        """Write the "opened" header of `sector`."""
+        head = self._small
+        pack_into("<III", head, 0, number, previous, before)
+        pack_into("<I", head, 12, crc32(self._view[:12]))
+        self._program(sector, _OPENED, bytes(head[:16]))
+
+    def take_sector(self) -> int:
+        """Return an erased sector. If none is ready, erase one now, which delays the write."""
+        while not self.ready:
+            if not self.dirty:
+                self.spool.reset(0)  # the journal comes first
+            if not self.dirty:
+                raise OSError(_ENOSPC)
+            self.forced += 1
+            self.erase_sector(self._next(_DIRTY))
+        return self._next(_READY)
+
+    def lend_sector(self) -> int | None:
+        """Return an erased sector that is no longer marked as such, or None if none is left."""
+        while self.ready or self.dirty:
+            if not self.ready:
+                self.forced += 1
+                self.background_erase()
+                continue
+            # Move on even if the journal does not: a stuck bit may have spoiled the last transfer.
+            sector = self._lent = self._next(_READY, self._lent)
+            try:
+                self._program(sector, 0, _INVALID_HEADER[:_OPENED])
+            except OSError:
+                self._use(sector, _BAD)
+                continue
+            self._use(sector, _SPOOLED)
+            self._opened += 1
+            return sector
+        return None
+
+    def take_back(self, sector: int) -> None:
+        """Take back a sector from `lend_sector`."""
+        self._use(sector, _DIRTY)
+
+    # Background erase.
+
+    def background_erase(self) -> None:
+        """Erase one dirty sector, if there is one. The node handles no frames meanwhile."""
+        if self.dirty:
+            self.erase_sector(self._next(_DIRTY))
+
+    def needs_erase(self) -> bool:
+        """Return True if an upcoming write may block on an erase without `background_erase`."""
+        return self.ready < _RESERVE and self.dirty > 0
+
+    def _erase_ahead(self) -> None:
+        """Erase a few sectors at boot, while no peer is waiting for this node yet."""
+        while self.ready < _AHEAD_AT_BOOT and self.dirty:
+            self.background_erase()
+
+    def _next(self, use: int, after: int = -1) -> int:
+        """Return the next sector in state `use`, which must exist. Ring order levels the wear.
+
+        The search begins behind the sector `after`, or by default behind the newest one.
+        """
+        sector = self._newest if after < 0 else after
+        for _ in range(self.sectors):
+            sector = (sector + 1) % self.sectors
+            if self._uses[sector] == use:
+                break
+        return sector
+
+    def erase_sector(self, sector: int) -> None:
+        self.erases += 1
+        try:
+            # Invalidate first: the header of a partly erased sector must not look valid.
+            self._flash.writeblocks(sector, _INVALID_HEADER, 0)
+            self._flash.ioctl(_ERASE, sector)
+            if not self._is_blank(sector, 0):
+                raise OSError(_EIO)
+            self._erases[sector] += 1
+            head = self._small
+            pack_into("<II", head, 0, _MAGIC, self._erases[sector])
+            pack_into("<I", head, 8, crc32(self._view[:8]))
+            self._program(sector, 0, bytes(head[:_OPENED]))
+        except OSError:
+            self._use(sector, _BAD)
+            return
+        self._use(sector, _READY)
+
+    # Flash access.
+
+    def _use(self, sector: int, use: int) -> None:
+        """Change the state of `sector` to `use`, and update the counters."""
+        for state, change in ((self._uses[sector], -1), (use, 1)):
+            if state == _DIRTY:
+                self.dirty += change
+            elif state == _READY:
+                self.ready += change
+            elif state == _BAD:
+                self.bad += change
+        self._uses[sector] = use
+
+    def _program(self, sector: int, at: int, data: "Buffer") -> None:
+        """Program `data` at offset `at` of `sector` and verify it. Raises OSError on a mismatch."""
+        self._flash.writeblocks(sector, data, at)
+        for begin in range(0, len(data), len(_BLANK)):
+            chunk = data[begin : begin + len(_BLANK)]
+            back = self._view[: len(chunk)]
+            self._flash.readblocks(sector, back, at + begin)
+            if back != chunk:
+                raise OSError(_EIO)
+
+    def _has_mark(self, sector: int, at: int) -> bool:
+        self._flash.readblocks(sector, self._view[:1], at)
+        return is_marked(self._small[0])
+
+    def _mark(self, sector: int, at: int) -> None:
+        """Set or complete a mark. If some of its bits fail, the others suffice."""
+        try:
+            self._program(sector, at, _MARK)
+        except OSError:
+            pass
+
+    def invalidate_sector(self, sector: int) -> None:
+        """Invalidate the header of `sector`, which removes the sector from the journal."""
+        try:
+            self._program(sector, 0, _INVALID_HEADER)
+        except OSError:
+            pass  # later sectors get higher numbers, so this one is ignored
+
+    def _is_blank(self, sector: int, at: int) -> bool:
+        """Return True if `sector` is erased from offset `at` to its end."""
+        while at < SECTOR:
+            at = min(at, SECTOR - len(_BLANK))  # always read a full chunk, to avoid allocating
+            self._flash.readblocks(sector, self._small, at)
+            if self._small != _BLANK:
+                return False
+            at += len(_BLANK)
+        return True
+
+
+class Spool:
+    """A `raft.interfaces.Spool` in sectors of `ring`, which is on `partition`.
+
+    It verifies nothing, because a snapshot has its own checksum.
+    """
+
+    def __init__(self, ring: RingStorage, partition: "Any") -> None:
+        self.size = 0
+        self._ring = ring
+        self._flash = partition
+        self._sectors: list[int] = []
+
+    def reset(self, size: int) -> None:
+        """Discard the data, and reserve `size` bytes, or none if the ring lacks them."""
+        while self._sectors:
+            self._ring.take_back(self._sectors.pop())
+        self.size = size
+        while len(self._sectors) * (SECTOR - _RECORDS) < size:
+            sector = self._ring.lend_sector()
+            if sector is None:
+                self.reset(0)
+                return
+            self._sectors.append(sector)
+
+    def write(self, offset: int, data: "Buffer") -> None:
+        """Store `data` at `offset`, as far as space is reserved."""
+        self._transfer(self._flash.writeblocks, offset, data)
+
+    def read(self, offset: int, size: int) -> bytearray:
+        """Return `size` bytes from `offset` on, or fewer at the end of the data."""
+        data = bytearray(max(0, min(size, self.size - offset)))
+        self._transfer(self._flash.readblocks, offset, data)
+        return data
+
+    def _transfer(self, operation: "Any", offset: int, data: "Buffer") -> None:
+        """Call `operation(sector, part of data, offset in the sector)` for each sector."""
+        rest = memoryview(data)[: max(0, self.size - offset)]
+        while len(rest):
+            number, at = divmod(offset, SECTOR - _RECORDS)
+            size = min(len(rest), SECTOR - _RECORDS - at)
+            operation(self._sectors[number], rest[:size], _RECORDS + at)
+            rest, offset = rest[size:], offset + size
+
+
+def _is_good(head: "Buffer", begin: int, end: int) -> bool:
+    """Return True if head[begin:end] ends with the CRC-32 of its preceding bytes."""
+    return crc32(head[begin : end - 4]) == unpack_from("<I", head, end - 4)[0]
+
+
+def _chain_to(number: int, opened: dict) -> tuple[list[int], int]:
+    """Follow the chain back from the sector with `number`.
+
+    Return (its sector numbers, oldest first; the number of a missing sector, or 0 if none is).
+    """
+    chain = []
+    while number:
+        if number not in opened:
+            return chain, number
+        chain.insert(0, number)
+        previous = opened[number][1]
+        if previous >= number:
+            return chain, previous
+        number = previous
+    return chain, 0

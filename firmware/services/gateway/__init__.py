@@ -1,1 +1,0 @@
-"""The MQTT gateway, which connects the cluster to Home Assistant."""

@@ -1,0 +1,573 @@
+"""The MQTT topics through which Home Assistant discovers, displays and controls the cluster.
+
+docs/how-to/home-assistant.md lists the topics. Discovery messages use Home Assistant's
+abbreviations, and end with the options that the host has prepared (host_ui.client.entities).
+
+The entity of an ephemeral key outlives the key, and is unavailable while its topic is empty. A key
+that expires counts as ephemeral here, unless the settings give it an entity that can set it again.
+
+The entity of a counter with the component "event" gets one event per increment, which is not
+retained. Increments that were committed before this connection began get none.
+
+A board has no memory for a copy of what it has published. It notes only the keys whose entity must
+change. When it connects, or loses track of those, it resyncs: it publishes everything again, and
+corrects the retained values and markers that the broker resends. Each discovery message is
+published after its marker and cleared before it, so any gateway finds all entities of its
+predecessors, whatever their settings were. The discovery messages are too long to read back.
+
+A command is acknowledged to the broker only after it is committed, so if this node fails first, the
+broker redelivers it to the next gateway. Commands are executed one at a time, in order of arrival.
+"""
+
+import json
+
+from raftnow.firmware.store.encoding import (
+    KEY_MAX_BYTES,
+    LOCK,
+    OWNER_OF,
+    RESERVED,
+    TTL_OF,
+    VALUE_MAX_BYTES,
+    encode_key,
+    is_decimal,
+)
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.results import RESULT_TEXTS
+from raftnow.firmware.store.text import HEX, format_text, parse_text
+from raftnow.firmware.wifi.mqtt import (
+    COMMAND_OPTIONS,
+    RECEIVE_MAXIMUM,
+    STATE_OPTIONS,
+    MqttClient,
+    key_of,
+    level,
+)
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Protocol
+
+    from raftnow.firmware.config.gateway import GatewaySettings
+    from raftnow.firmware.interfaces import Stream, Value
+    from raftnow.firmware.node.replica import Replica
+
+    class _Writer(Protocol):
+        """What a connection uses of the gateway's GatewayWriter."""
+
+        result: int | None
+
+        def write(self, command: bytes) -> None: ...
+
+
+_GONE_S = const(10)  # without a gateway for this long, the broker says "offline" and drops commands
+# A command is not retried after this long, as a late effect would surprise.
+_LATE_MS = const(10_000)
+_RETRY_MS = const(100)
+_POLL_MS = const(1000)
+_ECHOED_MAX = const(40)  # characters of the requested value that are echoed in "result"
+_STATE_MAX = const(255)  # Home Assistant's limit for the characters of a state
+# One more than a broker may leave unacknowledged, so that a ping response can still be read.
+_QUEUE_MAX = RECEIVE_MAXIMUM + 1
+_MESSAGES_PER_POLL = const(4)  # bounds how long MQTT messages can delay the cluster's frames
+_LEVEL_MAX = 3 * KEY_MAX_BYTES  # characters of a key in a topic, if each byte is escaped
+_STALE_MAX = const(64)  # retained topics queued for correction; a resync finds any others
+_RESHAPED_MAX = const(32)  # keys whose entity is yet to be changed; more cause a resync
+_TURNS = const(16)  # changed values leave at least two of this many turns to other work
+_BUSY_TURNS = const(4)  # while a write is in progress, a resync gets one of this many turns
+_EVENTS_MAX = const(100)  # a counter that is further ahead of its events was set, not incremented
+_RESYNC_MS = const(30_000)  # minimum interval between resyncs that the broker causes
+RETRYABLE = (codes.NO_LEADER, codes.BUSY, codes.INDETERMINATE)
+_BIRTH = "homeassistant/status"
+_STORE = "store"  # the topic level of ordinary keys
+_EPHEMERAL = "ephemeral"  # the topic level of ephemeral keys
+_TEXT_MAX = len(HEX) + 2 * VALUE_MAX_BYTES  # the longest value as text, in bytes
+# {type of a value: its default component}
+_DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text", bytes: "text"}
+
+
+class BrokerConnection:
+    """One connection to the broker, which publishes the store and executes commands.
+
+    Args:
+        replica: A firmware.node.replica.Replica.
+        settings: A firmware.config.gateway.GatewaySettings.
+        stream: A firmware.interfaces.Stream.
+        writer: A firmware.wifi.gateway.GatewayWriter.
+    """
+
+    def __init__(
+        self,
+        replica: "Replica",
+        settings: "GatewaySettings",
+        stream: "Stream",
+        writer: "_Writer",
+    ) -> None:
+        self._replica = replica
+        self._writer = writer
+        self._entities = settings.entities
+        self._settings = settings
+        self._base = "raftnow/%s/" % level(settings.cluster_name)
+        self._id = "raftnow_" + identifier(settings.cluster_name)
+        self.is_online = False  # the broker has accepted the connection
+        # The store's changes up to this one are published, or covered below. 0 until a resync.
+        self._revision = 0
+        self._dirty = []  # keys whose value may differ from what is published
+        self._reshaped = {}  # {key whose entity must change: its old topic level, None if new}
+        self._cursor = None  # during a pass over the whole store: the last key that it visited
+        self._is_resync = False  # that pass also creates the entities
+        self._needs_pass = False  # changes were missed, so another pass must follow
+        self._counts = {}  # {key of an event entity: its count, as far as events were published}
+        for key, entry in self._entities.items():
+            if entry.get("component") == "event":
+                self._counts[key] = replica.state_machine.get(key)
+        self._turn = 0  # see `_publish_next`
+        self._stale = []  # retained topics to correct: [(part, key or node id, marker's component)]
+        self._needs_resync = True
+        self._resync_ms = 0  # no resync before this time
+        self._health = {}  # {node id, or 0 for the leader: the last payload}
+        self._poll_ms = 0
+        self._commands = []  # queue of (key, text or None if invalid, packet id, arrival time)
+        self._is_proposed = False  # the first command in the queue has been proposed
+        self._ask_ms = 0  # when to retry it
+        will = self._base + "online", "offline"
+        user = settings.user, settings.password
+        self._client = MqttClient(stream, self._id, user, will, _GONE_S, replica.now_ms())
+        replica.state_machine.on_reshape = self._on_reshape
+
+    def close(self) -> None:
+        """Stop following the store."""
+        self._replica.state_machine.on_reshape = None
+
+    def poll(self, now_ms: int) -> None:
+        """Handle a few messages from the broker, and publish the next pending update.
+
+        Raises:
+            mqtt.BrokerRejected: The broker rejected or closed the connection.
+            OSError: The connection failed.
+        """
+        client = self._client
+        for _ in range(_MESSAGES_PER_POLL):
+            # After a reconnect, Mosquitto 2.0 exceeds our Receive Maximum.
+            message = client.poll(now_ms, len(self._commands) < _QUEUE_MAX)
+            if message is None:
+                break
+            self._on_message(now_ms, *message)
+        if self._commands:
+            self._change(now_ms)
+        if not client.has_space():
+            return
+        if not self.is_online:
+            self.is_online = True
+            client.subscribe({self._base + "store/+/set": COMMAND_OPTIONS, _BIRTH: STATE_OPTIONS})
+        elif self._needs_resync and now_ms >= self._resync_ms and self._is_background_idle():
+            self._needs_resync = False
+            # Home Assistant may start just after the connection's first resync.
+            self._resync_ms = now_ms + _RESYNC_MS if self._revision else 0
+            self._publish_everything()
+        elif now_ms >= self._poll_ms:
+            self._poll_ms = now_ms + _POLL_MS
+            self._publish_health()
+        else:
+            self._publish_next()
+
+    # What the store and the settings mean.
+
+    def _components(self, key: str) -> set:
+        """Return the components that the settings allow for `key`. An excluded key has none."""
+        entry = entry_of(key, self._entities)
+        if "exclude" in entry or entry.get("component") == "":
+            return set()
+        return {entry["component"]} if "component" in entry else set(_DEFAULTS.values())
+
+    def _entity(self, key: str) -> tuple:
+        """Return the topic level, the component or "", and the value of `key`, or three times None.
+
+        A key that the settings name has an entity before it exists. If that entity is a sensor, it
+        is unavailable, like that of an ephemeral key that is gone.
+        """
+        store, entry = self._replica.state_machine, entry_of(key, self._entities)
+        value, component = store.get(key), entry.get("component", "")
+        is_named = component and key in self._entities and key[-1] != "*"
+        if "exclude" in entry or value is None and not is_named:
+            return None, None, None
+        if component == "event":  # it must be available before its first event
+            return _STORE, component, value
+        if value is None:
+            part = _EPHEMERAL if "sensor" in entry else _STORE
+            return part, component, False if entry.get("like") is False else None
+        lease = store.lease(OWNER_OF + key.encode())
+        if not lease and store.deadlines and ("sensor" in entry or not is_named):
+            lease = store.lease(TTL_OF + key.encode())
+        return (
+            _EPHEMERAL if lease else _STORE,
+            entry.get("component", _DEFAULTS[type(value)]),
+            value,
+        )
+
+    def _is_meant(self, part: str, key: str, component: str) -> bool:
+        """Return True if `key` has this entity, or has left it behind as an ephemeral key."""
+        entity = self._entity(key)
+        if entity[0] is None:
+            return part == _EPHEMERAL and component in self._components(key)
+        return entity[:2] == (part, component)
+
+    # Publishing to the broker.
+
+    def _on_reshape(self, encoded_key: bytes | None) -> None:
+        """Note that the entity of a key must change. The store calls this before the key does."""
+        if encoded_key is not None:
+            key = self._key_behind(encoded_key)
+            if key is None or key in self._reshaped:
+                return
+            if len(self._reshaped) < _RESHAPED_MAX:
+                self._reshaped[key] = self._entity(key)[0]
+                return
+        self._needs_resync, self._resync_ms = True, 0
+
+    def _key_behind(self, encoded_key: bytes) -> str | None:
+        """Return the key that a record concerns, or None for a lock or an excluded key.
+
+        A key's lease or timer counts, because a key can become ephemeral and keep its value.
+        """
+        if encoded_key >= RESERVED and encoded_key[0] != LOCK[0]:
+            encoded_key = encoded_key[1:]
+        key = str(encoded_key, "utf-8") if encoded_key < RESERVED else None
+        return key if key and "exclude" not in entry_of(key, self._entities) else None
+
+    def _publish_everything(self) -> None:
+        """Resync: ask for the retained values, and begin a pass that also creates the entities."""
+        client, base = self._client, self._base
+        client.subscribe({base + "+/+": STATE_OPTIONS})
+        client.publish(base + "online", "online")
+        self._describe("sensor", "leader", "leader", {"name": "leader", "ic": "mdi:crown"}, 0, {})
+        config: dict = {"name": "last change", "ic": "mdi:message-reply-text"}
+        config["ent_cat"], config["frc_upd"] = "diagnostic", True  # a repeated result is an event
+        self._describe("sensor", "result", "result", config, 0, {})
+        if not self._revision and not client.has_session:
+            client.publish(base + "result", "no gateway was connected: commands may be lost", False)
+        self._revision = self._revision or self._replica.state_machine.revision
+        self._cursor, self._is_resync, self._needs_pass, self._health = "", True, False, {}
+
+    def _is_background_idle(self) -> bool:
+        return self._cursor is None and not self._stale
+
+    def _publish_next(self) -> None:
+        """Publish one key. Values come first, but starve neither entities nor background work."""
+        if not self._dirty:
+            self._collect_changes()
+        if self._needs_pass and self._cursor is None:
+            self._cursor, self._is_resync, self._needs_pass = "", False, False
+        turn = self._turn = (self._turn + 1) % _TURNS
+        is_idle = self._is_background_idle()
+        if self._dirty and (turn > 1 or is_idle and not self._reshaped):
+            self._publish_key(self._dirty.pop(0), False)
+        elif self._reshaped and (turn % 2 or is_idle):
+            self._publish_key(next(iter(self._reshaped)), True)
+        elif turn % _BUSY_TURNS and self._replica.is_replicating():
+            return  # the rest is bulk work, which comes after writes
+        elif self._stale:
+            self._correct(*self._stale.pop())
+        elif self._cursor is not None:
+            # The pass also visits the keys that the settings name, as they may be missing.
+            keys = [name for name in self._entities if name > self._cursor]
+            keys.append(self._replica.state_machine.next_key(self._cursor))
+            self._cursor = min(filter(None, keys), default=None)
+            if self._cursor is not None:
+                self._publish_key(self._cursor, self._is_resync)
+            elif self._is_resync:
+                # Not together with the values: nothing is published while the broker resends.
+                self._client.subscribe({self._base + "entity/+/+": STATE_OPTIONS})
+
+    def _collect_changes(self) -> None:
+        """Find the keys to publish next. Each gets a turn, so a busy key starves no other."""
+        store = self._replica.state_machine
+        if store.revision == self._revision:
+            return
+        changes = store.change_log.since(self._revision)
+        self._revision = store.revision
+        if changes is None:
+            self._needs_pass = True
+            return
+        for _, encoded_key in changes:
+            key = self._key_behind(encoded_key)
+            if key is not None and key not in self._dirty and key not in self._reshaped:
+                self._dirty.append(key)
+                self._turn = -1  # the other work has its two turns first
+
+    def _publish_key(self, key: str, must_announce: bool) -> None:
+        """Publish the value of `key`, and its entity if that has changed or `must_announce`."""
+        part, component, value = self._entity(key)
+        must_announce = must_announce or key in self._reshaped
+        old_part = self._reshaped.pop(key, None)
+        if old_part is not None and old_part != part:
+            self._publish_value(old_part, key, None)
+        if must_announce and (part is not None or old_part == _STORE):
+            for other in self._components(key) - {component}:
+                self._withdraw(key, other)
+        if part is not None:
+            self._publish_value(part, key, value)
+            if must_announce and component:
+                self._announce(key, part, component, value)
+        if key in self._counts:
+            self._publish_events(key, value)
+
+    def _publish_events(self, key: str, count: "Any") -> None:
+        """Publish an event for each new increment of a counter, as far as the batch has space."""
+        published = self._counts[key] or 0
+        self._counts[key] = count
+        if type(count) is int and type(published) is int and 0 < count - published <= _EVENTS_MAX:
+            topic = "%sstore/%s/event" % (self._base, level(key))
+            while published < count and self._client.has_space():
+                published += 1
+                event = '{"event_type": "press", "count": %d}' % published
+                self._client.publish(topic, event, False)
+            self._counts[key] = published
+            if published < count and key not in self._dirty:
+                self._dirty.append(key)
+
+    def _correct(self, part: str, key: "Any", component: str | None) -> None:
+        """Correct an item of `_stale`. The store may have changed since it was found."""
+        if part == "node":
+            if key not in self._members():
+                self._forget_node(key)
+            return
+        current_part, current_component, _ = self._entity(key)
+        if part != current_part:
+            self._publish_value(part, key, None)
+        if component not in (None, current_component) and not self._is_meant(part, key, component):
+            self._withdraw(key, component)
+        self._publish_key(key, component is not None)
+
+    def _publish_value(self, part: str, key: str, value: "Value | None") -> None:
+        topic = "%s%s/%s" % (self._base, part, level(key))
+        self._client.publish(topic, _payload(value))
+
+    def _announce(self, key: str, part: str, component: str, value: "Value | None") -> None:
+        """Create or update the entity of `key`, in the device of a node that the key names."""
+        config: dict = {"cmd_t": "~/store/%s/set" % level(key), "qos": 1}
+        if component == "number":
+            config.update({"min": -(2**31), "max": 2**31 - 1, "mode": "box"})
+            config["step"] = 1 if isinstance(value, int) else 0.01
+            config["val_tpl"] = "{{value or None}}"  # a deleted key is unknown
+        elif component == "text":
+            config["max"] = _STATE_MAX if isinstance(value, bytes) else VALUE_MAX_BYTES
+        words = key.split("/")
+        node = min([node for node in self._members() if self._name(node) in words], default=0)
+        if node:  # Home Assistant puts the device's name before that of the entity
+            words.remove(self._name(node))
+        config["name"] = "key " + key if is_decimal(key) else "/".join(words) or None
+        self._mark(key, component, part)
+        name, state = "store_" + identifier(key), part + "/" + level(key)
+        self._describe(component, name, state, config, node, entry_of(key, self._entities))
+
+    def _withdraw(self, key: str, component: str) -> None:
+        """Remove the entity that `key` may have as a `component`."""
+        self._forget(component, "store_" + identifier(key))
+        self._mark(key, component, "")
+
+    def _mark(self, key: str, component: str, part: str) -> None:
+        self._client.publish("%sentity/%s/%s" % (self._base, component, level(key)), part)
+
+    def _publish_health(self) -> None:
+        """Publish the leader and the reachability of each node."""
+        replica, leader = self._replica, self._replica.raft.leader
+        nodes = self._members()
+        self._publish_state(0, "leader", replica.name_of(leader) or str(leader or "none"))
+        for node in nodes:
+            if not self._client.has_space():
+                return  # the remaining nodes are published at the next poll
+            health: dict = {"reachable": replica.is_online(node)}
+            if health["reachable"]:
+                health["role"] = "leader" if node == leader else "follower"
+            state, is_described = "node/%d" % node, node in self._health
+            self._publish_state(node, state, json.dumps(health))
+            if not is_described:
+                config = {"dev_cla": "connectivity", "ent_cat": "diagnostic"}
+                config["val_tpl"] = "{{'ON' if value_json.reachable else 'OFF'}}"
+                config["json_attr_t"] = "~/" + state
+                self._describe("binary_sensor", "node_%d" % node, state, config, node, {})
+        for node in list(self._health):
+            if node and node not in nodes and self._client.has_space():
+                del self._health[node]
+                self._forget_node(node)
+
+    def _members(self) -> set:
+        """Return the ids of all voters and learners."""
+        configuration = self._replica.raft.configuration
+        return {codes.id_of(peer) for peer in configuration.voters + configuration.learners}
+
+    def _forget_node(self, node: int) -> None:
+        self._forget("binary_sensor", "node_%d" % node)
+        self._client.publish("%snode/%d" % (self._base, node), "")  # it is also the marker
+
+    def _name(self, node: int) -> str:
+        """Return the name in the settings: unlike the radio, they also name a node that is off."""
+        return self._settings.names.get(str(node)) or "node%d" % node
+
+    def _publish_state(self, key: int, topic: str, text: str) -> None:
+        if self._health.get(key) != text:
+            self._health[key] = text
+            self._client.publish(self._base + topic, text)
+
+    def _describe(
+        self, component: str, name: str, state: str, config: dict, node: int, entry: dict
+    ) -> None:
+        """Complete and publish a discovery message. `node` is its device, or 0 for the cluster."""
+        device = {"ids": self._id, "name": self._settings.cluster_name, "mf": "raftnow"}
+        if node:
+            device["ids"], device["name"] = "%s_node_%d" % (self._id, node), self._name(node)
+            device["via_device"] = self._id
+        config["~"], config["stat_t"], config["dev"] = self._base[:-1], "~/" + state, device
+        config["uniq_id"] = "%s_%s" % (self._id, name)
+        # Also for one topic: by default, an entity keeps the "offline" of a topic that it has left.
+        config["avty"], config["avty_mode"] = [{"t": "~/online"}], "all"
+        if state.startswith(_EPHEMERAL):
+            has_value = "{{'online' if value else 'offline'}}"
+            config["avty"].append({"t": "~/" + state, "val_tpl": has_value})
+        for option in entry.get("omit", "").split():
+            config.pop(option, None)
+        text = json.dumps(config, separators=(",", ":"))[:-1]
+        self._forget(component, name, text, entry.get("options", "}"))
+
+    def _forget(self, component: str, name: str, config: str = "", rest: str = "") -> None:
+        topic = "homeassistant/%s/%s/%s/config" % (component, self._id, name)
+        self._client.publish(topic, config, rest=rest)
+
+    # Messages from the broker.
+
+    def _on_message(self, now_ms: int, topic: str, data: bytes, number: int) -> None:
+        """Handle an untrusted message.
+
+        Any client of the broker can publish anything here, and can add subscriptions to our
+        session.
+        """
+        try:
+            text = str(data, "utf-8") if len(data) <= _TEXT_MAX else None
+        except ValueError:
+            text = None
+        levels = topic[len(self._base) :].split("/") if topic.startswith(self._base) else []
+        if len(levels) == 3 and levels[0] == "store" and levels[2] == "set":
+            name = levels[1]
+            if len(name) > _LEVEL_MAX:
+                name, text = name[:_ECHOED_MAX], None
+            self._commands.append((name, text, number, now_ms))
+            return
+        if number:
+            self._client.acknowledge(number)
+        if topic == _BIRTH and text == "online":  # Home Assistant has started
+            self._needs_resync = True
+        elif text and len(levels) > 1:
+            stale = self._stale_topic(levels, text)
+            if stale is None or stale in self._stale:
+                return
+            if len(self._stale) < _STALE_MAX:
+                self._stale.append(stale)
+            elif not self._needs_resync:
+                self._needs_resync = True
+                self._resync_ms = now_ms + _RESYNC_MS
+
+    def _stale_topic(self, levels: list, text: str) -> tuple | None:
+        """Check the retained `text` of a node, value or marker, perhaps from an earlier gateway.
+
+        Return an item for `_stale`, or None if the text is current or cannot be from a gateway.
+        """
+        try:
+            key = key_of(levels[-1])
+            encode_key(key)
+        except ValueError:
+            return None
+        if level(key) != levels[-1]:
+            return None
+        if len(levels) == 3 and levels[0] == "entity":
+            part, component = text, levels[1]
+            if len(component) > KEY_MAX_BYTES or not component.replace("_", "").isalpha():
+                return None
+            is_current = self._is_meant(part, key, component)
+        elif len(levels) > 2:
+            return None
+        elif levels[0] == "node" and is_decimal(key) and key[0] != "0":
+            node = int(key)
+            is_gone = node < codes.FIRST_CLIENT_ID and node not in self._members()
+            return ("node", node, None) if is_gone else None
+        else:
+            part, component, entity = levels[0], None, self._entity(key)
+            is_ahead = self._cursor is not None and key > self._cursor  # the pass will publish it
+            is_current = part == entity[0] and (is_ahead or text == _payload(entity[2]))
+        # A reshaped key may change back before it is published, and would then leave this behind.
+        if part not in (_STORE, _EPHEMERAL) or is_current and key not in self._reshaped:
+            return None
+        return part, key, component
+
+    def _change(self, now_ms: int) -> None:
+        """Propose, retry or finish the first queued command."""
+        result = self._writer.result
+        if result is None:  # the write in flight may be from an earlier connection
+            return
+        if not self._is_proposed:
+            # The next gateway re-executes every command whose ack the broker has not received. To
+            # limit that to the last command, wait for the broker, unless the queue is too full to
+            # read its response.
+            is_acknowledged = self._client.is_flushed() or len(self._commands) == _QUEUE_MAX
+            if is_acknowledged and now_ms >= self._ask_ms:
+                self._propose(*self._commands[0][:2])
+        elif result in RETRYABLE and now_ms - self._commands[0][3] < _LATE_MS:
+            self._is_proposed = False
+            self._ask_ms = now_ms + _RETRY_MS
+        else:
+            self._finish(RESULT_TEXTS[result])
+
+    def _propose(self, name: str, text: str | None) -> None:
+        try:
+            if text is None:
+                template = "a key has at most %d bytes, and a value %d, in UTF-8"
+                raise ValueError(template % (KEY_MAX_BYTES, VALUE_MAX_BYTES))
+            key = key_of(name)
+            entry, current = entry_of(key, self._entities), self._replica.state_machine.get(key)
+            if current is None:
+                current = entry.get("like")
+            if "exclude" in entry:
+                raise ValueError("the key is excluded in cluster.toml")
+            if not text and not isinstance(current, str):
+                raise ValueError("the value is empty")
+            command = set_command(key, parse_text(text, current))
+            if "ttl" in entry:
+                from raftnow.firmware.services.expiry import Expiry
+
+                command = self._replica.find_or_add(Expiry).expiring(command, entry["ttl"])
+        except ValueError as error:
+            self._finish(str(error))
+            return
+        self._is_proposed = True
+        self._writer.write(command)
+
+    def _finish(self, result: object) -> None:
+        name, text, number, _ = self._commands.pop(0)
+        self._is_proposed = False
+        result = "%s to %s: %s" % (name, "..." if text is None else text[:_ECHOED_MAX], result)
+        self._client.publish(self._base + "result", result[:_STATE_MAX], False)
+        if number:  # the broker waits for an acknowledgement
+            self._client.acknowledge(number)
+
+
+def entry_of(key: str, entities: dict[str, dict]) -> dict:
+    """Return the settings of `key`: its own entry, or else that of its longest prefix."""
+    best = ""
+    for name in entities:
+        if len(name) > len(best) and name[-1] == "*" and key.startswith(name[:-1]):
+            best = name
+    return entities.get(key, entities.get(best, {}))
+
+
+def _payload(value: "Value | None") -> str:
+    """Format a value for its state topic. ON and OFF are what all of Home Assistant expects."""
+    if isinstance(value, bool):
+        return "ON" if value else "OFF"
+    return "" if value is None else format_text(value)
+
+
+def identifier(text: str) -> str:
+    """Encode `text` as a Home Assistant id. Different strings get different ids."""
+    plain = "-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
+    return "".join([c if c in plain else "_%x_" % ord(c) for c in text])

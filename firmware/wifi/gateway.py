@@ -1,0 +1,261 @@
+"""The MQTT gateway on a node that may be appointed (firmware.wifi.gateway_appointer)."""
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.node.replica import APPLIED
+from raftnow.firmware.wifi.gateway_appointer import (
+    ACTIVE,
+    CONNECTING,
+    FAILED,
+    NO_BROKER,
+    NO_MQTT_5,
+    NO_ROUTER,
+    NUMBER,
+    REJECTED,
+    Appointer,
+)
+from raftnow.firmware.wifi.wifi_reports import JOINED
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+from raftnow.raft.sessions import metadata_fence
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator, Sequence
+
+    from raftnow.firmware.config.gateway import GatewaySettings
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.wifi.station import Station
+    from raftnow.firmware.wifi.wifi_reports import WifiReports
+
+_SOCKET_MS = const(10)  # nothing wakes the node when the broker has sent data
+_REPORT_MS = const(1000)
+_ACTIVE_MAX_S = const((1 << 22) - 1)  # a report has 30 bits, 8 of them for its kind
+_CUT_OFF_MS = const(1500)  # resign after this long behind the cluster; an election is shorter
+_CONNECT_MS = const(3000)
+_RETRY_MS = const(60_000)  # after an unexpected error, unless another node is appointed
+# For the console, by the kind of report. A user without a collector sees nothing else.
+_STATES = (
+    "is active",
+    "waits for the Wi-Fi",
+    "gets no answer from the broker: check its address",
+    "is rejected by the broker (MQTT code {}): check the user and password",
+    "has failed: please report the error above",
+    "connects to the broker",
+)
+
+
+class GatewayWriter:
+    """The proposer of the gateway's writes.
+
+    It outlives each broker connection, so that a new connection can wait for the previous one's
+    last write instead of overtaking it.
+
+    Attributes:
+        appointment: The appointment that fences the writes.
+        result: The result code of the last write, or None while it is in flight.
+    """
+
+    def __init__(self, replica: "Replica") -> None:
+        self.replica = replica
+        self.appointment = 0
+        self.result: int | None = codes.COMMITTED
+
+    def write(self, command: bytes) -> None:
+        """Propose `command`. Call this only while `result` is not None."""
+        self.result = None
+        self.replica.propose(command, self._on_result, metadata_fence(GATEWAY, self.appointment))
+
+    def _on_result(self, code: int, index: int, term: int, output: int) -> None:
+        self.result = code
+
+
+class Gateway(Appointer):
+    """One node's gateway logic, as leader and as appointee.
+
+    Args:
+        replica: The node's replica.
+        station: The node's Wi-Fi.
+        settings: The settings of the gateway.
+        random_bytes: `random_bytes(n)` returns n random bytes.
+        reports, nodes: As for Appointer.
+    """
+
+    def __init__(
+        self,
+        replica: "Replica",
+        station: "Station",
+        reports: "WifiReports",
+        settings: "GatewaySettings",
+        random_bytes: "Callable[[int], bytes]",
+        nodes: "Sequence[int]" = (),
+    ) -> None:
+        super().__init__(replica, station.channels, reports, nodes)
+        self._station = station
+        self._settings = settings
+        self._random_bytes = random_bytes
+        self.writer = GatewayWriter(replica)
+        self._review_ms = 0
+        # State while this node is appointed.
+        self._task = None  # the generator `run`
+        self._sntp = None  # the generator that sets the time, while it is in the router's network
+        self.retry_at_ms = 0  # when to retry after a failure
+        self._since_ms = 0  # when it became active
+        self.own_report = None  # its report to the leader
+        self._report_due_ms = 0  # when to resend that report
+        self._current_ms = -_CUT_OFF_MS  # when its store was last known to be current
+
+    def tick(self, now_ms: int) -> int:
+        """Advance the gateway without blocking, and return when to do that again (ms)."""
+        if self._task is not None:
+            self._advance(self._task, now_ms)
+        if self._sntp is not None:
+            next(self._sntp)
+        if now_ms >= self._review_ms:
+            self._review(now_ms)
+        if self._task is None:
+            self.wakes_on = 0
+            return self._review_ms
+        self.wakes_on = APPLIED
+        return self.replica.now_ms() + _SOCKET_MS  # a resync must not take all the time
+
+    def _review(self, now_ms: int) -> None:
+        """Appoint a gateway as leader, ask for the router, act as the appointee, and report."""
+        raft = self.replica.raft
+        if self.replica.is_current():
+            self._current_ms = now_ms
+        self._review_ms = super().tick(now_ms)
+        station = self._station
+        is_recent = now_ms - self._current_ms < _CUT_OFF_MS
+        wants_router = is_recent and self.appointed_id() in (codes.NOBODY, raft.id)
+        if wants_router != station.serves_gateway:
+            station.serves_gateway = wants_router
+            self.replica.schedule(station)
+        if self._task is None:
+            if not self.is_appointed():
+                self.own_report = None
+                self.retry_at_ms = 0
+            elif station.state != JOINED:
+                self.set_report(NO_ROUTER, station.failure)
+            elif now_ms >= self.retry_at_ms:
+                self._task = self.run()
+        if self.own_report is not None and now_ms >= self._report_due_ms:
+            self._send_report(self.own_report, now_ms)
+
+    def is_appointed(self) -> bool:
+        """Return True if this node is the appointed gateway, and has not been left behind."""
+        is_recent = self.replica.now_ms() - self._current_ms < _CUT_OFF_MS
+        return is_recent and self.appointed_id() == self.replica.raft.id
+
+    def _send_report(self, report: int, now_ms: int) -> None:
+        if report == ACTIVE:
+            active_s = (self.replica.now_ms() - self._since_ms) // 1000
+            report = ACTIVE + min(active_s, _ACTIVE_MAX_S) * NUMBER
+        self._report_due_ms = now_ms + _REPORT_MS
+        self.replica.send_admin(self.replica.raft.leader, admin.ADMIN_GATEWAY_REPORT, report)
+
+    def set_report(self, kind: int, number: int = 0) -> None:
+        report = kind + number * NUMBER
+        if report != self.own_report:
+            self.own_report = report
+            self._report_due_ms = 0
+            text = _STATES[kind].format(number)
+            if kind == REJECTED and number in NO_MQTT_5:
+                text = "finds a broker without MQTT 5: update the broker"
+            print("raftnow: the MQTT gateway", text)
+
+    def _advance(self, task: "Generator", now_ms: int) -> None:
+        """Run the gateway task until it next yields, and report any failure."""
+        try:
+            if self._station.state == JOINED:
+                next(task)
+                return
+            task.close()
+        except StopIteration:
+            self.own_report = None
+        except Exception as error:  # the broker may send anything, and must not stop the node
+            print("raftnow: MQTT gateway:", repr(error))
+            self.set_report(FAILED)
+            self.retry_at_ms = now_ms + _RETRY_MS
+        self._task = None
+
+    def run(self) -> "Generator[None, None, None]":
+        """Act as the gateway while this node is appointed.
+
+        This and the methods below are generators that yield while they wait.
+        """
+        self.set_report(CONNECTING)
+        try:
+            self._start_sntp()
+            while True:
+                # A node that was offline may wrongly believe that it is still appointed.
+                yield from self._catch_up()
+                if not self.is_appointed():
+                    return
+                yield from self.run_connection()
+        finally:
+            if self._sntp is not None:
+                self._sntp.close()
+                self._sntp = None
+
+    def _catch_up(self) -> "Iterator[None]":
+        """While appointed, wait until all that was committed before this call is applied."""
+        answers = []
+        while answers != [codes.COMMITTED] and self.is_appointed():
+            answers.clear()
+            self.replica.read(answers.append)
+            yield  # yield even if the answer came at once, as it may be BUSY
+            while not answers:
+                yield
+
+    def _wait(self, is_done: "Callable[[], object]", ms: int) -> "Generator[None, None, bool]":
+        """Wait up to `ms` for `is_done()`. Return False on timeout."""
+        end_ms = self.replica.now_ms() + ms
+        while not is_done():
+            if self.replica.now_ms() >= end_ms:
+                return False
+            yield
+        return True
+
+    def _start_sntp(self) -> None:
+        server = self._settings.ntp_server
+        if server:
+            self._station.router.make_room()  # for this module, which stays loaded
+            from raftnow.firmware.wifi.sntp import synchronise
+
+            self._sntp = synchronise(self.replica, self._station.router, server, self._random_bytes)
+
+    def run_connection(self) -> "Iterator[None]":
+        """Connect to the broker, and serve the connection until it ends."""
+        self._station.router.make_room()  # for these modules, which stay loaded
+        from raftnow.firmware.wifi.entities import BrokerConnection
+        from raftnow.firmware.wifi.mqtt import BrokerRejected
+
+        replica = self.replica
+        stream = connection = None
+        appointment = self.writer.appointment = self.appointment()
+        try:
+            stream = self._station.router.connect(self._settings.broker, self._settings.port)
+            if not (yield from self._wait(stream.is_open, _CONNECT_MS)):
+                raise OSError("no answer")
+            connection = BrokerConnection(replica, self._settings, stream, self.writer)
+            # Checking the appointment first ensures that `connection` never sees the result FENCED,
+            # so the broker keeps that command for the next gateway.
+            while self.appointment() == appointment and self.is_appointed():
+                connection.poll(replica.now_ms())
+                if connection.is_online and self.own_report != ACTIVE:
+                    self._since_ms = replica.now_ms()
+                    self.set_report(ACTIVE)
+                yield
+        except BrokerRejected as error:
+            self.set_report(REJECTED, error.args[0])
+        except OSError:
+            self.set_report(NO_BROKER)
+        finally:
+            if connection is not None:
+                connection.close()
+            if stream is not None:
+                stream.close()
+        if self.is_appointed():
+            # Another node may have taken over the session: wait for news of its appointment.
+            yield from self._wait(lambda: not self.is_appointed(), _REPORT_MS)

@@ -1,0 +1,218 @@
+"""The MQTT gateway: one node at a time connects to the broker, so Home Assistant needs no host.
+
+The leader appoints the active gateway in the cluster metadata (raft.sessions). While nobody is
+appointed, all nodes that may be the gateway look for the router, which needs no log entry:
+
+    leader                                 node 3
+    log entry: "there is no gateway"   --> joins the router's network (firmware.wifi.station)
+                                       <-- ADMIN_WIFI_REPORT: JOINED
+    log entry: "3 is the gateway"      --> connects to the broker
+                                       <-- ADMIN_GATEWAY_REPORT with its state, every second
+
+The leader dismisses a gateway that is silent or reports a failure. An ESP32's heap is too small for
+both jobs, so the leader prefers others to itself, and as the gateway yields its leadership.
+
+Each appointment has a new number, which fences the gateway's writes (raft.sessions): they take
+effect only while that appointment is the latest one in the log.
+"""
+
+from struct import pack, unpack
+
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.wifi.wifi_reports import ELSEWHERE, JOINED, LOST, NOT_FOUND, STATES
+from raftnow.raft import message as codes
+from raftnow.raft.core import Busy
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from raftnow.firmware.interfaces import RaftView
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.services.channels import Channels
+    from raftnow.firmware.wifi.wifi_reports import WifiReports
+
+# The reason codes with which an MQTT 3 broker and a later one reject the protocol version.
+NO_MQTT_5 = (0x01, 0x84)
+
+# The kinds of report. Each carries one number, as described here.
+ACTIVE = const(0)  # seconds since it became active, capped at 48 days
+NO_ROUTER = const(1)  # the failure of a station (firmware.wifi.wifi_reports)
+NO_BROKER = const(2)
+REJECTED = const(3)  # rejected by the broker: the MQTT reason code
+FAILED = const(4)  # an unexpected error
+CONNECTING = const(5)  # no gateway is active yet
+NO_NODE = const(6)  # no node that may be the gateway is reachable
+
+_STATUS = "<BBI"
+# A report is its kind + number * NUMBER, and an appointment is a node id + number * NUMBER.
+NUMBER = const(256)
+# Appointment numbers wrap here, so that an appointment fits in 30 bits.
+_APPOINTMENTS = const(1 << 22)
+_REVIEW_MS = const(100)
+SILENT_MS = const(1000)  # replace a gateway that is unreachable for this long
+_MUTE_MS = const(4000)  # replace a gateway that is reachable, but has not reported for this long
+_FAILED_MS = const(10_000)  # an unexpected error ends no appointment that is younger
+_OTHERS_FIRST_MS = const(15_000)  # a gateway that has failed waits this long for others to join
+_FOLLOWERS_FIRST_MS = const(2500)  # a leader that has joined does so for this long
+_BROKER_MS = const(60_000)  # replace a gateway that cannot connect to the broker for this long
+
+
+class Appointer:
+    """The leader's side of the gateway. It is all that a node loads if it may not be the gateway.
+
+    Args:
+        replica: The node's replica.
+        channels: The service that knows the cluster's channel.
+        reports: The states of the nodes' Wi-Fi.
+        nodes: The ids of the nodes that may be the gateway. If it is empty, any node may.
+    """
+
+    due_ms = wakes_on = 0
+
+    def __init__(
+        self,
+        replica: "Replica",
+        channels: "Channels",
+        reports: "WifiReports",
+        nodes: "Sequence[int]",
+    ) -> None:
+        self.replica = replica
+        self._channels = channels
+        self._reports = reports
+        self._nodes = nodes
+        self.appointee = None  # id of the appointed node, or NOBODY; None if we are not the leader
+        self._appointed_ms = 0
+        self._contact_ms = 0  # when that node was last reachable
+        self._reported_ms = 0  # when it last reported
+        self._active_ms = 0  # when it was last active, or was appointed
+        self._report = CONNECTING  # its last report, or why there is no appointee
+        self._failed = codes.NOBODY  # the last appointee, if it has failed in spite of its Wi-Fi
+        self._unjoined_ms = 0  # when this node was last seen outside the Wi-Fi
+        replica.on_poll(admin.GATEWAY_STATUS, self.status)
+        replica.on_admin(admin.ADMIN_GATEWAY_REPORT, self._on_report)
+
+    def tick(self, now_ms: int) -> int:
+        """As leader, review the appointment. Return when to do that again (ms)."""
+        raft = self.replica.raft
+        if raft.role != codes.LEADER:
+            self.appointee = None
+        elif raft.is_current():
+            self._appoint(raft, now_ms)
+        return now_ms + _REVIEW_MS
+
+    def appointment(self) -> int:
+        """Return the latest appointment that this node has applied, or 0 if there is none."""
+        return self.replica.metadata()[GATEWAY]
+
+    def appointed_id(self) -> int:
+        """Return the id of the node that it names."""
+        return self.appointment() % NUMBER
+
+    def _appoint(self, raft: "RaftView", now_ms: int) -> None:
+        """As leader, replace the gateway unless it is healthy, or is the only candidate."""
+        appointee = self.appointed_id()
+        if appointee != self.appointee:  # the appointment or the leader is new
+            self.appointee = appointee
+            self._report = CONNECTING
+            self._appointed_ms = self._unjoined_ms = now_ms
+            self._contact_ms = self._reported_ms = self._active_ms = now_ms
+        if appointee == raft.id:
+            self.replica.yield_leadership("gateway")
+        candidates = []
+        for peer in raft.configuration.identities:
+            is_reachable = peer == raft.identity or raft.is_recently_active(peer)
+            if is_reachable and (not self._nodes or codes.id_of(peer) in self._nodes):
+                candidates.append(codes.id_of(peer))
+        if appointee in candidates:
+            self._contact_ms = now_ms
+        if appointee:
+            if candidates == [appointee] or self.is_appointee_healthy(now_ms):
+                return
+            has_failed = appointee in candidates and kind_of(self._report) != NO_ROUTER
+            self._failed = appointee if has_failed else codes.NOBODY
+            chosen = codes.NOBODY
+        else:
+            chosen = self._choose(candidates, now_ms)
+        if chosen != appointee:
+            number = (self.appointment() // NUMBER + 1) % _APPOINTMENTS
+            try:
+                self.replica.set_metadata({GATEWAY: chosen + number * NUMBER})
+            except Busy:
+                pass
+
+    def _choose(self, candidates: list[int], now_ms: int) -> int:
+        """Return one of the `candidates` that has joined the Wi-Fi, or note why there is NOBODY."""
+        raft = self.replica.raft
+        joined = []
+        failure = 0
+        for node_id, report in self._reports.fresh().items():
+            if node_id not in candidates or report % STATES == ELSEWHERE:
+                continue
+            if report % STATES == JOINED:
+                joined.append(node_id)
+            elif failure in (0, LOST, NOT_FOUND):  # a node that has had an answer knows more
+                failure = report // STATES or failure
+        if not candidates:
+            self._report = NO_NODE
+        elif failure and not joined:
+            self._report = NO_ROUTER + failure * NUMBER
+        else:
+            self._report = CONNECTING
+        if self._failed in joined and now_ms - self._appointed_ms < _OTHERS_FIRST_MS:
+            joined.remove(self._failed)
+        if raft.id not in joined:
+            self._unjoined_ms = now_ms
+        elif len(candidates) > 1:
+            if len(joined) > 1 or now_ms - self._unjoined_ms < _FOLLOWERS_FIRST_MS:
+                joined.remove(raft.id)
+        return joined[raft.random_below(len(joined))] if joined else codes.NOBODY
+
+    def is_appointee_healthy(self, now_ms: int) -> bool:
+        """Return True if the appointee is active, or if another node would do no better."""
+        if now_ms - self._contact_ms >= SILENT_MS or now_ms - self._reported_ms >= _MUTE_MS:
+            return False
+        if kind_of(self._report) == FAILED:
+            return now_ms - self._appointed_ms < _FAILED_MS
+        return kind_of(self._report) != NO_ROUTER and now_ms - self._active_ms < _BROKER_MS
+
+    def _on_report(self, sender: int, report: int) -> None:
+        """As leader, record a `report` from the node with the identity `sender`."""
+        if codes.id_of(sender) != self.appointee:
+            return
+        self._report = report
+        self._reported_ms = self.replica.now_ms()
+        if kind_of(report) == ACTIVE:
+            self._active_ms = self._reported_ms
+
+    def status(self) -> bytes:
+        """Return the leader's answer to a POLL for GATEWAY_STATUS (see `read_status`)."""
+        if self.appointee is None:
+            return b""
+        return pack(_STATUS, self.appointee, self._channels.home, self._report)
+
+
+def kind_of(report: int) -> int:
+    """Return the kind of `report`, such as ACTIVE."""
+    return report % NUMBER
+
+
+def read_status(data: bytes) -> tuple[int, int, int, int] | None:
+    """Decode the result of `Appointer.status`.
+
+    Returns:
+        (appointed node's id, cluster's channel, kind of report, report's number), or None if `data`
+        is empty.
+
+    Raises:
+        ValueError: `data` is malformed.
+    """
+    if not data:
+        return None
+    try:
+        appointee, channel, report = unpack(_STATUS, data)
+    except Exception:
+        raise ValueError("malformed gateway status: %d bytes" % len(data))
+    return appointee, channel, kind_of(report), report // NUMBER

@@ -1,0 +1,63 @@
+"""The active gateway's SNTP client (RFC 4330).
+
+MicroPython's `ntptime` would block the node for seconds if the Internet is down.
+"""
+
+from struct import unpack_from
+
+from raftnow.firmware.services import is_ip_address
+from raftnow.firmware.services.time_of_day import END_S, FIRST_S, SNTP, TimeOfDay
+from raftnow.firmware.wifi.dns import TRY_MS, exchange, resolve
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+    from raftnow.firmware.interfaces import Router
+    from raftnow.firmware.node.replica import Replica
+
+_NTP_PORT = const(123)
+_RETRY_MS = const(16_000)  # doubled after each failure. RFC 4330 §10 forbids less than 15 s
+_EVERY_MS = const(3_600_000)
+_NTP_FIRST_S = const(3_944_678_400)  # FIRST_S, counted from 1900
+
+
+def synchronise(
+    replica: "Replica", router: "Router", server: str, random_bytes: "Callable[[int], bytes]"
+) -> "Generator[None, None, None]":
+    """Set the time of day from `server`, now and every hour. Yield while waiting, and never end."""
+    time_of_day, retry_ms = replica.find(TimeOfDay), _RETRY_MS
+    assert time_of_day is not None
+    while True:
+        try:
+            address = server
+            if not is_ip_address(server):
+                address = yield from resolve(replica, router, server, random_bytes(2))
+            yield from _ask_time(replica, router, address, random_bytes(8), time_of_day)
+            wait_ms, retry_ms = _EVERY_MS, _RETRY_MS
+        except Exception as error:  # a server may send anything, and must not stop the node
+            print("raftnow: no time from %s: %s" % (server, error))
+            wait_ms, retry_ms = retry_ms, min(2 * retry_ms, _EVERY_MS)
+        end_ms = replica.now_ms() + wait_ms
+        while replica.now_ms() < end_ms:
+            yield
+
+
+def _ask_time(
+    replica: "Replica", router: "Router", address: str, nonce: bytes, time_of_day: TimeOfDay
+) -> "Iterator[None]":
+    """Ask the server at `address` once, and set `time_of_day` if its response is valid (§5)."""
+    sent_ms = replica.now_ms()
+    request = b"\x23" + bytes(39) + nonce  # version 4, client; `nonce` is the transmit timestamp
+    stream = router.connect(address, _NTP_PORT, is_udp=True)
+    reply = yield from exchange(replica, stream, request, nonce, 24, tries=1)
+    took_ms = replica.now_ms() - sent_ms
+    if took_ms > TRY_MS:  # the node has stalled, and the time may be wrong by half of that
+        raise OSError("no answer in time")
+    ntp_s, fraction, _ = unpack_from(">IHH", reply, 40)
+    seconds = (ntp_s - _NTP_FIRST_S) % (1 << 32)  # NTP's seconds wrap in 2036
+    is_synchronised = reply[0] >> 6 != 3 and 1 <= reply[1] <= 15  # leap indicator, stratum
+    if not (reply[0] & 7 == 4 and is_synchronised and ntp_s and seconds < END_S - FIRST_S):
+        raise OSError("the server does not know it")
+    time_of_day.set(SNTP, seconds, (1000 * fraction >> 16) + took_ms // 2)

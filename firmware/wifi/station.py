@@ -1,0 +1,313 @@
+"""A node's connection to the Wi-Fi router, which its app and the MQTT gateway share.
+
+           wanted               a slot begins            an answer            an address
+    IDLE ---------> SEARCHING ---------------> PROBING -----------> JOINING ------------> JOINED
+                        ^                         |                    |                     |
+                        +-------------------------+--------------------+---------------------+
+                          no answer, or one on        rejected, or       the router is lost,
+                          another channel             no address         or the cluster moves
+
+Each state leads to IDLE once the router is no longer wanted.
+
+A probe asks for the router on one channel. On the cluster's channel, a node misses no frame, so any
+node may probe and join there. Every other slot, followers probe one of the other channels, and tell
+the leader if the router answers (firmware.wifi.wifi_reports). The slots follow the cluster
+time. So all nodes are away together, and the gaps of a far node and its relay node do not add up.
+"""
+
+from raftnow.firmware.config.values import CHANNELS
+from raftnow.firmware.node import admin
+from raftnow.firmware.node.replica import IDLE_MS, LEADER_CHANGE
+from raftnow.firmware.wifi.wifi_reports import (
+    ELSEWHERE,
+    FRESH_MS,
+    IDLE,
+    JOINED,
+    JOINING,
+    LOST,
+    NO_ADDRESS,
+    NOT_FOUND,
+    PROBING,
+    SEARCH_FACTOR,
+    SEARCHING,
+    STATES,
+    WRONG_PASSWORD,
+)
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.interfaces import Network, Router
+    from raftnow.firmware.node.replica import Replica
+    from raftnow.firmware.services.channels import Channels
+    from raftnow.firmware.wifi.wifi_reports import WifiReports
+
+_SLOT_MS = const(400)
+_PROBE_MS = const(80)  # after 120 ms, the Wi-Fi driver would move on to the next channel
+_FIRST_PASSIVE = const(12)  # from this channel on, the driver sends nothing, and awaits a beacon
+_BEACON_MS = const(105)  # a router sends one every 102.4 ms
+_PROBE_POLL_MS = const(20)
+_POLL_MS = const(100)
+_REPORT_MS = const(1000)  # a report is repeated after one to two times this long
+_HOME_PROBES = const(4)  # a search begins with these, because a router may miss a probe
+_SEARCH_PROBES = const(28)  # after these, a follower has tried every channel
+_PAUSE_MAX_MS = const(5000)  # between two probes
+_ADDRESS_MS = const(30_000)
+_TRANSFER_MS = const(15_000)
+_STAY_MS = const(60_000)  # an app's wish outlasts `disconnect`, which many apps call to retry
+# A node without a leader alternates between looking for its cluster and using the router.
+_ALONE_MS = const(10_000)
+_ALONE_JOINED_MS = const(30_000)
+
+
+class Station:
+    """One node's Wi-Fi.
+
+    Args:
+        replica: The node's replica.
+        channels: The service that knows the cluster's channel.
+        reports: What this node knows about the others while it leads.
+        router: The Wi-Fi driver.
+
+    Attributes:
+        state: One of the states in the diagram above.
+        wanted: The network that the app wants to be in, or None. Set it with `want`.
+        gateway_network: If this node may be the gateway, the only network that it joins.
+        serves_gateway: True while the gateway wants that network.
+        failure: Why the node is not in the network (firmware.wifi.wifi_reports), or 0.
+    """
+
+    due_ms = 0
+    wakes_on = LEADER_CHANGE
+    serves_gateway = False
+
+    def __init__(
+        self,
+        replica: "Replica",
+        channels: "Channels",
+        reports: "WifiReports",
+        router: "Router",
+        gateway_network: "Network | None",
+    ) -> None:
+        self.replica = replica
+        self.channels = channels
+        self.router = router
+        self.gateway_network = gateway_network
+        self._reports = reports
+        self.state = IDLE
+        self.wanted: Network | None = None
+        self.failure = 0
+        self._network: Network = ("", "")  # the last one that the app has wanted
+        self._wanted_ms = -_STAY_MS  # when the app last wanted it
+        self._until_ms = 0  # when the present state ends
+        self._channel = 0  # of the last probe
+        self._home = 0  # the cluster's channel at that time
+        self._other_channel = 5 * replica.raft.id % CHANNELS + 1  # each node begins elsewhere
+        self._misses = 0  # probes in a row without an answer
+        self._found_ms = -FRESH_MS  # when the leader last said that another node has the router
+        self._pause_ms = 0  # between two probes: it grows while the leader says so
+        self._alone_ms = replica.now_ms()  # since when it has looked for its cluster
+        self._transfer_ms = 0  # when a leader that searches alone transfers its leadership
+        self._reported = IDLE  # its last report
+        self._leader = codes.NOBODY  # as of the last tick outside a probe
+        self._report_ms = 0
+        replica.on_admin(admin.ADMIN_WIFI_FOUND, self._on_found)
+
+    def want(self, network: "Network | None") -> None:
+        """Keep trying to be in `network` for the app from now on, or stop that."""
+        self.wanted = network
+        if network and network != self._network and not self.gateway_network:
+            self._network = network
+            self.leave()
+            self.state = IDLE
+            self.failure = 0
+        self.replica.schedule(self)
+
+    def is_connected(self) -> bool:
+        """Return True if the app wants a network, and has it."""
+        return self.wanted is not None and self.state == JOINED
+
+    def leave(self) -> None:
+        """End any probe or connection, and give the radio back until the next slot."""
+        if self.state < PROBING:
+            return
+        replica = self.replica
+        if self.state != PROBING:
+            self._alone_ms = replica.now_ms()
+        self.state = SEARCHING
+        if self.router.leave(self.channels.home):
+            replica.postpone_election(replica.now_ms())
+            replica.reads.resend()  # a lock's renewal cannot wait for its timeout
+        self.channels.return_radio()
+        self._await_slot(0)
+
+    def tick(self, now_ms: int) -> int:
+        """Advance the state, and report it to the leader. Return when to do that again (ms)."""
+        if self.replica.raft.leader != codes.NOBODY or self._leader != codes.NOBODY:
+            self._alone_ms = now_ms
+        if self.wanted:
+            self._wanted_ms = now_ms
+        try:
+            self._advance(now_ms)
+        except (OSError, RuntimeError) as error:  # the driver may reject the app's arguments
+            print("raftnow: Wi-Fi:", repr(error))
+            self.leave()
+            self._await_slot(_PAUSE_MAX_MS)
+        if self.state == PROBING:
+            return min(self._until_ms, now_ms + _PROBE_POLL_MS)
+        self._report(now_ms)
+        if self.state == IDLE:
+            return now_ms + IDLE_MS
+        return min(self._until_ms, now_ms + _POLL_MS)
+
+    def _advance(self, now_ms: int) -> None:
+        if not self.serves_gateway and now_ms - self._wanted_ms >= _STAY_MS:
+            self.leave()
+            self.state = IDLE
+            self.failure = 0
+        elif self.state == IDLE:
+            self.state = SEARCHING
+            self._misses = 0
+            self._await_slot(0)
+        elif self.state == PROBING:
+            self._check_probe(now_ms)
+        elif self.state != SEARCHING:
+            self._check_connection(now_ms)
+        elif now_ms >= self._until_ms:
+            self._await_slot(0)
+            self._begin_probe(now_ms)
+
+    def _await_slot(self, pause_ms: int) -> None:
+        """Let the next probe begin with the first slot after `pause_ms`."""
+        from_ms = self.replica.now_ms() + pause_ms
+        self._until_ms = from_ms + _SLOT_MS - self.replica.cluster_clock.at(from_ms) % _SLOT_MS
+
+    def _begin_probe(self, now_ms: int) -> None:
+        replica = self.replica
+        if replica.raft.leader == codes.NOBODY and now_ms - self._alone_ms < _ALONE_MS:
+            return
+        if not self.channels.lend_radio(self.leave):
+            return
+        channel = self.channels.home
+        if channel != self._home:  # the cluster has probably moved to the router
+            self._home = channel
+            self._misses = 0
+        slot = (replica.cluster_clock.at(now_ms) + _SLOT_MS // 2) // _SLOT_MS
+        if self._may_go_away(now_ms) and slot % 2:
+            if self._other_channel == channel:
+                self._other_channel = channel % CHANNELS + 1
+            channel = self._other_channel
+            self._other_channel = channel % CHANNELS + 1
+            replica.postpone_election(now_ms + _BEACON_MS)
+        self.state = PROBING
+        self._channel = channel
+        self.router.probe(self.gateway_network or self._network, channel)
+        self._until_ms = replica.now_ms() + (_PROBE_MS if channel < _FIRST_PASSIVE else _BEACON_MS)
+
+    def _may_go_away(self, now_ms: int) -> bool:
+        """Return True if this node may probe another channel than the cluster's.
+
+        A leader may not. So if no other node searches, it transfers its leadership after a while.
+        """
+        raft = self.replica.raft
+        leads_alone = raft.role == codes.LEADER and len(self._reports.fresh()) <= 1
+        if not leads_alone or not self._misses:
+            self._transfer_ms = now_ms + _TRANSFER_MS
+        elif now_ms >= self._transfer_ms:
+            self.replica.yield_leadership("search")
+        if self._misses < _HOME_PROBES or now_ms - self._found_ms < FRESH_MS:
+            return False
+        if raft.role == codes.LEADER:
+            return leads_alone and raft.configuration.majority == 1
+        silence_ms = now_ms - raft.leader_contact_ms
+        return raft.leader == codes.NOBODY or silence_ms < raft.settings.response_ms
+
+    def _check_probe(self, now_ms: int) -> None:
+        replica = self.replica
+        home = self.channels.home
+        channel = self.router.answering_channel()
+        if channel or self._channel != home:
+            # The node is away, or the driver may have blocked it to derive the network's key.
+            replica.postpone_election(replica.now_ms())
+        if channel and self.failure in (LOST, NOT_FOUND):
+            self.failure = 0
+        if channel == home or channel and now_ms - self._alone_ms >= _ALONE_MS:
+            self.state = JOINING
+            self._channel = channel
+            self._misses = 0
+            self._pause_ms = 0
+            self._until_ms = now_ms + _ADDRESS_MS
+        elif channel:
+            self.leave()
+            self._other_channel = channel  # so the report is repeated until the cluster moves
+            self._misses = _HOME_PROBES
+            report = ELSEWHERE + STATES * channel
+            replica.send_admin(replica.raft.leader, admin.ADMIN_WIFI_REPORT, report)
+        elif now_ms >= self._until_ms:
+            self.leave()
+            self._misses += 1
+            if now_ms - self._found_ms < FRESH_MS:
+                self._await_slot(self._pause_ms)
+                self._pause_ms = min(self._pause_ms + _SLOT_MS // 2, _PAUSE_MAX_MS)
+            else:
+                self._pause_ms = 0
+            if self._misses == _SEARCH_PROBES:
+                self._fail(NOT_FOUND)
+
+    def _check_connection(self, now_ms: int) -> None:
+        router = self.router
+        raft = self.replica.raft
+        has_leader = raft.leader != codes.NOBODY
+        if router.answering_channel() != self._channel:
+            self._fail(router.failure_reason() if self.state == JOINING else LOST)
+        elif has_leader and self._channel != self.channels.home:
+            self.leave()
+        elif self.state == JOINING:
+            if router.has_address():
+                router.stay_awake()
+                self.state = JOINED
+                self.failure = 0
+                # Without chance, two lone nodes might never look for each other at the same time.
+                self._until_ms = now_ms + _ALONE_JOINED_MS - raft.random_below(_ALONE_MS)
+            elif now_ms >= self._until_ms:
+                self._fail(NO_ADDRESS)
+        elif has_leader:
+            self._until_ms = now_ms + _ALONE_JOINED_MS
+        elif now_ms >= self._until_ms:
+            self.leave()
+
+    def _fail(self, failure: int) -> None:
+        """Search again, and say why on the console unless that is known."""
+        self.leave()
+        if failure == self.failure:
+            return
+        self.failure = failure
+        if failure == LOST:
+            text = "is lost"
+        elif failure == NOT_FOUND:
+            text = "is not found: is the router on, and in range?"
+        elif failure == NO_ADDRESS:
+            text = "gives this node no address: check the router's DHCP server"
+        elif failure in WRONG_PASSWORD:
+            text = "rejects the password"
+        else:
+            text = "rejects this node, with status %d" % failure
+        print("raftnow: the Wi-Fi", (self.gateway_network or self._network)[0], text)
+
+    def _report(self, now_ms: int) -> None:
+        raft = self.replica.raft
+        report = self.state + STATES * self.failure
+        is_due = raft.leader != self._leader or now_ms >= self._report_ms
+        if report != self._reported or is_due and self.state != IDLE:
+            pause_ms = _REPORT_MS + raft.random_below(_REPORT_MS)
+            if self.state == SEARCHING and now_ms - self._found_ms >= FRESH_MS:
+                pause_ms *= SEARCH_FACTOR
+            self._report_ms = now_ms + pause_ms
+            self._reported = report
+            self.replica.send_admin(raft.leader, admin.ADMIN_WIFI_REPORT, report)
+        self._leader = raft.leader
+
+    def _on_found(self, sender: int, argument: int) -> None:
+        self._found_ms = self.replica.now_ms()
+        self._report_ms = min(self._report_ms, self._found_ms + 2 * _REPORT_MS)

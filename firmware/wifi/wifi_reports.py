@@ -1,0 +1,68 @@
+"""What the leader knows about each node's Wi-Fi. None of it is in the log.
+
+    leader                                         a node that wants the router
+                                               <-- ADMIN_WIFI_REPORT, at each change, and repeated
+    if a node has the router: ADMIN_WIFI_FOUND --> stops probing the other channels
+    otherwise, after ELSEWHERE: moves the cluster
+
+So the cluster follows the first node that finds the router, and no later one pulls it away.
+"""
+
+from raftnow.firmware.node import admin
+from raftnow.raft import message as codes
+from raftnow.raft.message import const
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from raftnow.firmware.node.replica import Replica
+
+# The states of firmware.wifi.station. A report is a state + STATES * the station's failure.
+IDLE = const(0)
+SEARCHING = const(1)
+PROBING = const(2)
+JOINING = const(3)
+JOINED = const(4)
+ELSEWHERE = const(5)  # only in a report, which then has the router's channel instead of a failure
+STATES = const(8)
+
+# A failure is one of MicroPython's WLAN statuses. Any but these is a rejection by the router.
+LOST = const(200)
+NOT_FOUND = const(201)
+NO_ADDRESS = const(1001)
+WRONG_PASSWORD = (15, 202, 204)
+
+FRESH_MS = const(5000)  # a report, and the answer to it, hold for this long
+# While the router is off, all nodes search. To spare the leader of a large cluster,
+# SEARCHING is repeated this many times less often, and holds that much longer.
+SEARCH_FACTOR = const(5)
+
+
+class WifiReports:
+    """The reports that this node has received as the leader."""
+
+    def __init__(self, replica: "Replica") -> None:
+        self._replica = replica
+        self._reports: dict[int, tuple[int, int]] = {}  # node id -> (report, when it expires)
+        replica.on_admin(admin.ADMIN_WIFI_REPORT, self._on_report)
+
+    def fresh(self) -> dict[int, int]:
+        """Return {node id: its report} of the nodes that want the router."""
+        now_ms = self._replica.now_ms()
+        reports = {}
+        for node_id, (report, until_ms) in self._reports.items():
+            if now_ms < until_ms and report % STATES != IDLE:
+                reports[node_id] = report
+        return reports
+
+    def _on_report(self, sender: int, report: int) -> None:
+        replica = self._replica
+        fresh_ms = SEARCH_FACTOR * FRESH_MS if report % STATES == SEARCHING else FRESH_MS
+        self._reports[codes.id_of(sender)] = report, replica.now_ms() + fresh_ms
+        if report % STATES not in (SEARCHING, ELSEWHERE):
+            return
+        for other in self.fresh().values():
+            if other % STATES in (JOINING, JOINED):
+                replica.send_admin(codes.id_of(sender), admin.ADMIN_WIFI_FOUND, 0)
+                return
+        if report % STATES == ELSEWHERE:
+            replica.send_admin(replica.raft.id, admin.ADMIN_MOVE, report // STATES)

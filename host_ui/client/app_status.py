@@ -1,0 +1,100 @@
+"""What a node reports about its apps, and the contents of an app's file."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+from struct import calcsize, unpack_from
+
+from raftnow.firmware.apps.app_files import STAMP_DIGITS, AppFile, AppFileSystem, count_chunks
+from raftnow.firmware.apps.trial_and_rollback import HEAD
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.host_ui.client.node_names import node_names
+
+
+def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, str]) -> list[str]:
+    """Format the app errors of nodes as lines, grouping the nodes that report the same error."""
+    nodes: dict[str, list[int]] = {}
+    for node, app_error in app_errors.items():
+        if app_error:
+            nodes.setdefault(app_error, []).append(node)
+    return ["%s: %s" % (node_names(nodes[text], len(app_errors), names), text) for text in nodes]
+
+
+def read_modules(app: AppFile) -> dict[str, bytes]:
+    """Return {name: contents} of the modules in an app's file, the one with `main` first.
+
+    Raises:
+        ValueError, IndexError: The file is damaged.
+    """
+    folder, buffer = AppFileSystem(app), bytearray(app.total)
+    return {
+        name: bytes(buffer[: folder.open("/%s.mpy" % name, "rb").readinto(buffer)])
+        for name in folder.names
+    }
+
+
+def split_app(app: Mapping[str, bytes]) -> tuple[dict[str, bytes], bytes]:
+    """Return the modules of an app, and its other files as they follow them in a bundle.
+
+    Args:
+        app: {name of a module, or absolute path of a file: its contents}.
+    """
+    modules, files = {}, b""
+    for name, data in app.items():
+        if name.startswith("/"):
+            path = name[1:].encode()
+            stamp = sha256(data).hexdigest()[:STAMP_DIGITS]
+            files += b"%d %s %s\n%s" % (len(data), stamp.encode(), path, data)
+        else:
+            modules[name] = data
+    return modules, files
+
+
+@dataclass(slots=True, frozen=True)
+class AppStatus:
+    """A node's report on its apps. Apps are identified by number; 0 means no app."""
+
+    running_app: int
+    desired_app: int  # the cluster's current app, as far as this node knows
+    before: int  # the rollback target; equal to `desired_app` if there is none
+    incoming_app: int  # the app that was last sent to the node
+    missing: frozenset[int]  # offsets of the chunks of `incoming_app` that the node still needs
+    free_kb: int  # free flash if an app did not fit, otherwise 0
+    since_s: int
+    name: str  # file name of the running app; empty if there is none
+    error: str = ""  # error of the running app; empty if there is none
+    failed: str = ""  # error of a newer app that caused a rollback to this one
+
+    @property
+    def app_error(self) -> str:
+        """The error to show to the user; empty if there is none."""
+        if self.desired_app and not self.running_app and not self.error:
+            return "does not run the cluster's app, which it has not received yet"
+        if not self.failed:
+            return self.error
+        text = "the new app failed (%s), so the nodes went back to %s"
+        text %= (self.failed, self.name or "none")
+        return "%s, which fails too (%s)" % (text, self.error) if self.error else text
+
+    def share(self, size: int) -> float | None:
+        """Return the received fraction of an incoming `size`-byte app; None if complete."""
+        missing = sum(offset < size for offset in self.missing)
+        return 1 - missing / count_chunks(size) if missing else None
+
+    @classmethod
+    def read(cls, data: bytes) -> AppStatus:
+        """Decode a node's response. Raises ValueError if it is too short."""
+        size = calcsize(HEAD)
+        if len(data) < size:
+            raise ValueError("the app status is too short")
+        running, desired, before, incoming, since_s, free_kb, length = unpack_from(HEAD, data)
+        bits = int.from_bytes(data[size : size + length], "little")
+        missing = frozenset(APP_CHUNK_MAX * n for n in range(bits.bit_length()) if bits >> n & 1)
+        module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
+        error, _, failed = errors.partition("\n")
+        name = module and module + ".py"
+        return cls(
+            running, desired, before, incoming, missing, free_kb, since_s, name, error, failed
+        )

@@ -1,0 +1,295 @@
+"""An app arrives in chunks, and its file can be imported. Damaged files are deleted."""
+
+import os
+import sys
+from hashlib import sha256
+
+from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.app_download import Download
+from raftnow.firmware.apps.app_unpack import unpack
+from raftnow.firmware.apps.deploy import SPARE_KB
+from raftnow.firmware.board.files import Files
+from raftnow.firmware.frame_types import APP_CHUNK_MAX
+from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut, MemoryFlash
+from rigs.rng import Rng
+from tests.portable.folder import TemporaryFolder
+from tests.portable.network import raises
+
+FILES = Files()
+_BLOCK = 4096
+_SIZE = 9_000
+
+
+class AppFolder(TemporaryFolder):
+    """An empty folder for app files. On MicroPython it is a littlefs whose `disk` counts erases."""
+
+    def __enter__(self):
+        self.disk = None
+        if sys.implementation.name != "micropython":
+            return super().__enter__()
+        import vfs
+
+        self._back = os.getcwd()
+        self.disk = MemoryFlash(25)
+        vfs.VfsLfs2.mkfs(self.disk)
+        vfs.mount(vfs.VfsLfs2(self.disk), "/flash")
+        os.chdir("/flash")
+        return self
+
+    def mount(self, image):
+        """Boot from a copy of the flash contents `image`, and return the new `disk`."""
+        import vfs
+
+        self.disk = MemoryFlash(rng=Rng(5), image=bytearray(image))
+        vfs.umount("/flash")
+        vfs.mount(vfs.VfsLfs2(self.disk), "/flash")
+        os.chdir("/flash")
+        return self.disk
+
+    def __exit__(self, *_):
+        super().__exit__()
+        if self.disk:
+            import vfs
+
+            vfs.umount("/flash")
+
+
+def bundle_of(letter, size=_SIZE):
+    return (b"lamp %d rooms 100\n" % (size - 117) + letter * size)[:size]
+
+
+def number_of(bundle):
+    return app_files.number_of(sha256(bundle).digest())
+
+
+def arrive(bundle, rng):
+    """Deliver all chunks in random order, with duplicates, and return the app's number."""
+    number = number_of(bundle)
+    download = Download(FILES, number, len(bundle))
+    offsets = list(range(0, len(bundle), APP_CHUNK_MAX))
+    while offsets:
+        assert download.wanted() == min(offsets)
+        assert not app_files.is_intact(FILES, number)
+        offset = offsets[rng.below(len(offsets))]
+        assert download.missing()[offset // APP_CHUNK_MAX // 8] >> offset // APP_CHUNK_MAX % 8 & 1
+        offsets.remove(offset)
+        data = bundle[offset : offset + APP_CHUNK_MAX]
+        assert download.take(offset, data) == (not offsets)
+        assert not offsets or not download.take(offset, data)
+    assert [found for found in download.check() if found is not None] == [True]
+    return number
+
+
+def test_chunks_may_arrive_in_any_order_with_little_flash_wear():
+    """At most the blocks of the app and four more are erased."""
+    rng = Rng(1)
+    with AppFolder("apps") as folder:
+        kept = []
+        for letter in b"abcde":
+            bundle = bundle_of(bytes([letter]))
+            erases = folder.disk.erases if folder.disk else 0
+            if len(kept) > 2:
+                app_files.remove(FILES, kept[-3])
+            kept.append(arrive(bundle, rng))
+            if folder.disk:
+                assert folder.disk.erases - erases <= -(-_SIZE // _BLOCK) + 4
+            app = app_files.load(FILES, kept[-1])
+            assert b"".join([app.read(at) for at in range(0, _SIZE, APP_CHUNK_MAX)]) == bundle
+            assert app.read(300) == bundle[300 : 2 * APP_CHUNK_MAX]
+            app.close()
+        assert sorted(app_files.numbers(FILES)) == sorted(kept[-3:])
+        assert [number for number in kept if app_files.is_intact(FILES, number)] == kept[-3:]
+
+
+def test_the_modules_of_an_app_are_files_in_a_folder():
+    with AppFolder("apps"):
+        folder = app_files.AppFileSystem(
+            app_files.load(FILES, arrive(bundle_of(b"a", 500), Rng(2)))
+        )
+        assert folder.names == ["lamp", "rooms"]
+        raises(OSError, folder.stat, "/lamp.py")
+        assert folder.stat("/rooms.mpy")[0] == 0x8000
+        file = folder.open("/lamp.mpy", "rb")
+        buffer = bytearray(300)
+        assert [file.readinto(buffer) for _ in range(3)] == [300, 83, 0]
+        folder.umount()
+
+
+def test_an_incomplete_or_damaged_app_is_deleted():
+    bundle = bundle_of(b"a", 500)
+    number = number_of(bundle)
+    with AppFolder("apps"):
+        download = Download(FILES, number, len(bundle))
+        download.take(0, bundle[:APP_CHUNK_MAX])
+        download.close()
+        assert not app_files.is_intact(FILES, number)
+        arrive(bundle, Rng(3))
+        with open("raftnow-pushed/%d" % number, "r+b") as file:
+            file.seek(250)
+            file.write(b"b")
+        assert not app_files.is_intact(FILES, number) and FILES.names() == [], (
+            "the damaged file must be deleted"
+        )
+        for size in (0, 1, 2, 5):
+            with open("raftnow-pushed/%d" % number, "wb") as file:
+                file.write(b"\xff" * size)
+            assert not app_files.is_intact(FILES, number)
+
+
+def test_invalid_chunk_is_ignored():
+    bundle = bundle_of(b"a", 2 * APP_CHUNK_MAX)
+    with AppFolder("apps"):
+        download = Download(FILES, 1, len(bundle))
+        whole = bytes(APP_CHUNK_MAX)
+        for offset, data in (
+            (1, whole),
+            (0, whole[1:]),
+            (2 * APP_CHUNK_MAX, b""),
+            (9999, whole),
+        ):
+            assert not download.take(offset, data)
+        assert download.wanted() == 0
+        download.close()
+        raises(OSError, Download, FILES, 1, 0xFFFF)
+
+
+def test_app_that_does_not_fit_leaves_no_file():
+    """Try several amounts of free space, all too small."""
+    bundle = bundle_of(b"a", 40 * APP_CHUNK_MAX)
+    for free in range(0, 4 * _BLOCK, _BLOCK):
+        with AppFolder("apps") as folder:
+            os.mkdir("raftnow-pushed")  # as a board does before it starts any app
+            if folder.disk:
+                fill(free)
+            download = Download(FILES, number_of(bundle), len(bundle))
+            try:
+                for offset in range(0, free + _BLOCK, APP_CHUNK_MAX):
+                    download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
+            except OSError:
+                pass
+            download.close()
+            assert FILES.names() == []
+
+
+def test_download_succeeds_while_the_running_app_fills_the_flash():
+    """The download uses the reserve. An aborted download releases it."""
+    bundle = bundle_of(b"a", 50 * APP_CHUNK_MAX)
+    with AppFolder("apps") as folder:
+        list(FILES.keep_reserve())
+        kept_kb = FILES.reserve_kb()
+        assert kept_kb > app_files.APP_CHUNKS_MAX * APP_CHUNK_MAX // 1024 + SPARE_KB
+        for stops_after in (30, 50):
+            download = Download(FILES, number_of(bundle), len(bundle))
+            for offset in range(0, stops_after * APP_CHUNK_MAX, APP_CHUNK_MAX):
+                use_all_space(folder)
+                download.take(offset, bundle[offset : offset + APP_CHUNK_MAX])
+            if stops_after < 50:
+                download.close()
+                assert FILES.reserve_kb() == kept_kb
+        assert True in download.check()
+        assert not folder.disk or 0 < FILES.reserve_kb() < kept_kb
+        use_all_space(folder)
+        app_files.remove(FILES, number_of(bundle))
+        list(FILES.keep_reserve())
+        assert FILES.reserve_kb() == kept_kb
+
+
+def test_an_empty_block_of_the_reserve_is_filled_again():
+    with AppFolder("apps"):
+        assert sum(FILES.keep_reserve()) == FILES.reserve_kb() // 4
+        open("raftnow-reserve/3", "wb").close()
+        assert sum(FILES.keep_reserve()) == 1 and not sum(FILES.keep_reserve())
+
+
+OLD = {"same.json": b"1", "goal": b"21", "www/a b/index.html": b"old" * 50, "gone": b"0"}
+NEW = {"same.json": b"1", "goal": b"22", "www/a b/index.html": b"new" * 50, "www/empty": b""}
+
+
+def with_files(files):
+    """Store an app that has `files`, and return its number."""
+    bundle = b"app 0\n"
+    for path, data in sorted(files.items()):
+        stamp = sha256(data).digest()[:8].hex()
+        bundle += ("%d %s %s\n" % (len(data), stamp, path)).encode() + data
+    return arrive(bundle, Rng(4))
+
+
+def unpacked(number, paths):
+    """Unpack an app, and return {path: contents}."""
+    list(unpack(FILES, number))
+    contents = {}
+    for path in paths:
+        with open(path, "rb") as file:
+            contents[path] = file.read()
+    return contents
+
+
+def test_power_cut_at_any_flash_operation_leaves_the_old_files_or_the_new_ones():
+    """That is so whichever app the node runs afterwards. What the app has saved is not touched."""
+    with AppFolder("apps") as folder:
+        apps = [(with_files(files), files | {"same.json": b"saved"}) for files in (OLD, NEW)]
+        assert unpacked(apps[0][0], OLD) == OLD
+        with open("same.json", "wb") as file:
+            file.write(b"saved")
+        before = folder.disk and folder.disk.image
+        for operation in range(1, 1000 if before else 0):
+            folder.mount(before).cut_at = operation
+            try:
+                list(unpack(FILES, apps[1][0]))
+                assert operation > 10
+                break
+            except FlashPowerCut:
+                after = folder.disk.image
+            for number, files in apps:
+                folder.mount(after)
+                assert unpacked(number, files) == files, operation
+                assert ("gone" in os.listdir()) == ("gone" in files), operation
+                assert ("empty" in os.listdir("www")) == ("www/empty" in files), operation
+        assert unpacked(apps[1][0], NEW) == apps[1][1]
+
+
+def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
+    """The flash is full meanwhile."""
+    with AppFolder("apps") as folder:
+        number = with_files(OLD)
+        unpacked(number, OLD)
+        with open("goal", "wb") as file:
+            file.write(b"19")
+        use_all_space(folder)
+        list(unpack(FILES, None))
+        assert [path for path in OLD if FILES.size(path)] == ["goal"]
+        if folder.disk:
+            os.remove("other")
+        assert unpacked(number, OLD) == OLD | {"goal": b"19"}
+
+
+def test_file_that_does_not_fit_changes_nothing():
+    with AppFolder("apps") as folder:
+        old, new = with_files(OLD), with_files(OLD | {"goal": bytes(3 * _BLOCK)})
+        unpacked(old, OLD)
+        if folder.disk:
+            use_all_space(folder)
+            raises(OSError, list, unpack(FILES, new))
+            assert "raftnow-new" not in os.listdir() and FILES.size("goal") == 2
+        assert unpacked(old, OLD) == OLD
+
+
+def use_all_space(folder):
+    """Fill the flash, as an app with a growing log does."""
+    try:
+        while folder.disk:
+            with open("other", "ab") as file:
+                file.write(bytes(_BLOCK))
+    except OSError:
+        pass
+
+
+def fill(free):
+    """Fill the flash until only `free` bytes remain."""
+    block, _, _, blocks = os.statvfs("/flash")[:4]
+    with open("other", "wb") as file:
+        try:
+            for _ in range(blocks - free // block):
+                file.write(bytes(block))
+        except OSError:
+            pass

@@ -1,0 +1,215 @@
+"""The journal on each backend: synced records survive, and a torn write is not seen as damage."""
+
+from raftnow.firmware.flash.journal import Journal
+from raftnow.firmware.flash.records import JournalDamaged
+from raftnow.raft.log import Log
+from raftnow.raft.message import COMMAND, NOOP
+from raftnow.raft.snapshot import Snapshot
+from raftnow.raft.wire import COMMAND_MAX
+from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
+from tests.portable.backends import Memory, backends
+from tests.portable.network import raises
+
+
+def opened(storage):
+    journal = Journal(storage)
+    journal.recover()
+    return journal
+
+
+def written(backend):
+    """Write records of all kinds to `backend`, and return their (begin, end) offsets."""
+    journal = opened(backend.open())
+    for write in (
+        lambda: journal.epoch(1),
+        lambda: journal.hard_state(3, 2),
+        lambda: journal.entry(1, (1, NOOP, b"")),
+        lambda: journal.entry(2, (1, COMMAND, b"old")),
+        lambda: journal.entry(3, (1, COMMAND, b"older")),
+        lambda: journal.entry(2, (3, COMMAND, bytes(COMMAND_MAX))),
+        lambda: journal.hard_state(4, 0),
+    ):
+        write()
+        journal.sync()
+    return backend.storage.records
+
+
+def begun(backend):
+    """Return a journal that holds only a node identity."""
+    journal = opened(backend.open())
+    journal.identity(3, 2, 77)
+    return journal
+
+
+def recovered(backend):
+    return Journal(backend.open()).recover()
+
+
+def recovered_from(image):
+    storage = MemoryStorage(image)
+    return Journal(storage).recover(), storage
+
+
+def check_complete(found):
+    assert (found.term, found.vote, found.epoch) == (4, 0, 1)
+    assert found.entries == [(1, NOOP, b""), (3, COMMAND, bytes(COMMAND_MAX))]
+
+
+def test_a_recovered_journal_can_be_continued():
+    for backend in backends():
+        written(backend)
+        check_complete(recovered(backend))
+        for term in range(5, 9):
+            journal = Journal(backend.open())
+            assert journal.recover().term == term - 1
+            journal.hard_state(term, 1)
+            journal.sync()
+        assert recovered(backend).term == 8, backend.name
+
+
+def test_a_rewritten_journal_replaces_the_old_one():
+    for backend in backends():
+        journal = begun(backend)
+        for term in range(1, 40):
+            journal.hard_state(term, 1)
+        log = Log()
+        log.restart(7, 3)
+        log.append((3, COMMAND, b"eight"))
+        journal.rewrite(40, 2, Snapshot(7, 3, [bytes(500)]), log)
+        journal.hard_state(41, 3)
+        journal.sync()
+        found = recovered(backend)
+        assert found.identity == (3, 2, 77) and (found.term, found.vote) == (41, 3)
+        assert found.snapshot.parts == [bytes(500)] and found.entries == [(3, COMMAND, b"eight")]
+        written(backend)
+
+
+def test_an_empty_log_is_rewritten_without_a_snapshot():
+    for backend in backends():
+        journal = begun(backend)
+        log = Log()
+        log.append((1, NOOP, b""))
+        journal.rewrite(1, 2, Snapshot(0, 0), log)
+        found = recovered(backend)
+        assert found.snapshot is None and found.entries == [(1, NOOP, b"")]
+
+
+def test_a_damaged_journal_can_be_reset():
+    for backend in backends():
+        backend.flip(written(backend)[1][0] + 12, 0)
+        journal = Journal(backend.open())
+        raises(JournalDamaged, journal.recover)
+        journal.reset(3, 9, 77)
+        found = recovered(backend)
+        assert found.identity == (3, 9, 77) and found.term == 0 and found.entries == []
+
+
+def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
+    """A flip in the marker byte is tolerated: its other bits decide, and the CRC still matches."""
+    for backend in backends():
+        records = written(backend)
+        for begin, end in records:
+            for at in range(begin, end):
+                backend.flip(at, at % 8)
+                if at == begin:
+                    check_complete(recovered(backend))
+                    if backend.name == "ring":
+                        continue  # the journal has corrected it
+                else:
+                    raises(JournalDamaged, recovered, backend)
+                backend.flip(at, at % 8)
+        check_complete(recovered(backend))
+
+
+def test_a_missing_record_is_damage():
+    for backend in backends():
+        records = written(backend)
+        backend.remove(*records[1])
+        raises(JournalDamaged, recovered, backend)
+
+
+def test_records_that_the_firmware_never_writes_are_damage():
+    for write, reason in (
+        (lambda journal: journal.entry(2, (1, NOOP, b"")), "gap"),
+        (lambda journal: journal.snapshot(Snapshot(0, 3, [b"x"])), "replaces no entries"),
+    ):
+        for backend in backends():
+            journal = begun(backend)
+            write(journal)
+            journal.sync()
+            assert reason in str(raises(JournalDamaged, recovered, backend)), backend.name
+
+
+def test_growing_journal_requests_compaction():
+    """Even if there are only elections and no snapshot."""
+    for backend in backends():
+        journal = begun(backend)
+        for term in range(1, 4000):
+            journal.hard_state(term, 1)
+            journal.sync()
+            if journal.needs_compaction():
+                journal.rewrite(term, 1, Snapshot(0, 0), Log())
+                assert not journal.needs_compaction()
+        assert recovered(backend).term == 3999, backend.name
+
+
+def test_counters_beyond_30_bits_are_rejected():
+    journal = Journal(MemoryStorage())
+    raises(ValueError, journal.hard_state, 1 << 30, 0)
+    raises(ValueError, journal.epoch, -1)
+
+
+# File-like storage, which a power cut may leave truncated.
+
+
+def test_truncation_at_any_byte_loses_only_the_torn_record():
+    backend = Memory()
+    ends = [end for _, end in written(backend)]
+    image = backend.storage.image
+    for length in range(len(image)):
+        found, left = recovered_from(image[:length])
+        whole = [end for end in ends if end <= length]
+        assert left.image == image[: whole[-1] if whole else 0], length
+        assert found.epoch == (1 if whole else 0)
+
+
+def test_torn_tail_is_truncated_and_the_journal_stays_writable():
+    backend = Memory()
+    written(backend)
+    torn = MemoryStorage(backend.storage.image[:-3])
+    journal = opened(torn)
+    journal.hard_state(8, 1)
+    journal.sync()
+    assert recovered_from(torn.image)[0].term == 8
+
+
+def test_foreign_bytes_are_damage_not_an_empty_journal():
+    raises(JournalDamaged, recovered_from, b"\x00" * 100)
+    raises(JournalDamaged, recovered_from, b"this is a text, not a journal")
+
+
+def test_a_snapshot_discards_entries_of_another_leader():
+    """Figure 13, 6 and 7: later entries stay only if the log has the snapshot's last entry."""
+    for term, left in ((3, 2), (4, 0)):
+        storage = MemoryStorage()
+        journal = opened(storage)
+        for index in range(1, 10):
+            journal.entry(index, (3, COMMAND, b"x"))
+        journal.snapshot(Snapshot(7, term, [b"state"]))
+        journal.snapshot(Snapshot(7, term, [b"state"]))
+        journal.sync()
+        found = recovered_from(storage.image)[0]
+        assert found.snapshot.index == 7 and len(found.entries) == left
+
+
+def test_applied_index_beyond_the_log_is_damage():
+    for backend in backends():
+        journal = begun(backend)
+        journal.entry(1, (1, COMMAND, b"x"))
+        journal.applied(1)
+        journal.sync()
+        journal = Journal(backend.open())
+        assert journal.recover().applied_index == 1
+        journal.applied(2)
+        journal.sync()
+        assert "an applied entry is missing" in str(raises(JournalDamaged, recovered, backend))

@@ -1,0 +1,613 @@
+"""The MQTT gateway: one node is active, and another takes over when it fails."""
+
+import json
+
+from raftnow.firmware.config.gateway import parse_gateway
+from raftnow.firmware.config.values import ConfigError
+from raftnow.firmware.node import metadata
+from raftnow.firmware.node.admin import ADMIN_WIFI_REPORT
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.store.text import parse_text
+from raftnow.firmware.wifi.entities import identifier
+from raftnow.firmware.wifi.gateway import Gateway
+from raftnow.firmware.wifi.gateway_appointer import (
+    ACTIVE,
+    NO_MQTT_5,
+    NO_NODE,
+    NO_ROUTER,
+    REJECTED,
+    Appointer,
+    read_status,
+)
+from raftnow.firmware.wifi.mqtt import MqttClient, key_of, level
+from raftnow.firmware.wifi.wifi_reports import (
+    ELSEWHERE,
+    NO_ADDRESS,
+    NOT_FOUND,
+    STATES,
+    WRONG_PASSWORD,
+)
+from raftnow.raft.message import BUSY, COMMITTED
+from raftnow.tools.sim.medium.memory_router import MemoryRouter
+from raftnow.tools.sim.medium.wifi_driver import WifiDriver
+from rigs.memory_broker import MemoryBroker
+from tests.portable.network import holding, raises
+from tests.portable.testbed import Testbed
+
+ENTITIES = {"lamp": {"component": "switch", "like": False}}
+SETTINGS = {"wifi": "Home", "broker": "10.0.0.5", "entities": ENTITIES}
+
+
+class GatewayTestbed(Testbed):
+    """A testbed whose nodes are in range of a router with an MQTT broker behind it."""
+
+    check_ms = 20
+
+    def __init__(self, n=3, turn_ms=5, **settings):
+        super().__init__(n, gateway=SETTINGS, **settings)
+        self.turn_ms = turn_ms
+        self.broker = MemoryBroker(lambda: self.now_ms)
+        for number in self.nodes:
+            self.start(number)
+        self.until(lambda: self.is_online())
+
+    def start(self, number):
+        if number not in self.settings.get("gateway_nodes", [number]):
+            self[number].configure(gateway=None)  # as the host does
+        wlan = WifiDriver(
+            clock=lambda: self.now_ms,
+            block=lambda ms: None,  # no work takes time on this testbed
+            in_range=lambda: self.broker.in_range_of(number),
+            on_tune=lambda channel: None,
+        )
+        wlan.channel = self[number].identity.channel() or 1
+        self.routers[number] = MemoryRouter(self.broker, wlan)
+        self.boot(number)
+        gateway = self[number].driver.replica.find(Appointer)
+        tick = gateway.tick
+        gateway.tick = lambda now_ms: now_ms + 1 if now_ms % self.turn_ms else tick(now_ms)
+
+    def reaches(self, number, to):
+        if not super().reaches(number, to):
+            return False
+        return self.routers[number].wlan.channel == self.routers[to].wlan.channel
+
+    def run(self, ms):
+        for _ in range(0, ms, 1000):
+            self.frames = []  # hours of frames would not fit into MicroPython's heap
+            super().run(min(ms, 1000))
+
+    def gateway_id(self):
+        """Return the id of the appointed gateway."""
+        return self.leader().raft.sessions.metadata[metadata.GATEWAY] & 0xFF
+
+    def status(self):
+        return read_status(self.leader().driver.replica.find(Appointer).status())
+
+    def is_online(self):
+        """Return whether a gateway is connected to the broker and the leader sees it as active."""
+        if self.broker.connection is None or self.leader() is None:
+            return False
+        status = self.status()
+        return status is not None and status[2] == ACTIVE
+
+    def kill(self, number: int) -> None:
+        """Cut a node's power. If it is the gateway, the broker notices at once."""
+        if number == self.gateway_id() and self.broker.connection is not None:
+            self.broker.connection.close()
+        self[number].off()
+
+    def retained(self, topic):
+        return self.broker.kept.get("raftnow/demo/" + topic)
+
+    def results(self) -> list:
+        """Return what the gateways have reported about commands, oldest first."""
+        return [text for topic, text in self.broker.said if topic == "raftnow/demo/result"]
+
+    def write_until_published(self, key, text: str, ms: int) -> None:
+        """Request a write. Repeat it only if a gateway reports that the broker may have lost it."""
+        topic, lost = "store/%s" % key, "no gateway was connected: commands may be lost"
+        self.broker.said.clear()
+        self.request_write(key, text)
+        self.until(lambda: self.retained(topic) == text or lost in self.results(), ms)
+        if self.retained(topic) != text:
+            self.write_by_mqtt(key, text, 1000)
+
+    def write_by_mqtt(self, key, text, ms=20_000):
+        """Request a write once, and run until it is published."""
+        self.request_write(key, text)
+        self.until(lambda: self.retained("store/%s" % key) == text, ms)
+
+    def request_write(self, key, text):
+        self.broker.want("raftnow/demo/store/%s/set" % key, text)
+
+
+def test_entity_of_a_node_shows_whether_it_is_online():
+    testbed = GatewayTestbed()
+    number = testbed.other_than(testbed.gateway_id())
+    config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
+    testbed.until(lambda: config in testbed.broker.kept)
+    testbed.kill(number)
+    testbed.until(lambda: not json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
+    testbed.start(number)
+    testbed.until(lambda: json.loads(testbed.retained("node/%d" % number))["reachable"], 5000)
+
+
+def test_only_the_named_nodes_become_the_gateway():
+    testbed = GatewayTestbed(5, gateway_nodes=[3, 5])
+    first = testbed.gateway_id()
+    assert first in (3, 5) and testbed[1].driver.replica.find(Gateway) is None
+    testbed.kill(first)
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == 8 - first)
+    testbed.kill(8 - first)
+    testbed.until(lambda: testbed.status()[2] == NO_NODE)
+    testbed.start(first)
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == first)
+
+
+def test_leader_that_is_the_only_possible_gateway_transfers_its_leadership():
+    for number in (1, 2, 3):  # one of them is the first leader
+        testbed = GatewayTestbed(gateway_nodes=[number])
+        assert testbed.gateway_id() == number != testbed.leader().raft.id
+
+
+TEMP_CONFIG = "homeassistant/number/raftnow_demo/store_temp/config"
+
+
+def set_ephemeral(testbed, number, value):
+    """Set the ephemeral key "temp" on a node, and run until it is published."""
+    node = testbed[number]
+    node.propose(node.leases.as_ephemeral(set_command("temp", value)))
+    testbed.until(lambda: testbed.retained("ephemeral/temp") == str(value))
+    testbed.run(200)
+
+
+def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
+    testbed = GatewayTestbed()
+    owner = testbed.other_than(testbed.gateway_id())
+    set_ephemeral(testbed, owner, 21)
+    config = json.loads(testbed.broker.kept[TEMP_CONFIG])
+    assert [one["t"] for one in config["avty"]] == ["~/online", "~/ephemeral/temp"]
+    assert config["stat_t"] == "~/ephemeral/temp" and config["avty_mode"] == "all"
+    testbed.kill(owner)
+    testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
+    testbed.start(owner)
+    testbed.run(1000)
+    set_ephemeral(testbed, owner, 22)
+    assert (TEMP_CONFIG, "") not in testbed.broker.said
+    set_ephemeral(testbed, owner, "warm")
+    assert TEMP_CONFIG not in testbed.broker.kept, "another type has another entity"
+
+
+def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity():
+    testbed = GatewayTestbed()
+    owner = testbed.other_than(testbed.gateway_id())
+    testbed.write_by_mqtt("temp", "21")
+    set_ephemeral(testbed, owner, 21)
+    assert testbed.retained("store/temp") is None
+    assert "ephemeral" in testbed.broker.kept[TEMP_CONFIG]
+    testbed[owner].leases.release_all()
+    testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
+    testbed.request_write("temp", "21")
+    testbed.until(lambda: "ephemeral" not in testbed.broker.kept[TEMP_CONFIG])
+    assert testbed.retained("store/temp") == "21" and (TEMP_CONFIG, "") not in testbed.broker.said
+
+
+def test_follower_becomes_the_active_gateway():
+    testbed = GatewayTestbed()
+    assert testbed.gateway_id() not in (0, testbed.leader().number)
+    testbed.until(lambda: testbed.retained("store/lamp"))
+    assert testbed.retained("online") == "online"
+    assert testbed.retained("leader") == str(testbed.leader().number)
+    assert testbed.retained("store/lamp") == "OFF", "a switch whose key was never set"
+    assert "homeassistant/switch/raftnow_demo/store_lamp/config" in testbed.broker.kept
+    testbed.request_write("lamp", "1")
+    testbed.until(lambda: testbed.retained("store/lamp") == "ON")
+    testbed.write(7)
+    testbed.until(lambda: testbed.retained("store/0") == "7")
+
+
+def test_qos_0_write_is_applied():
+    testbed = GatewayTestbed()
+    testbed.broker.publish_to_client("raftnow/demo/store/1/set", "7")
+    testbed.until(lambda: testbed.retained("store/1") == "7")
+    assert testbed[testbed.gateway_id()].driver.state_machine.get(1) == 7
+
+
+def test_gateway_failover_loses_no_write():
+    testbed = GatewayTestbed(5)
+    term = testbed.leader().raft.term
+    for value in range(1, 9):
+        testbed.request_write(1, str(value))
+    first = testbed.gateway_id()
+    testbed.kill(first)
+    assert testbed.until(lambda: testbed.is_online() and testbed.gateway_id() != first) < 3500
+    testbed.until(lambda: testbed.retained("store/1") == "8")
+    written = [text.split(":")[0] for text in testbed.results()]
+    assert written[-8:] == ["1 to %d" % n for n in range(1, 9)]
+    assert testbed.leader().raft.term == term
+
+
+def test_election_does_not_disturb_the_active_gateway():
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    connection = testbed.broker.connection
+    testbed.leader().off()
+    testbed.until(lambda: testbed.leader() is not None)
+    testbed.run(1000)
+    testbed.run(6000)  # if the gateway has won that election, it pauses before it yields again
+    term = testbed.leader().raft.term
+    testbed.at_leader(lambda raft: raft.transfer(first))
+    testbed.run(1000)
+    assert testbed.leader().raft.term == term + 2, "the gateway wins, and transfers its leadership"
+    assert testbed.leader().number != first == testbed.gateway_id()
+    assert testbed.broker.connection is connection
+
+
+def test_gateway_keeps_the_leadership_if_no_other_voter_can_win():
+    testbed = GatewayTestbed(5)
+    others = [number for number in testbed.nodes if number != testbed.gateway_id()]
+    testbed.leader().off()
+    testbed.cut = {(one, other) for one in others for other in others}
+    testbed.run(10_000)
+    assert max(node.raft.term for node in testbed.on()) < 8
+
+
+def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
+    testbed = GatewayTestbed()
+    testbed[testbed.gateway_id()].driver.replica.find(Gateway)._since_ms -= 60 * 86_400_000
+    testbed.run(2000)
+    assert testbed.status()[2] == ACTIVE and testbed.status()[3] > 48 * 86_400
+
+
+def test_partitioned_gateway_disconnects_and_stays_inactive():
+    """It can still reach the broker, where two gateways would keep disconnecting each other."""
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    testbed.isolate(first)
+    testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online())
+    testbed.run(3000)
+    assert not testbed.routers[first].has_address()
+    testbed.cut = set()
+    connection = testbed.broker.connection
+    testbed.run(5000)
+    assert testbed.broker.connection is connection
+
+
+def test_gateway_that_hears_but_is_not_heard_resigns():
+    """It has missed an entry and cannot ask for it, so it never learns of its successor."""
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    testbed.isolate(first)
+    testbed.write(7)
+    testbed.run(100)
+    testbed.cut = {(first, other) for other in testbed.nodes}
+    testbed.until(lambda: not testbed.routers[first].has_address(), 6000)
+    assert testbed[first].driver.state_machine.get(0) is None
+    testbed.until(lambda: testbed.retained("store/0") == "7")
+    connection = testbed.broker.connection
+    testbed.run(5000)
+    assert testbed.broker.connection is connection
+
+
+def test_stalled_gateway_is_replaced():
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    testbed[first].driver.replica.find(Gateway).tick = lambda now_ms: now_ms + 1000
+    assert testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online()) < 7000
+
+
+def test_node_in_range_of_the_router_is_appointed_even_if_it_leads():
+    testbed = GatewayTestbed()
+    leader = testbed.leader().number
+    testbed.broker.out_of_range = set(testbed.nodes) - {leader}
+    testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == leader, 20_000)
+    testbed.run(1000)
+    assert testbed.leader().number != leader
+
+
+def test_no_other_access_point_pulls_the_cluster_away_from_the_gateway():
+    testbed = GatewayTestbed()
+    finder = testbed[testbed.other_than(testbed.gateway_id())].driver.replica
+    finder.send_admin(finder.raft.leader, ADMIN_WIFI_REPORT, ELSEWHERE + STATES * 6)
+    testbed.run(1000)
+    assert testbed.leader().channels.home == 1
+
+
+def test_gateway_leaves_its_router_as_the_cluster_moves():
+    testbed = GatewayTestbed()
+    gateway = testbed[testbed.gateway_id()]
+    testbed.leader().channels.propose_move(6)
+    while gateway.channels.home != 6:
+        testbed.run(testbed.step_ms)
+    assert gateway.radio.channel == 6
+
+
+def test_nodes_that_are_not_appointed_leave_the_network():
+    testbed = GatewayTestbed()
+    testbed.run(500)
+    joined = [number for number in testbed.nodes if testbed.routers[number].has_address()]
+    assert joined == [testbed.gateway_id()]
+
+
+def test_status_tells_an_absent_router_from_a_wrong_password_and_a_missing_address():
+    testbed = GatewayTestbed()
+    testbed.broker.has_router = False
+    testbed.until(lambda: testbed.status()[2:] == (NO_ROUTER, NOT_FOUND), 30_000)
+    testbed.broker.has_router = True
+    testbed.broker.out_of_range = {1, 3}  # these two keep reporting NOT_FOUND
+    testbed.broker.key = "another password"
+    testbed.until(lambda: testbed.status()[3] in WRONG_PASSWORD, 10_000)
+    testbed.broker.key = None
+    testbed.broker.address_ms = 1_000_000
+    testbed.until(lambda: testbed.status()[2:] == (NO_ROUTER, NO_ADDRESS), 40_000)
+
+
+def test_answer_of_an_mqtt_3_broker_is_recognised():
+    testbed = GatewayTestbed()
+    testbed.broker.connection.send_packet(0x20, b"\0\1")  # its CONNACK has no properties
+    testbed.until(lambda: testbed.status()[2] == REJECTED and testbed.status()[3] in NO_MQTT_5)
+
+
+def test_gateway_that_the_broker_rejects_is_replaced_only_after_a_minute():
+    testbed = GatewayTestbed()
+    first = testbed.gateway_id()
+    testbed.broker.reason = 0x86
+    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    testbed.until(lambda: testbed.status()[2:] == (REJECTED, 0x86))
+    testbed.run(20_000)
+    testbed.broker.reason = 0
+    assert testbed.until(testbed.is_online) < 3000
+    assert testbed.gateway_id() == first, "others would be rejected, too"
+    testbed.broker.reason = 0x86
+    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    assert testbed.until(lambda: testbed.gateway_id() != first, 62_000) > 58_000
+    testbed.until(testbed.gateway_id)
+    assert testbed.gateway_id() != first
+
+
+def test_gateway_retries_busy_reads_without_blocking():
+    testbed = GatewayTestbed()
+    asked = []
+
+    def read(done):
+        asked.append(testbed.now_ms)
+        done(BUSY if len(asked) < 50 else COMMITTED)
+
+    testbed[testbed.gateway_id()].driver.replica.read = read
+    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    testbed.until(lambda: len(asked) >= 50)
+    assert len(set(asked)) == len(asked), "it yields to other work before each retry"
+
+
+def test_cluster_follows_the_router_to_another_channel():
+    testbed = GatewayTestbed(5)
+    testbed.run(10_000)  # the cluster does not switch channels again immediately
+    testbed.broker.channel = 6
+    testbed.kill(testbed.gateway_id())
+    testbed.until(lambda: testbed.is_online() and testbed.status()[1] == 6)
+    assert {node.channels.home for node in testbed.on()} == {6}
+
+
+def test_gateway_recovers_from_router_restarts_channel_changes_and_rejections():
+    """The cluster keeps its leader, loses no write, and soon has an active gateway again."""
+    testbed = GatewayTestbed(5)
+    term = testbed.leader().raft.term
+    for wanted in range(1, 6):
+        testbed.broker.has_router = False
+        testbed.run(2000)
+        testbed.broker.channel = (1, 6, 11)[wanted % 3]
+        testbed.broker.rejection = (0, 5, 15, 203)[wanted % 4]
+        testbed.broker.has_router = testbed.broker.rejection != 0
+        testbed.run((2000, 7000, 30_000, 60_000, 180_000)[wanted % 5])
+        testbed.broker.rejection = 0
+        testbed.broker.has_router = True
+        testbed.write_until_published(1, str(wanted), 30_000)
+        assert testbed.leader().raft.term == term
+        testbed.run(5000)
+
+
+def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
+    testbed = GatewayTestbed()
+    testbed.write_by_mqtt("gone", "1")
+    store = testbed[testbed.gateway_id()].driver.state_machine
+    values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
+    for node in testbed.on():  # more changes than the change log holds
+        holding(values, node.driver.state_machine)
+    get, looked_ms = store.get, []
+    store.get = lambda key: looked_ms.append(testbed.now_ms) or get(key)
+    testbed.until(lambda: all([testbed.retained("store/" + key) for key in values]))
+    testbed.until(lambda: testbed.retained("store/gone") is None)
+    for key, value in values.items():
+        assert parse_text(testbed.retained("store/" + key), value) == value
+    assert max([looked_ms.count(ms) for ms in looked_ms]) <= 5
+    testbed.run(2000)
+    looked_ms.clear()
+    testbed.write(7)
+    testbed.until(lambda: testbed.retained("store/0") == "7")
+    assert len(looked_ms) <= 2, "one write does not start a pass over the store"
+
+
+def test_gateway_publishes_new_keys_that_take_the_space_of_deleted_ones():
+    testbed = GatewayTestbed()
+    count = testbed[testbed.gateway_id()].driver.state_machine.bytes_max // 140
+    for prefix in ("old", "new"):  # the new keys come first in a pass
+        values = {"%s%d" % (prefix, n): "x" * 128 for n in range(count)}
+        for node in testbed.on():
+            holding(values, node.driver.state_machine)
+        topics = ["store/" + key for key in values]
+        testbed.until(lambda topics=topics: all([testbed.retained(topic) for topic in topics]))
+    testbed.until(
+        lambda: not any([testbed.retained("store/old%d" % n) for n in range(count)]), 2000
+    )
+
+
+def test_stale_retained_topics_are_cleared():
+    testbed = GatewayTestbed()
+    testbed.write_by_mqtt(2, "0")
+    testbed.broker.kept["raftnow/demo/store/old"] = "3"
+    testbed.broker.kept["raftnow/demo/entity/number/old"] = "store"
+    testbed.broker.kept["raftnow/demo/store/2"] = "on"
+    testbed.broker.kept["raftnow/demo/node/9"] = "{}"
+    testbed.broker.said.clear()
+    testbed.kill(testbed.gateway_id())
+    testbed.until(
+        lambda: testbed.retained("store/old") is None and testbed.retained("node/9") is None
+    )
+    testbed.until(lambda: testbed.retained("store/2") == "0")
+    testbed.until(lambda: testbed.retained("entity/number/old") is None)
+    cleared = [topic for topic, text in testbed.broker.said if not text]
+    assert "homeassistant/number/raftnow_demo/store_old/config" in cleared
+    assert "homeassistant/switch/raftnow_demo/store_2/config" in cleared, "it is a number now"
+
+
+def test_gateway_sends_in_small_bursts():
+    """The Wi-Fi stack buffers sent data until it is acknowledged."""
+    testbed = GatewayTestbed(7)
+    for number in range(50):
+        testbed.broker.kept["raftnow/demo/store/sensor %d" % number] = "told by another cluster"
+        testbed.broker.kept["raftnow/demo/node/%d" % (number + 90)] = "{}"
+    testbed.kill(testbed.gateway_id())
+    testbed.run(60_000)
+    gone = [topic for topic in testbed.broker.kept if "/sensor " in topic or "/node/9" in topic]
+    assert not gone and testbed.retained("node/7")
+    assert testbed.broker.most_at_once < 2000
+
+
+class BackloggedStream:
+    """A stream with a backlog of a hundred messages."""
+
+    MESSAGE = b"\x30\x54\0\1a\0" + bytes(80)
+
+    def __init__(self):
+        self.taken = 0
+
+    def read(self):
+        data = (b"\x20\3\0\0\0" + 100 * self.MESSAGE)[self.taken : self.taken + 512]
+        self.taken += len(data)
+        return data
+
+    def write(self, data):
+        return len(data)
+
+
+def test_incoming_backlog_stays_in_the_socket_instead_of_the_heap():
+    stream = BackloggedStream()
+    client = MqttClient(stream, "me", ("", ""), ("will", ""), 10, 0)
+    received = 0
+    while received < 90:
+        received += client.poll(0) is not None
+        assert stream.taken < received * len(stream.MESSAGE) + 600
+
+
+def test_queued_writes_are_received_gradually():
+    """After a reconnect, Mosquitto 2.0 sends more messages than the client's Receive Maximum."""
+    testbed = GatewayTestbed()
+    testbed.kill(testbed.gateway_id())
+    for value in range(1, 201):
+        testbed.request_write(1, str(value))
+    most = 0
+    while testbed.retained("store/1") != "200":
+        testbed.run(20)
+        if testbed.broker.connection is not None:
+            most = max(most, testbed.broker.unacked_writes())
+    assert 0 < most < 30
+
+
+def test_everything_is_republished_when_home_assistant_starts():
+    testbed = GatewayTestbed()
+    testbed.until(lambda: testbed.retained("store/lamp") == "OFF")
+    testbed.broker.kept.clear()
+    testbed.broker.publish_to_client("homeassistant/status", "online")
+    testbed.until(lambda: testbed.retained("store/lamp") and testbed.retained("node/3"))
+
+
+def test_invalid_writes_are_rejected_without_effect():
+    testbed = GatewayTestbed()
+    testbed.broker.said.clear()
+    for key, text in (("1", "0"), ("1", "warm"), ("1", ""), ("%zz", "1"), ("x" * 40, "1")):
+        testbed.request_write(key, text)
+    testbed.until(lambda: len(testbed.results()) == 5)
+    assert "1 to warm: must be a number" in testbed.results()[1]
+    assert not testbed[testbed.gateway_id()].driver.state_machine.get(1)
+
+
+def discovered(testbed, component, key):
+    """Return the discovery message of `key` as a `component`, or None."""
+    text = testbed.broker.kept.get(
+        "homeassistant/%s/raftnow_demo/store_%s/config" % (component, key)
+    )
+    return text and json.loads(text)
+
+
+def test_each_type_is_written_and_discovered_without_configuration():
+    testbed = GatewayTestbed()
+    longest = "hex:" + "ff" * 128
+    for key, text, value, payload, component in (
+        ("goal", "21.5", 21.5, "21.5", "number"),
+        ("goal", "21", 21.0, "21.0", "number"),
+        ("pump", "ON", True, "ON", "switch"),
+        ("pump", "0", False, "OFF", "switch"),
+        ("raw", longest, b"\xff" * 128, longest, "text"),
+    ):
+        testbed.request_write(key, text)
+        testbed.until(lambda: testbed.retained("store/" + key) == payload)  # noqa: B023
+        stored = testbed[testbed.gateway_id()].driver.state_machine.get(key)
+        assert stored == value and type(stored) is type(value)
+        assert discovered(testbed, component, key)["cmd_t"] == "~/store/%s/set" % key
+
+
+def test_key_that_changes_its_type_changes_its_entity():
+    testbed = GatewayTestbed()
+    for key, value, component, option, expected in (
+        ("k", 21, "number", "step", 1),
+        ("k", 21.0, "number", "step", 0.01),
+        ("k", True, "switch", "qos", 1),
+        ("k", "on", "text", "max", 128),
+    ):
+        testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
+        testbed.run(500)
+        found = [one for one in ("number", "switch", "text") if discovered(testbed, one, key)]
+        assert found == [component] and parse_text(testbed.retained("store/k"), value) == value
+        assert discovered(testbed, component, key).get(option) == expected
+
+
+def test_keys_round_trip_through_topics():
+    for key in ("0", "77", "007", "lamp", "a b", "50 %/+#~", "ü"):
+        assert key_of(level(key)) == key
+    assert identifier("a b/ü") == "a_20_b_2f__fc_"
+
+
+def test_invalid_gateway_settings_are_rejected():
+    good = {"wifi": "Home", "broker": "10.0.0.5"}
+    assert parse_gateway(good, "demo").port == 1883
+    wrong = {
+        "broker": "homeassistant.local",
+        "port": 8883,
+        "wifi": "",
+        "wife": "Home",
+    }
+    for name, value in wrong.items():
+        raises(ConfigError, parse_gateway, good | {name: value}, "demo")
+
+
+def test_rarely_polled_gateway_stays_active():
+    """Each poll takes time, during which the clock advances."""
+    testbed = GatewayTestbed(turn_ms=100)
+    testbed.run(3000)
+    assert testbed.status()[2] == ACTIVE and testbed.status()[3] > 0
+
+
+def test_resync_gives_way_to_writes_but_ends():
+    def resync_ms(is_replicating):
+        testbed = GatewayTestbed()
+        for node in testbed.on():
+            holding({"key%d" % n: n for n in range(30)}, node.driver.state_machine)
+        testbed.run(2000)
+        testbed[testbed.gateway_id()].driver.replica.is_replicating = lambda: is_replicating
+        testbed.broker.kept.clear()
+        testbed.broker.publish_to_client("homeassistant/status", "online")
+        testbed.until(lambda: testbed.retained("store/key0"), 40_000)
+        return testbed.until(lambda: testbed.retained("store/key9"))
+
+    assert 2 * resync_ms(False) < resync_ms(True) < 3000

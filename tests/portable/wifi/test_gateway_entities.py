@@ -1,0 +1,390 @@
+"""The broker's retained topics follow what the store and the gateway's settings mean."""
+
+import json
+
+from raftnow.firmware.config.gateway import parse_gateway
+from raftnow.firmware.node.replica import Replica
+from raftnow.firmware.services.expiry import ttl_of, with_ttl
+from raftnow.firmware.store.encoding import LEASE_SIZE, OWNER_OF, RESERVED
+from raftnow.firmware.store.kvstore import (
+    AS_EPHEMERAL,
+    AS_OWNER,
+    delete_command,
+    set_command,
+    swap_command,
+    with_header,
+)
+from raftnow.firmware.wifi.entities import BrokerConnection
+from raftnow.raft.message import COMMITTED
+from rigs.memory_broker import MemoryBroker
+from rigs.rng import Rng
+from tests.portable.network import new_core, voters_of
+
+BASE = "raftnow/demo/"
+EXCLUDED = {"exclude": True}
+SENSORS = ("sensor", "binary_sensor")
+
+
+def entry(component: str) -> dict:
+    """Return an entry of the settings. The host's code for that does not run on MicroPython."""
+    if component in ("switch", "light"):
+        return {"component": component, "like": False}
+    return {"component": component} | ({"sensor": True} if component in SENSORS else {})
+
+
+class Home:
+    """A store and its gateway's connection to a broker, without a cluster.
+
+    Attributes:
+        poll_ms: The time between two polls of the gateway.
+        round_trip_ms: How long the broker's packets take to arrive.
+    """
+
+    poll_ms = 10
+    round_trip_ms = 0
+    result = COMMITTED  # with `write`, this is the connection's GatewayWriter
+
+    def __init__(self, entities: dict) -> None:
+        self.now_ms = 0
+        raft = new_core(1, voters_of([1]))
+        self.store = raft.state_machine
+        self.broker = MemoryBroker(lambda: self.now_ms)
+        self._replica = Replica(raft, self.store, self.broker.clock)
+        self.connect(entities)
+
+    def connect(self, entities: dict, **others) -> None:
+        """Replace the gateway with one that has these settings."""
+        settings = {"wifi": "Home", "broker": "10.0.0.5", "entities": entities} | others
+        stream = self.broker.connect(None, "", 0, False)
+        in_flight = self._in_flight = []
+        self._arrive = stream.send_raw
+        stream.send_raw = lambda data: in_flight.append((self.now_ms, data))
+        self._connection = BrokerConnection(
+            self._replica, parse_gateway(settings, "demo"), stream, self
+        )
+
+    def run(self, ms: int) -> None:
+        for _ in range(ms // self.poll_ms):
+            self.now_ms += self.poll_ms
+            while self._in_flight and self._in_flight[0][0] + self.round_trip_ms <= self.now_ms:
+                self._arrive(self._in_flight.pop(0)[1])
+            self._connection.poll(self.now_ms)
+
+    def lose_connection_after(self, count: int) -> None:
+        """Run for a second, in which only the first `count` packets reach the broker."""
+        handle_packet, packets = self.broker.handle_packet, []
+
+        def handle_unless_lost(*packet):
+            packets.append(packet)
+            if len(packets) <= count:
+                handle_packet(*packet)
+
+        self.broker.handle_packet = handle_unless_lost
+        self.run(1000)
+        self.broker.handle_packet = handle_packet
+
+    def write(self, command: bytes, header: int = AS_OWNER) -> None:
+        if command[0] < AS_OWNER:
+            command = with_header(header, bytes(LEASE_SIZE), command)
+        assert self.store.apply(command) == COMMITTED
+
+    def set(self, key: str, value, header: int = AS_OWNER) -> None:
+        """Set `key`, or delete it if `value` is None."""
+        self.write(delete_command(key) if value is None else set_command(key, value), header)
+
+    def command(self, key: str, text: str) -> str:
+        """Send a command as Home Assistant does, and return its result."""
+        self.broker.want(BASE + "store/%s/set" % key, text)
+        self.run(200)
+        return [text for topic, text in self.broker.said if topic == BASE + "result"][-1]
+
+    def restart_home_assistant(self) -> None:
+        self.broker.publish_to_client("homeassistant/status", "online")
+
+    def entities(self) -> dict:
+        """Return {key: [(component, its state topic without BASE)]} of the announced entities."""
+        found = {}
+        for topic, text in self.broker.kept.items():
+            levels = topic.split("/")
+            if levels[0] == "homeassistant" and levels[3].startswith("store_"):
+                config = json.loads(text)
+                entity = levels[1], config.get("stat_t", "")[len("~/") :]
+                found.setdefault(config["name"], []).append(entity)
+        return found
+
+
+def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
+    entities = {"temp": entry("sensor")}
+    home = Home(entities)
+    home.set("temp", 21, AS_EPHEMERAL)
+    home.run(500)
+    home.set("temp", None)
+    home.run(500)
+    home.restart_home_assistant()
+    home.run(500)
+    home.connect(entities)
+    home.run(500)
+    assert ("homeassistant/sensor/raftnow_demo/store_temp/config", "") not in home.broker.said
+    assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
+    assert BASE + "ephemeral/temp" not in home.broker.kept
+
+
+def test_entities_of_earlier_settings_are_removed_even_without_a_value():
+    home = Home({"lamp": entry("light"), "temp": entry("sensor")})
+    home.set("lamp", True)
+    home.set("note", "")
+    home.run(500)
+    home.connect({"lamp": entry("binary_sensor"), "note": EXCLUDED})
+    home.run(500)
+    assert home.entities() == {"lamp": [("binary_sensor", "store/lamp")]}
+
+
+def test_most_specific_entry_applies_to_a_key():
+    sensor, light = entry("sensor"), entry("light")
+    home = Home({"*": EXCLUDED, "temp/*": sensor, "temp/raw*": EXCLUDED, "temp/lamp": light})
+    for key in ("job", "temp", "temp/attic", "temp/raw1", "temp/lamp", "temp/lamp2"):
+        home.set(key, 1)
+    home.run(500)
+    components = {key: found[0][0] for key, found in home.entities().items()}
+    assert components == {"temp/attic": "sensor", "temp/lamp": "light", "temp/lamp2": "sensor"}
+    assert not [topic for topic, _ in home.broker.said if "job" in topic]
+    assert "excluded" in home.command("job", "2") and home.store.get("job") == 1
+
+
+def test_string_can_be_emptied_but_not_by_invalid_text():
+    home = Home({})
+    home.set("note", "hello")
+    home.run(500)
+    home.broker.connection.send_packet(0x30, b"\0\x1b" + BASE.encode() + b"store/note/set\0\xff")
+    home.run(200)
+    assert home.store.get("note") == "hello"
+    assert home.command("note", "").endswith("committed") and home.store.get("note") == ""
+    assert home.command("other", "").endswith("the value is empty")
+
+
+def test_changes_are_published_during_a_resync_which_ends_although_keys_come_and_go():
+    home = Home({})
+    home.round_trip_ms = 40
+    for number in range(200):
+        home.set("sensor%d" % number, 1)
+    home.run(10_000)
+    home.broker.said.clear()
+    home.restart_home_assistant()
+    published = 0
+    for number in range(200):
+        home.set("job%d" % number, 1)
+        home.set("job%d" % (number - 5), None)
+        home.set("lamp", number)
+        home.run(100)
+        assert number - int(home.broker.kept.get(BASE + "store/lamp", 0)) <= 10, "a second late"
+        published += home.broker.said.count((BASE + "store/sensor99", "1"))
+        home.broker.said.clear()
+    home.run(500)
+    assert published == 1, "one resync"
+    assert len(home.entities()) == 200 + 5 + 1
+
+
+KEYS = ["k%d" % number for number in range(50)]
+VALUES = (None, None, None, 1, 2, 0.5, True, "on air", "")
+DEFAULTS = {bool: "switch", int: "number", float: "number", str: "text"}
+
+
+def random_entities(rng: Rng) -> dict:
+    components = ("binary_sensor", "light", "number", "sensor", "switch", "text", "")
+    entities = {}
+    for name in [rng.pick(KEYS) for _ in range(6)] + ["k*", "k1*", "k3*"]:
+        if rng.below(2):
+            entities[name] = entry(rng.pick(components)) if rng.below(3) else EXCLUDED
+    return entities
+
+
+def options_of(key: str, entities: dict) -> dict:
+    names = [key] + [key[:size] + "*" for size in (3, 2, 1)]
+    return ([entities[name] for name in names if name in entities] + [{}])[0]
+
+
+def meaning(home: Home, key: str, entities: dict) -> tuple | None:
+    """Return the component, state topic and payload that the guide promises for `key`, if any."""
+    value, options = home.store.get(key), options_of(key, entities)
+    component = options.get("component", DEFAULTS.get(type(value)))
+    if options == EXCLUDED or value is None and not (component and key in entities):
+        return None
+    if value is None:
+        part = "ephemeral/" if component in SENSORS else "store/"
+        return component, part + key, "OFF" if component in ("switch", "light") else ""
+    part = "ephemeral/" if OWNER_OF + key.encode() in home.store.leases() else "store/"
+    return component, part + key, "ON" if value is True else str(value)
+
+
+def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) -> None:
+    """Assert that the retained topics of all keys are what they mean, and nothing else.
+
+    Args:
+        home: The store and the broker, after they have settled.
+        entities: The settings.
+        must_stay: {key: the entity that must outlive it}.
+        may_stay: {key: how many entities may outlive it}.
+    """
+    announced, expected = home.entities(), {}
+    for key in KEYS:
+        meant, options = meaning(home, key, entities), options_of(key, entities)
+        found = announced.get(key, [])
+        if meant is not None:
+            component, topic, payload = meant
+            assert found == ([(component, topic)] if component else []), (key, found, meant)
+            if component:
+                expected["entity/%s/%s" % (component, key)] = topic.split("/")[0]
+            if payload:
+                expected[topic] = payload
+            continue
+        assert key not in must_stay or found == [must_stay[key]], (key, found)
+        allowed = [options["component"]] if "component" in options else DEFAULTS.values()
+        records = {one: "entity/%s/%s" % (one, key) for one in allowed}
+        left = [one for one in records if BASE + records[one] in home.broker.kept]
+        assert len(left) <= (0 if options == EXCLUDED else may_stay.get(key, 0)), (key, left)
+        assert all([component in left for component, _ in found]), (key, found)
+        expected.update({records[one]: "ephemeral" for one in left})
+    retained = {
+        topic[len(BASE) :]: text
+        for topic, text in home.broker.kept.items()
+        if topic.startswith(BASE) and topic.split("/")[2] in ("store", "ephemeral", "entity")
+    }
+    assert retained == expected, set(retained.items()) ^ set(expected.items())
+
+
+def allow_for_new_gateway(before: dict, entities: dict, must_stay: dict, may_stay: dict) -> None:
+    """Update the arguments of `check_broker` for a gateway whose settings replace `before`."""
+    for key in KEYS:
+        is_changed = options_of(key, entities) != options_of(key, before)
+        if key in entities or is_changed:
+            must_stay.pop(key, None)
+        if entities.get(key, {}).get("component") in SENSORS:
+            may_stay.setdefault(key, 1)  # it cannot be told from a dead sensor
+        if key in may_stay and is_changed:
+            may_stay[key] += 1  # if the settings change back before the resync ends
+
+
+def run_with_random_changes(seed: int) -> int:
+    """Change the store and the settings, and replace the gateway in the middle of its work.
+
+    Returns:
+        How often an entity had to outlive its ephemeral key.
+    """
+    rng, entities = Rng(seed), {}
+    home, must_stay, may_stay, outlived = Home(entities), {}, {}, 0
+    home.poll_ms = 100
+    for _ in range(10):
+        home.round_trip_ms = rng.pick((0, 300))
+        for _ in range(rng.pick((5, 50, 200))):
+            key, value = rng.pick(KEYS), rng.pick(VALUES)
+            header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
+            home.set(key, value, header)
+            if header == AS_EPHEMERAL:
+                may_stay.setdefault(key, 1)
+            if value is not None:
+                must_stay.pop(key, None)
+            event = rng.below(300)
+            if event == 0:
+                home.store.restore([home.store.records(b"k3", RESERVED, 1000)[0]])
+            elif event < 3 and home.broker.connection is not None:
+                home.restart_home_assistant()
+            elif event < 10:
+                home.lose_connection_after(rng.below(10))
+                before, entities = entities, random_entities(rng) if event < 6 else entities
+                allow_for_new_gateway(before, entities, must_stay, may_stay)
+                home.connect(entities)
+            home.run(home.poll_ms * (rng.below(3) // 2))
+        home.round_trip_ms = 0
+        home.run(100_000)
+        home.broker.said.clear()
+        check_broker(home, entities, must_stay, may_stay)
+        outlived += len([key for key in must_stay if home.store.get(key) is None])
+        for key in KEYS:
+            meant = meaning(home, key, entities)
+            if meant is not None and meant[1].startswith("ephemeral"):
+                may_stay[key] = 1
+                if key not in entities and meant[0]:
+                    must_stay[key] = meant[:2]
+            elif meant is not None:
+                may_stay.pop(key, None)
+    return outlived
+
+
+def test_broker_ends_with_what_the_store_and_the_settings_mean():
+    assert sum([run_with_random_changes(seed) for seed in range(6)]) > 0
+
+
+def expire(home):
+    """Delete the first key that has a timer, as the leader does."""
+    key, timer = home.store.timer(0)
+    assert home.store.apply(swap_command(key, timer, None)) == COMMITTED
+    home.run(500)
+
+
+def test_expired_sensor_is_unavailable_and_keeps_its_entity():
+    for entities in ({"temp": entry("sensor")}, {"t*": entry("sensor")}):
+        home = Home(entities)
+        home.set("temp", 21)
+        home.run(500)
+        home.write(with_ttl(set_command("temp", 21), 60, bytes(8)))
+        home.run(500)
+        assert home.broker.kept[BASE + "ephemeral/temp"] == "21"
+        expire(home)
+        assert home.entities() == {"temp": [("sensor", "ephemeral/temp")]}
+        assert not [topic for topic in home.broker.kept if topic.endswith("l/temp")]
+        assert BASE + "store/temp" not in home.broker.kept
+
+
+def test_switch_with_a_ttl_turns_off_and_can_be_switched_on_again():
+    home = Home({"heat": entry("switch") | {"ttl": 600}})
+    home.run(500)
+    for _ in range(2):
+        assert home.command("heat", "ON") == "heat to ON: committed"
+        assert ttl_of(home.store.timer(0)[1]) == 4 * 600
+        assert home.broker.kept[BASE + "store/heat"] == "ON"
+        expire(home)
+        assert home.broker.kept[BASE + "store/heat"] == "OFF"
+    configs = {text for topic, text in home.broker.said if "store_heat" in topic}
+    assert len(configs) == 1
+
+
+def events(home):
+    """Run for a second, and return the counts in all events of the key "bell" so far."""
+    home.run(1000)
+    topic = BASE + "store/bell/event"
+    assert topic not in home.broker.kept
+    return [json.loads(text)["count"] for its_topic, text in home.broker.said if its_topic == topic]
+
+
+def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
+    entities = {"bell": entry("event")}
+    home = Home(entities)
+    assert events(home) == [] and home.entities()["bell"][0][0] == "event"
+    for count in (1, 2, 3):
+        home.set("bell", count)
+    assert events(home) == [1, 2, 3]
+    home.restart_home_assistant()
+    home.run(500)
+    home.connect(entities)
+    assert events(home) == [1, 2, 3]
+    home.set("bell", 90)  # more than one batch
+    assert events(home) == list(range(1, 91))
+
+
+def test_counter_that_is_reset_or_set_far_ahead_gives_no_events():
+    home = Home({"bell": entry("event")})
+    for value in (1 << 30, 5, "text", 7, True, 2.5, None, 0):
+        home.set("bell", value)
+        assert events(home) == []
+    home.set("bell", 1)
+    assert events(home) == [1]
+
+
+def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is_permanent():
+    """In the mode "latest", Home Assistant would keep the "offline" of the old topic."""
+    home = Home({"temp": entry("sensor")})
+    home.run(500)
+    home.set("temp", 21)
+    home.run(500)
+    config = json.loads(home.broker.kept["homeassistant/sensor/raftnow_demo/store_temp/config"])
+    assert config["avty"] == [{"t": "~/online"}] and config["avty_mode"] == "all"

@@ -1,0 +1,420 @@
+"""The MQTT gateway under partitions, without a router, and with a hostile broker."""
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.firmware.wifi.entities import BrokerConnection, identifier
+from raftnow.firmware.wifi.gateway_appointer import ACTIVE, REJECTED
+from raftnow.firmware.wifi.mqtt import RECEIVE_MAXIMUM, key_of, level
+from raftnow.raft import membership
+from raftnow.raft.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
+from rigs.memory_broker import is_legal_topic
+from rigs.rng import Rng
+from tests.portable.wifi.test_gateway import GatewayTestbed
+
+BASE = "raftnow/demo/"
+
+
+def record_changes(testbed: GatewayTestbed, key: int, number: int = 0) -> list:
+    """Return a list that collects each new value of `key` on node `number`, or on the leader."""
+    testbed.run(50)  # the gateway may have applied and published a value before that node
+    values = []
+    store = (testbed[number] if number else testbed.leader()).driver.state_machine
+    add = store.change_log.add
+
+    def record(changed: bytes) -> None:
+        add(changed)
+        if changed.decode() == str(key):
+            values.append(store.get(key))
+
+    store.change_log.add = record
+    return values
+
+
+# A confirmed change is never overwritten by an older one.
+
+
+def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
+    testbed = GatewayTestbed(5, proposal_ms=10_000)  # the write must outlast the failover
+    testbed.write_by_mqtt(1, "9")
+    values = record_changes(testbed, 1)
+    testbed.isolate(testbed.gateway_id())
+    testbed.request_write(1, "1")
+    testbed.write_by_mqtt(1, "2")
+    testbed.cut = set()
+    testbed.run(5000)
+    assert values == [1, 2]
+
+
+def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
+    testbed = GatewayTestbed(proposal_ms=60_000)
+    testbed.write_by_mqtt(1, "9")
+    values, first = record_changes(testbed, 1), testbed.gateway_id()
+    testbed.drop = lambda message, to: message.type == FORWARD and message.src == first
+    testbed.isolate(first)
+    testbed.request_write(1, "1")
+    testbed.write_by_mqtt(1, "2")
+    testbed.isolate(testbed.gateway_id())
+    testbed.until(lambda: testbed.gateway_id() == first)
+    testbed.drop = None
+    testbed.run(5000)
+    assert values == [1, 2]
+
+
+def test_write_from_a_lost_connection_does_not_overwrite_newer_ones():
+    testbed = GatewayTestbed(proposal_ms=10_000)
+    testbed.write_by_mqtt(1, "9")
+    values = record_changes(testbed, 1)
+    command = set_command(1, 1)
+    copies = []
+
+    def drop_first_write(message, to):
+        if message.type == FORWARD and message.data.endswith(command):
+            copies.append(message.data)
+        return message.type == FORWARD and copies and message.data == copies[0]
+
+    testbed.drop = drop_first_write
+    testbed.request_write(1, "1")
+    testbed.until(lambda: copies)
+    testbed.broker.connection.send_packet(0xE0, b"\x8b")
+    testbed.request_write(1, "2")
+    testbed.run(4000)
+    testbed.drop = None
+    testbed.run(4000)
+    assert values == [1, 2]
+
+
+def test_only_the_last_change_is_repeated_when_acknowledgements_are_lost():
+    testbed = GatewayTestbed(5)
+    values = record_changes(testbed, 1)
+    testbed.run(500)
+    testbed.broker.connection.is_stalled = True
+    for value in range(1, 4):
+        testbed.request_write(1, str(value))
+    testbed.run(1000)
+    testbed.kill(testbed.gateway_id())
+    testbed.until(lambda: testbed.retained("store/1") == "3")
+    testbed.run(1000)
+    assert values == [1, 2, 3]
+
+
+def run_with_random_faults(seed: int) -> int:
+    """Write increasing values under random faults, and return the number of gateway failovers.
+
+    Asserts that no node ever applies a lower value after a higher one.
+    """
+    rng = Rng(seed)
+    testbed = GatewayTestbed(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
+    broker = testbed.broker
+    applied = {number: record_changes(testbed, 1, number) for number in testbed.nodes}
+    sent = failovers = 0
+    gateway = testbed.gateway_id()
+    for _ in range(12):
+        testbed.cut, testbed.drop = set(), None
+        fault = rng.below(6)
+        if fault < 2:
+            testbed.isolate(gateway)
+        elif fault == 2:
+            testbed.cut = {(gateway, other) for other in testbed.nodes}
+        elif fault == 3:
+            testbed.drop = lambda message, to: message.type == FORWARD and rng.below(10) > 0
+        elif testbed.leader() is not None:
+            testbed.isolate(testbed.leader().number)
+        for _ in range(1 + rng.below(16)):
+            if broker.unacknowledged() < RECEIVE_MAXIMUM and rng.below(2):
+                sent += 1
+                testbed.request_write(1, str(sent))
+            if broker.connection is not None and not rng.below(20):
+                broker.connection.is_stalled = True
+            if broker.connection is not None and not rng.below(20):
+                broker.disconnect(0x8B)
+            testbed.run(250)
+        if testbed.leader() is not None and testbed.gateway_id() not in (0, gateway):
+            gateway = testbed.gateway_id()
+            failovers += 1
+    testbed.cut, testbed.drop = set(), None
+    testbed.write_until_published(1, str(sent + 1), 90_000)
+    testbed.run(3000)
+    for values in applied.values():
+        assert values == sorted(values), (seed, values)
+    assert all([node.values == {"1": sent + 1} for node in testbed.on()]), seed
+    return failovers
+
+
+def test_random_faults_never_let_an_older_change_overwrite_a_newer_one():
+    seeds = range(6)
+    assert sum([run_with_random_faults(seed) for seed in seeds]) >= len(seeds)
+
+
+# Searching for the router does not cost the cluster its leader.
+
+
+def test_bare_majority_keeps_its_leader_while_there_is_no_router():
+    testbed = GatewayTestbed(5)
+    testbed.kill(testbed.gateway_id())
+    testbed.kill(testbed.other_than(testbed.gateway_id()))
+    testbed.broker.has_router = False
+    term = testbed.leader().raft.term
+    for value in range(60):
+        testbed.run(1000)
+        assert testbed.leader() is not None and testbed.leader().raft.term == term, value
+    testbed.broker.has_router = True
+    testbed.until(testbed.is_online, 10_000)
+    assert testbed.leader().raft.term == term
+
+
+def test_three_nodes_fail_over_to_a_router_on_channel_11():
+    testbed = GatewayTestbed()
+    testbed.run(10_000)  # the cluster stays on a channel for that long
+    testbed.broker.channel = 11
+    testbed.until(lambda: testbed.is_online() and testbed.status()[1] == 11, 60_000)
+    first, term = testbed.gateway_id(), testbed.leader().raft.term
+    testbed.kill(first)
+    testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online(), 6000)
+    assert testbed.leader().raft.term == term
+
+
+def test_gateway_that_is_elected_after_a_power_cut_stays_on_the_clusters_channel():
+    testbed = GatewayTestbed()
+    gateway = testbed.gateway_id()
+    testbed.broker.has_router = False
+    testbed.broker.connection.close()
+    for number in testbed.nodes:
+        testbed.start(number)
+    testbed.drop = lambda message, to: message.type == VOTE_REQUEST and message.src != gateway
+    testbed.until(lambda: testbed.leader() is not None)
+    testbed.drop = lambda message, to: message.type == TIMEOUT_NOW  # so it remains the leader
+    term = testbed.leader().raft.term
+    testbed.run(15_000)
+    assert (testbed.leader().number, testbed.leader().raft.term) == (gateway, term)
+
+
+# Resource use is bounded, whatever the broker sends or withholds.
+
+
+def weight(value) -> int:
+    """Estimate the bytes that the gateway's own objects and containers keep alive."""
+    if isinstance(value, (str, bytes, bytearray)):
+        return 16 + len(value)
+    if type(value).__name__ in ("BrokerConnection", "MqttClient"):
+        value = list(value.__dict__.values())
+    elif isinstance(value, dict):
+        value = list(value) + list(value.values())
+    elif not isinstance(value, (list, tuple)):
+        return 0
+    return 16 + sum([4 + weight(one) for one in value])
+
+
+def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
+    """Call `attack(testbed, connection, n)` every 20 ms, and assert that the gateway survives.
+
+    Its memory must stay bounded, the leader must not change, and a later write must succeed.
+    """
+    testbed = GatewayTestbed()
+    term, gateway = testbed.leader().raft.term, testbed.gateway_id()
+    connections = []
+    turn = BrokerConnection.poll
+
+    def watched_turn(current, now_ms):
+        connections[:] = [current]
+        turn(current, now_ms)
+
+    BrokerConnection.poll = watched_turn
+    try:
+        for n in range(ms // 20):
+            if testbed.broker.connection is not None:
+                attack(testbed, testbed.broker.connection, n)
+            testbed.run(20)
+            if connections and n % 10 == 0:
+                assert weight(connections[0]) < bytes_max
+    finally:
+        BrokerConnection.poll = turn
+    testbed.write_by_mqtt(2, "7", 60_000)
+    assert (testbed.leader().raft.term, testbed.gateway_id()) == (term, gateway)
+    return testbed
+
+
+def test_flood_of_states_for_unknown_keys_or_nodes_is_bounded():
+    for topic, text in (("store/%031d", "x" * 120), ("node/%d", "{}")):
+
+        def attack(testbed, connection, n, topic=topic, text=text):
+            for number in range(4 * n, 4 * n + 4):
+                connection.deliver(0, 0, BASE + topic % number, text)
+
+        check_bounded(attack, 3000)
+
+
+def test_backlog_of_long_writes_is_bounded():
+    for key, text in (("k" * 900, "5"), ("1", "v" * 900)):
+
+        def attack(testbed, connection, n, key=key, text=text):
+            testbed.drop = (lambda message, to: message.type == FORWARD) if n < 99 else None
+            topic = BASE + "store/%s/set" % (key if n else 1)
+            testbed.broker.publish_to_client(topic, text if n else "5")
+
+        check_bounded(attack, 2000, 5000)
+
+
+def test_results_for_a_broker_that_does_not_read_are_bounded():
+    def attack(testbed, connection, n):
+        connection.is_stalled = True
+        connection.deliver(0, 0, BASE + "store/1/set", "not a number")
+
+    check_bounded(attack, 4000)
+
+
+def test_oversized_packet_is_not_buffered():
+    check_bounded(
+        lambda testbed, to, n: to.send_raw(bytes(2000) if n else b"\x30\xff\xff\x7f"), 600
+    )
+
+
+def test_random_bytes_from_the_broker_only_end_the_connection():
+    rng = Rng(1)
+    starts = (
+        b"",
+        b"\0\0",
+        b"\x20\1",
+        b"\x30\1",
+        b"\x32\3\0\1",
+        b"\x30\4\0\1\xff",
+        b"\x30" + b"\xff" * 9,
+    )
+
+    def attack(testbed, connection, n):
+        connection.send_raw(rng.pick(starts) + rng.bytes(rng.below(300)))
+
+    check_bounded(attack, 30_000)
+
+
+def test_messages_on_unexpected_topics_are_ignored():
+    topics = "x", BASE + "x", BASE + "node/²", BASE + "node/0", BASE + "node/1/set"
+    topics += BASE + "store/1/get", BASE + "store/%", BASE + "store/%ff"
+    testbed = check_bounded(
+        lambda testbed, to, n: testbed.broker.want(topics[n], "5"), 20 * len(topics)
+    )
+    assert "1" not in testbed.leader().values and testbed.broker.unacknowledged() == 0
+    assert testbed.retained("leader") == str(testbed.leader().number)
+
+
+def test_connection_is_closed_if_the_broker_sends_but_answers_no_ping():
+    testbed = GatewayTestbed()
+    connection = testbed.broker.connection
+    connection.write = len  # the packets get lost
+    testbed.broker.check_keep_alive = lambda stream: None
+    for _ in range(65):
+        connection.deliver(0, 0, "homeassistant/status", "offline")
+        testbed.run(1000)
+    assert testbed.broker.connection is not connection
+
+
+def test_repeated_birth_messages_do_not_starve_any_key():
+    testbed = GatewayTestbed()
+    for key in range(10, 40):
+        testbed.at_leader(lambda raft: raft.propose(set_command(key, 1)))  # noqa: B023
+    testbed.broker.kept.clear()
+    testbed.broker.said.clear()
+    for _ in range(250):
+        testbed.broker.publish_to_client("homeassistant/status", "online")
+        testbed.run(20)
+    topics = [topic for topic, _ in testbed.broker.said]
+    assert [topics.count(BASE + "store/%d" % key) for key in range(40)[10:]] == [1] * 30
+
+
+def test_key_that_changes_all_the_time_does_not_starve_the_others():
+    testbed = GatewayTestbed(turn_ms=20)
+    testbed.run(2000)
+    testbed.leader().raft.propose(set_command(0, 1))
+    testbed.leader().raft.propose(set_command(1, 5))
+    testbed.leader().raft.propose(set_command(4, 5))
+    for value in range(2, 100):
+        for key in (0, 2, 3):
+            testbed.leader().propose(set_command(key, value))
+        testbed.run(20)
+    assert (testbed.retained("store/1"), testbed.retained("store/4")) == ("5", "5")
+
+
+def test_3000_retained_values_are_cleared_in_batches():
+    testbed = GatewayTestbed(5)
+    for number in range(3000):
+        testbed.broker.kept[BASE + "store/junk %d" % number] = "1"
+    testbed.kill(testbed.gateway_id())
+    testbed.write_by_mqtt(1, "7", 30_000)
+    testbed.run(3000)
+    left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
+    assert 2900 < left < 3000 and testbed.broker.disconnects == []
+
+
+# No command disappears without a word.
+
+
+def test_next_gateway_reports_that_the_broker_has_dropped_commands():
+    testbed = GatewayTestbed()
+    testbed.broker.said.clear()
+    testbed.broker.disconnect(0x8B)
+    testbed.until(lambda: testbed.broker.connection)
+    testbed.run(500)
+    assert testbed.results() == [], "the session has survived"
+    testbed.broker.reason = 0x88  # server unavailable
+    testbed.broker.disconnect(0x8B)
+    testbed.request_write("lamp", "ON")
+    testbed.run(11_000)
+    testbed.broker.reason = 0
+    testbed.until(testbed.results)
+    assert "may be lost" in testbed.results()[0] and "lamp" not in testbed.leader().values
+
+
+def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
+    testbed = GatewayTestbed()
+    testbed.broker.subscription_reason = 0x87  # not authorized
+    testbed.broker.disconnect(0x8B)
+    testbed.until(lambda: testbed.status()[2:] == (REJECTED, 0x87), 5000)
+    testbed.broker.said.clear()
+    testbed.run(5000)
+    assert (BASE + "online", "online") not in testbed.broker.said
+
+
+def test_result_fits_into_the_state_of_a_sensor():
+    testbed = GatewayTestbed()
+    testbed.request_write("raw", "hex:" + "ff" * 128)
+    testbed.request_write("raw", "warm")
+    testbed.until(lambda: "must be bytes" in "".join(testbed.results()))
+    assert len(testbed.results()[-1]) <= 255
+
+
+# The MQTT protocol.
+
+
+def test_every_key_has_a_legal_topic_of_its_own():
+    codes = list(range(0x300)) + list(range(0xFDC0, 0xFE00)) + [0x663, 0x212A]
+    codes += [plane << 16 | low for plane in range(17) for low in (0xFFFD, 0xFFFE, 0xFFFF)]
+    for code in codes:
+        for key in ("k%s41" % chr(code), chr(code)):
+            if not "0" <= key <= "9" or len(key) > 1:
+                assert is_legal_topic(level(key)) and key_of(level(key)) == key, hex(code)
+                assert max(identifier(key)) <= "z", hex(code)
+
+
+def test_key_with_a_control_character_is_published_and_can_be_set():
+    testbed = GatewayTestbed()
+    testbed.at_leader(lambda raft: raft.propose(set_command("a\x7f", 1)))
+    testbed.write_by_mqtt("a%7F", "2")
+    assert testbed.broker.disconnects == []
+
+
+def test_client_pings_although_it_keeps_receiving():
+    testbed = GatewayTestbed()
+    for _ in range(75):
+        testbed.broker.publish_to_client("homeassistant/status", "offline")
+        testbed.run(200)
+        assert testbed.broker.disconnects == []
+    assert testbed.status()[2] == ACTIVE
+
+
+def test_removed_node_loses_its_entity():
+    testbed = GatewayTestbed(5)
+    number = testbed.other_than(testbed.gateway_id())
+    config = "homeassistant/binary_sensor/raftnow_demo/node_%d/config" % number
+    testbed.until(lambda: config in testbed.broker.kept)
+    testbed.kill(number)
+    testbed.at_leader(membership.change_role, number, REMOVED)
+    testbed.run(3000)
+    assert config not in testbed.broker.kept and testbed.retained("node/%d" % number) is None

@@ -1,0 +1,361 @@
+"""Pushed settings: trials one node at a time, rollback, and power cuts at every step."""
+
+from itertools import count
+from random import Random
+
+import pytest
+
+from raftnow.firmware.apps.settings_files import give_up
+from raftnow.firmware.apps.settings_rollout import TRIAL_BOOTS_MAX, TRIAL_MS, TURN_MS
+from raftnow.firmware.flash import nvs
+from raftnow.firmware.node.admin import ADMIN_CONFIGURE, ADMIN_TURN
+from raftnow.firmware.node.metadata import SETTINGS, TURN
+from raftnow.host_ui.client.node_settings import bundle_of
+from raftnow.tools.sim.faults.random_faults import RandomFaults
+from raftnow.tools.sim.hardware.journal import PowerCut
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.workloads.liveness import settle
+from tests.sim.test_sim import led
+from tests.support.settings_pushes import (
+    INVALID,
+    demand_no_rollback,
+    demand_one_settings,
+    marks_of,
+    push_settings,
+    revision_of,
+)
+
+MUTE = {"txpower": 2}
+OFF_MS = 400
+PROVEN_MS = 7000  # after the last turn
+
+
+class Board(SimulatedNode):
+    """A node that nobody receives at the lowest power, and that can lose power in any write.
+
+    Attributes:
+        cut_in: The power is cut at this many file or NVS operations from now; 0 for never.
+        revisions: The revision of each boot.
+    """
+
+    cut_in = 0
+    _is_cut = False
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.revisions = []
+        self.radio.is_mute = lambda: self.config.txpower == MUTE["txpower"]
+        self._add_cuts(self.identity.numbers, "set")
+        self._add_cuts(self.files, "open", "rename", "remove")
+
+    def _add_cuts(self, target, *names):
+        for name in names:
+            setattr(target, name, self._with_cut(getattr(target, name)))
+
+    def _with_cut(self, operation):
+        def call(*arguments):
+            if "rb" in arguments:
+                return operation(*arguments)
+            self._step_towards_cut()
+            result = operation(*arguments)
+            if "wb" in arguments:
+                self._add_cuts(result, "write", "close")
+            return result
+
+        return call
+
+    def _step_towards_cut(self):
+        if self.cut_in:
+            self.cut_in -= 1
+            if not self.cut_in:
+                self._is_cut = True
+                self.site.on_cut(self)
+        if self._is_cut:  # also in a `finally` block
+            raise PowerCut()
+
+    def receive_app_chunk(self, message):
+        try:
+            if not self._is_cut:
+                super().receive_app_chunk(message)
+        except PowerCut:
+            pass  # the world switches it off next
+
+    def boot(self):
+        self._is_cut = False
+        super().boot()
+        self.revisions.append(revision_of(self))
+
+    def reset(self, why=""):
+        others = [node for node in self.world.alive() if node.trial > 0 and node is not self]
+        assert not (others and self.site.checks_turns), "node %d restarts out of turn" % self.id
+        super().reset(why)
+
+    @property
+    def trial(self):
+        return self.identity.numbers.get(nvs.TRIAL)
+
+
+class Site(Observer):
+    """A cluster that has a leader. It checks that no trial begins during another."""
+
+    cuts_all = False  # a power cut of one node hits the others too
+    checks_turns = True
+
+    def __init__(self, seed=1, nodes=3):
+        self.world = led(seed, nodes, kind=Board, observers=[self])
+
+    def added(self, node):
+        node.site = self
+
+    def on_cut(self, node):
+        for node_id in self.world.nodes if self.cuts_all else [node.id]:
+            self.world.at(self.world.now_us, self.world.crash, node_id)
+            self.world.at(self.world.now_us + 1000 * OFF_MS, self.world.restart, node_id)
+
+    def begin(self, revision, own=None):
+        """Push settings, as often as it takes the leader to accept them."""
+        before = self.wanted()
+        while not self.world.run_until_true(lambda: self.wanted() != before, 1):
+            push_settings(self.world, revision, own)
+            self.world.run_until_true(lambda: self.wanted() != before, 1000)
+
+    def roll_out(self, revision, own=None):
+        """Push settings, and return the revision of each node once the cluster has settled."""
+        self.begin(revision, own)
+        return self.settled()
+
+    def settled(self):
+        demand_one_settings(self.world)
+        return [node.revisions[-1] for node in self.world.nodes.values()]
+
+    def wanted(self):
+        """Return the metadata of the settings, as of the latest entry that any node has applied."""
+        if self.world.alive():
+            newest = max(self.world.alive(), key=lambda node: node.raft.applied_index)
+            if newest.raft.applied_index >= getattr(self, "_seen_index", 0):
+                self._seen_index = newest.raft.applied_index
+                self._wanted = newest.running.replica.metadata()[SETTINGS:TURN]
+        return self._wanted
+
+    def followers(self):
+        return [node for node in self.world.nodes.values() if node.id != self.world.leader()]
+
+
+@pytest.fixture
+def site():
+    """Three nodes that have the settings of revision 1."""
+    pushed = Site()
+    assert pushed.roll_out(1) == [1, 1, 1]
+    return pushed
+
+
+def test_each_node_restarts_once_and_the_leadership_changes_once():
+    site = Site(nodes=5)
+    term = site.world.nodes[1].raft.term
+    assert site.roll_out(1) == [1] * 5
+    assert [node.revisions for node in site.world.nodes.values()] == [[0, 1]] * 5
+    assert site.world.nodes[1].raft.term == term + 1
+
+
+def test_cluster_that_can_spare_no_voter_changes_its_settings():
+    assert Site(nodes=2).roll_out(1) == [1, 1]
+
+
+def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
+    site, learners = Site(), {2: {"vote": False}, 3: {"vote": False}}
+    site.roll_out(1, learners)
+    assert site.world.run_until_true(
+        lambda: site.world.nodes[1].raft.configuration.majority == 1, 3000
+    )
+    assert site.roll_out(2, learners) == [2, 2, 2]
+    assert site.roll_out(3, learners | {1: MUTE}) == [2, 2, 2]
+
+
+@pytest.mark.costly
+def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
+    last = site.world.nodes[site.world.leader()]
+    assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
+    assert (
+        all(node.revisions == [0, 1, 2, 1] for node in site.world.nodes.values()) and last.trial < 0
+    )
+    assert site.roll_out(3) == [3, 3, 3]
+
+
+def test_no_node_tries_settings_after_the_first_has_failed():
+    site = Site(nodes=5)
+    assert site.roll_out(1, dict.fromkeys(site.world.nodes, INVALID)) == [0] * 5
+    assert sorted(node.boots for node in site.world.nodes.values()) == [1, 1, 1, 1, 2]
+
+
+def test_board_that_keeps_losing_power_with_the_new_settings_gives_them_up():
+    site = Site()
+    site.begin(1)
+    weak = site.followers()[0]
+    for boots in range(1, TRIAL_BOOTS_MAX + 1):
+        site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
+        site.world.reset(weak.id)
+    assert site.settled() == [0, 0, 0]
+
+
+@pytest.mark.parametrize("resets", [TRIAL_BOOTS_MAX - 1, TRIAL_BOOTS_MAX])
+@pytest.mark.costly(fast_cases=1)
+def test_crashes_with_settings_that_were_given_up_do_not_disable_the_app(resets):
+    site = Site()
+    weak = site.followers()[0]
+    site.begin(1, {weak.id: MUTE})
+    for boots in range(1, resets + 1):
+        assert site.world.run_until_true(lambda n=boots: weak.revisions.count(1) == n, 10_000)
+        if not weak.crashes.is_last_try():
+            weak.crashes.crashed()
+        site.world.reset(weak.id)
+    assert site.world.run_until_true(lambda: weak.revisions.count(0) == 2, 2 * TRIAL_MS)
+    assert not weak.crashes.is_last_try()
+
+
+@pytest.mark.parametrize(("own", "tries"), [({}, 1), (INVALID, TRIAL_BOOTS_MAX)])
+@pytest.mark.costly(fast_cases=1)
+def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone(own, tries):
+    site = Site()
+    late = site.followers()[0]
+    site.world.crash(late.id)
+    for revision in 1, 2:
+        site.begin(revision, {late.id: own} if revision == 2 else {})
+        site.world.run(6000)
+        site.world.app(revision)
+        site.world.run(1000)
+    site.world.run(PROVEN_MS)
+    site.world.restart(late.id)
+    assert site.settled() == [
+        0 if own and node is late else 2 for node in site.world.nodes.values()
+    ]
+    assert late.boots == 2 + tries
+    assert len({node.apps.running_app for node in site.world.alive()}) == 1
+
+
+@pytest.mark.costly
+def test_turn_of_a_node_that_dies_expires():
+    site = Site(nodes=5)
+    site.begin(1)
+    dead = site.world.run_until_true(
+        lambda: [node for node in site.world.alive() if node.boots > 1], 1000
+    )[0]
+    site.world.crash(dead.id)
+    site.world.run(TURN_MS + 10_000)
+    assert [node.revisions for node in site.world.alive()] == [[0, 1]] * 4
+    site.world.restart(dead.id)
+    assert site.settled() == [1] * 5
+
+
+def test_delayed_request_does_not_take_the_turn_from_another_node():
+    site = Site()
+    site.begin(1)
+    first = site.world.run_until_true(
+        lambda: [node for node in site.world.alive() if node.boots > 1], 1000
+    )[0]
+    site.world.crash(first.id)
+    (second,) = [node for node in site.followers() if node is not first]
+    second.running.replica.send_admin(site.world.leader(), ADMIN_TURN, 1 << 8 | second.id)
+    site.world.run(2000)
+    assert second.boots == 1
+
+
+def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
+    node = site.followers()[0]
+    site.world.crash(node.id)
+    node.flash(node.first_settings | marks_of(1) | {"txpower": 8})
+    site.world.restart(node.id)
+    assert (
+        site.roll_out(2, {site.world.leader(): INVALID}) == [1, 1, 1] and node.config.txpower == 8
+    )
+    assert site.roll_out(3) == [3, 3, 3] and node.config.txpower == 20
+
+
+def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
+    older_copy = {node.id: node.first_settings | marks_of(2) for node in site.followers()}
+    left_out = site.world.nodes[site.world.leader()]
+    site.world.push(bundle_of(older_copy), ADMIN_CONFIGURE)
+    site.world.run(1000)
+    assert sorted(site.settled()) == [1, 2, 2] and left_out.revisions == [0, 1, 1]
+
+
+def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_ones(site):
+    site.roll_out(2)
+    site.world.run(PROVEN_MS)
+    flashed, crashing = site.followers()
+    flashed.flash(flashed.first_settings | marks_of(2))
+    assert not give_up(flashed.files, flashed.identity.numbers)
+    site.world.reset(flashed.id)
+    site.world.crash(crashing.id)
+    assert give_up(crashing.files, crashing.identity.numbers)
+    site.world.restart(crashing.id)
+    assert sorted(site.settled()) == [0, 2, 2] and crashing.revisions == [0, 1, 2, 0]
+    assert site.roll_out(3) == [3, 3, 3]
+
+
+def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back(site):
+    site.world.join(4)
+    site.world.run_until_true(lambda: site.world.nodes[4].boots == 2, 10_000)
+    site.world.partition([[1, 2, 3], [4]])
+    site.world.run(TRIAL_MS + 1000)
+    site.world.heal()
+    assert site.settled() == [1, 1, 1, 0]
+
+
+def test_node_whose_file_is_lost_fetches_its_settings_again(site):
+    node = site.followers()[0]
+    for name in node.files.names():
+        node.files.remove(name)
+    site.world.reset(node.id)
+    assert site.settled() == [1, 1, 1] and node.revisions == [0, 1, 0, 1]
+
+
+def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
+    site = Site()
+    full = site.world.nodes[site.world.leader()]
+    full.identity.numbers.set = lambda name, value: False
+    assert site.roll_out(1) == [0, 0, 0] and full.boots == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("case", "cuts_all"),
+    [("follower", False), ("leader", True), ("goes back", True), ("fails", False)],
+)
+def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
+    """`Board.boot` checks that each boot has all of one revision."""
+    for operation in count(1):
+        site = Site()
+        site.roll_out(1)
+        leader = site.world.nodes[site.world.leader()]
+        victim = leader if case in ("leader", "fails") else site.followers()[0]
+        victim.cut_in, site.cuts_all = operation, cuts_all
+        must_fail = case in ("goes back", "fails")
+        assert site.roll_out(2, {leader.id: INVALID} if must_fail else {}) == [2 - must_fail] * 3
+        assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
+        if victim.cut_in:
+            break
+    assert operation > 12
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
+    site, draws = Site(seed, nodes=3 + 2 * (seed % 2)), Random(seed)
+    site.checks_turns = False  # faults may outlast a turn
+    RandomFaults(site.world, 20)
+    for revision in range(1, 5):
+        node = draws.choice(list(site.world.nodes.values()))
+        node.cut_in = draws.randrange(20)
+        push_settings(site.world, revision, {node.id: draws.choice([{}, {}, INVALID, MUTE])})
+        site.world.run(draws.randrange(2500))
+        site.world.app(revision)
+        site.world.run(draws.randrange(2500))
+    site.world.run_until(25_000)
+    for node in site.world.nodes.values():
+        node.cut_in = 0
+    site.world.repair()
+    site.settled()
+    assert set(site.roll_out(5)) == {5}
+    demand_no_rollback(site.world, SETTINGS)
+    settle(site.world)

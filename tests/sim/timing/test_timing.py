@@ -1,0 +1,118 @@
+"""tools.sim.timing.model: a node's work takes the time given in the cost table."""
+
+import itertools
+
+import pytest
+
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.raft.message import ACK, COMMITTED
+from raftnow.tools.sim.timing import probes
+from raftnow.tools.sim.timing.model import SECTORS, TICK_US, Costs, Processor, Timing, costs
+from raftnow.tools.sim.workloads.holders import start_holder
+from rigs.bench import chip
+from rigs.bench.cluster import BenchCluster
+from rigs.costs.staleness import python_calls
+from tests.sim.test_sim import led
+
+
+def is_quiescent(world):
+    """Return True if no node is busy or has flash sectors left to erase."""
+    return not any(
+        node.busy_until_us > world.now_us or node.running.persistence.journal.storage.dirty
+        for node in world.alive()
+    )
+
+
+def world(**hardware):
+    built = led(3, 3, boot_spread_ms=0, timing=Timing(**hardware))
+    assert built.run_until_true(lambda: is_quiescent(built), 20_000)
+    write_ms(built)  # it opens a session first
+    return built
+
+
+def write_ms(built):
+    """Return the latency of a write on the leader, in ms."""
+    asked = built.propose(built.leader(), set_command(0, 7))
+    assert built.run_until_true(lambda: asked.took_ms is not None, 5000)
+    assert asked.code == COMMITTED
+    return asked.took_ms
+
+
+def test_simulated_idle_load_is_that_of_the_emulated_chip():
+    observed = costs().observed
+    (row,) = chip.latency(16, (5,), observed["mhz"])
+    for role in ("leader", "follower"):
+        assert row[role + "_idle"] == pytest.approx(observed[role + "_idle_percent"], rel=0.25)
+
+
+def test_cost_table_is_not_stale():
+    measured_with = costs().observed["python_calls"]
+    assert python_calls() == pytest.approx(measured_with, rel=0.03), "run 'make costs'"
+
+
+def test_every_kind_of_work_is_charged(monkeypatch):
+    """A probe is silently bypassed if the firmware keeps a reference to the original method."""
+    charged, charge = set(), Processor.charge
+    monkeypatch.setattr(Processor, "charge", lambda *args: (charged.add(args[1]), charge(*args))[1])
+    cluster = BenchCluster(3, snapshot_entries=4, keep_entries=0)
+    behind = cluster.followers()[0]
+    cluster.world.crash(behind)
+    for _ in range(30):
+        cluster.write(cluster.leader())
+    cluster.world.restart(behind)
+    cluster.settled()
+    cluster.world.cut_link(cluster.leader(), behind)
+    start_holder(cluster.world, behind)
+    cluster.world.run(2000)
+    assert charged == set(probes.KINDS)
+
+
+def test_costs_are_interpolated_between_measured_sizes():
+    points = [[100, 1000, 10, 0], [300, 3000, 50, 16]]
+    table = Costs({"pack": points, "in AppendEntries leader": points}, {}, 0)
+    sizes = 50, 100, 200, 600
+    assert [table.counts("pack", 0, True, size)[1] for size in sizes] == [10, 10, 30, 100]
+    assert table.counts("in", ACK, False, 600) == [3000, 50, 16], "unmeasured type, role and size"
+
+
+def test_slower_processor_is_busier():
+    slow, fast = (BenchCluster(3, mhz=mhz) for mhz in (160, 240))
+    assert slow.load(slow.leader(), 3000) > fast.load(fast.leader(), 3000)
+
+
+def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
+    node = world().nodes[1]
+    monkeypatch.setattr(node.driver, "idle_ms", lambda: 12)
+    monkeypatch.setattr(node.driver, "sleep_ms", lambda: 10)
+    waits_us = [node.processor.wait(at_us, False) - at_us for at_us in range(TICK_US)]
+    assert (min(waits_us), max(waits_us)) == (10_000, 10_000 + TICK_US - 1)
+    monkeypatch.setattr(node.driver, "sleep_ms", lambda: 0)
+    assert node.processor.wait(5, False) == 12_005 and node.processor.notices_us(5) < 1005
+
+
+def test_sectors_are_erased_in_the_background_when_idle():
+    built = world()
+    storage = built.nodes[built.leader()].driver.persistence.journal.storage
+    assert storage.ready == SECTORS - 1 and not storage.dirty
+    for _ in range(300):
+        write_ms(built)
+    assert storage.writes > 300 and storage.forced == 0
+    built.run(2000)
+    assert storage.forced == 0 and not storage.dirty
+
+
+def test_followers_stagger_their_acks():
+    """Regression: all nodes finished writing the entry together, and acked simultaneously."""
+    cluster = BenchCluster(5, mhz=None)
+    cluster.warm_up()
+    for node_id in cluster.world.nodes:
+        cluster.world.slow(node_id, 3)
+    acks_us = []
+    cluster.world.add_listener(
+        lambda frame: frame[1] == ACK and acks_us.append(cluster.world.now_us)
+    )
+    for _ in range(20):
+        acks_us.clear()
+        cluster.write(cluster.world.leader())
+        assert min(b - a for a, b in itertools.pairwise(acks_us)) > 1000
+        cluster.world.run(20)

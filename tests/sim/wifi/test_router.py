@@ -1,0 +1,195 @@
+"""Searching for the router costs no node its lock, its ephemeral keys or its leadership."""
+
+import random
+
+import pytest
+
+from raftnow.firmware.node.metadata import GATEWAY
+from raftnow.firmware.services.channels import Channels
+from raftnow.firmware.store.kvstore import set_command
+from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.sim.collector_radio import CollectorRadio
+from raftnow.tools.sim.faults.random_faults import AssumedFaults
+from raftnow.tools.sim.medium.wifi_driver import LOSS_MS, AccessPoint
+from raftnow.tools.sim.scenario.recorder import Recorder
+from raftnow.tools.sim.workloads.histories import check_linearizability
+from raftnow.tools.sim.workloads.holders import Keeper, require_lock_retention
+from raftnow.tools.sim.workloads.liveness import settle
+from raftnow.tools.sim.world import CLUSTER, World
+from rigs.bench.router import LAYOUTS, Home, router_lock_failover, router_outage
+from rigs.fuzz import campaign
+from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
+
+
+def with_a_gateway(nodes: int = 3, **settings) -> tuple[World, Wifi]:
+    wifi = Wifi()
+    world = World(1, nodes, observers=[wifi], settings=GATEWAY_SETTINGS | settings)
+    require_lock_retention(world)
+    assert world.run_until_true(wifi.has_gateway, 5000)
+    return world, wifi
+
+
+def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_lock():
+    world, wifi = with_a_gateway(ephemeral_s=1)
+    holders = [keep_own_lock(world, node_id, 1000) for node_id in world.nodes]
+    for node in world.nodes.values():
+        command = node.leases.as_ephemeral(set_command(node.id, 1))
+        world.propose(node.id, command)
+    world.run(1000)
+    tokens, leader = [holder.token for holder in holders], world.leader()
+    wifi.set_router(0)
+    world.run(15_000)
+    wifi.set_router(13)
+    assert world.run_until_true(wifi.has_gateway, 30_000)
+    assert all(tokens) and [holder.token for holder in holders] == tokens
+    assert len(world.stores()[leader]) == 3 and len(world.checks.leaders) == 1
+
+
+def gateway_id(world: World) -> int:
+    return world.checks.metadata[GATEWAY] & 0xFF
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_outage_costs_nothing_and_a_gateway_is_soon_back_on_any_channel(layout):
+    (row,) = router_outage(1.5, [layout], random.randrange(1000))
+    assert row["locks_lost"] == 0
+    assert row["no_quorum"] == 0
+    assert row["elections"] == 0
+    assert row["log_entries"] == 1
+    assert row["same_channel_s"] < 10
+    assert row["other_channel_s"] < 30
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_lock_fails_over_almost_as_fast_as_without_wifi(layout):
+    (row,) = router_lock_failover(3, [layout], random.randrange(1000))
+    assert row["router_off_max"] < row["no_wifi_max"] + 500
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_router_that_changes_its_channel_is_found_under_steady_writes(layout):
+    home = Home(layout, seed=random.randrange(1000), **GATEWAY_SETTINGS)
+    home.wifi.set_router(random.randint(2, 13))
+    writers = [node.id for node in home.world.alive()]
+    assert all(home.keep_writing(writers, 1, 30, until=home.wifi.has_gateway))
+    assert home.wifi.has_gateway()
+
+
+@pytest.mark.costly
+def test_slow_router_gets_a_gateway():
+    wifi = Wifi()
+    world = World(1, 3, observers=[wifi], settings=GATEWAY_SETTINGS)
+    wifi.set_router(11)
+    wifi.broker.address_ms = 25_000
+    assert world.run_until_true(wifi.has_gateway, 40_000)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("channel", [2, 6, 11])
+def test_no_node_probes_elsewhere_just_after_a_move(channel):
+    """Regression: the gaps of the move and of that probe together cost a short lock."""
+    world, wifi = with_a_gateway()
+    wifi.set_router(0)
+    world.run(LOSS_MS + 7000)
+    world.nodes[world.leader()].call(lambda d: d.replica.find(Channels).propose_move(channel))
+    assert world.run_until_true(
+        lambda: all(n.channels.home == channel for n in world.alive()), 1000
+    )
+    assert not world.run_until_true(
+        lambda: any(n.radio.channel != channel for n in world.alive()), 1500
+    )
+
+
+def test_only_member_finds_the_router_by_itself():
+    world, wifi = with_a_gateway(1)
+    wifi.set_router(random.randint(2, 13))
+    assert world.run_until_true(wifi.has_gateway, 30_000)
+
+
+def test_gateway_follows_its_cluster_to_another_channel_at_once():
+    world, wifi = with_a_gateway()
+    wifi.broker.repeaters.append(AccessPoint(6))
+    holder = keep_own_lock(world, gateway_id(world), 1000)
+    world.run(1000)
+    token = holder.token
+    world.nodes[world.leader()].call(lambda driver: driver.replica.find(Channels).propose_move(6))
+    world.run(5000)
+    assert wifi.has_gateway()
+    assert world.nodes[gateway_id(world)].radio.channel == 6
+    assert holder.token == token > 0
+
+
+def test_lock_fails_over_in_time_if_the_gateway_dies_with_it():
+    world, _ = with_a_gateway()
+    gateway = gateway_id(world)
+    world.holders.append(Keeper(world, world.nodes[gateway], (2000,)))
+    world.run(1000)
+    world.holders.append(Keeper(world, world.nodes[world.leader()], (2000,)))
+    world.crash(gateway)
+    assert world.run_until_true(lambda: world.holders[1].token, 2200)
+
+
+def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_gone():
+    world, wifi = with_a_gateway()
+    wifi.set_router(0)
+    world.run(LOSS_MS + 3000)
+    node = next(node for node in world.alive() if node.id != world.leader())
+    assert world.run_until_true(lambda: not node.radio.router.wlan.is_idle(), 1000)
+    world.stall(node.id, 500)
+    world.run(490)
+    node.radio.router.wlan.advance()
+    assert node.radio.channel != 1
+    assert not world.run_until_true(lambda: node.raft.leader != world.leader(), 200)
+    assert node.radio.channel == 1
+
+
+@pytest.mark.parametrize(
+    "fault, value, text",
+    [
+        ("has_router", False, "is not found: is the router on, and in range?"),
+        ("key", "another", "rejects the password"),
+        ("rejection", 5, "rejects this node, with status 5"),
+        ("address_ms", 10**9, "gives this node no address: check the router's DHCP server"),
+    ],
+)
+def test_console_says_once_why_there_is_no_wifi(capsys, fault, value, text):
+    wifi = Wifi()
+    world = World(1, 1, observers=[wifi], settings=GATEWAY_SETTINGS)
+    setattr(wifi.broker, fault, value)
+    world.run(70_000)
+    assert capsys.readouterr().out == f"raftnow: the Wi-Fi home {text}\n"
+
+
+def test_renewal_that_is_lost_on_a_visit_to_another_channel_is_repeated_at_once():
+    world, wifi = with_a_gateway()
+    (node,) = [n for n in world.alive() if n.id not in (world.leader(), gateway_id(world))]
+    holder = keep_own_lock(world, node.id, 1000)
+    world.run(1000)
+    token = holder.token
+    node.running.replica.reads.renewing_nodes = 20  # so that a retry waits for 500 ms
+    node.running.replica.find(Channels).collector_ms = node.raft.now_ms  # visits are now frequent
+    world.run(12_000)
+    assert holder.token == token > 0
+
+
+def test_apps_router_collector_recorder_and_faults_work_in_one_world():
+    wifi = Wifi()
+    world = World(1, 3, kind=AppNode, observers=[wifi], settings=GATEWAY_SETTINGS)
+    world.own_app = {"app": b"async def main(cluster):\n    await cluster.set('up', 1)"}
+    radio, recorder = CollectorRadio(world), Recorder(world)
+    AssumedFaults(world, 2, 0)
+    world.run(2000)
+    settle(world)
+    topic = "raftnow/%s/store/up" % CLUSTER
+    assert world.run_until_true(lambda: topic in wifi.broker.kept, 100_000)
+    assert radio.receive() and recorder.live.model.events
+    check_linearizability(world)
+
+
+@pytest.mark.slow
+def test_twelve_holders_do_not_overload_the_leader_with_their_retries():
+    result = campaign.run(41, 12, only="router", profile="load")
+    assert result["ok"], result

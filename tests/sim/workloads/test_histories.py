@@ -1,0 +1,110 @@
+"""The linearizability check of the simulator's client history."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from raftnow.firmware.store.kvstore import (
+    KeyValueStore,
+    add_command,
+    cas_command,
+    delete_command,
+    set_command,
+)
+from raftnow.firmware.store.results import MISMATCH, NOT_AN_INTEGER
+from raftnow.host_ui.client.store_text import contents
+from raftnow.raft.message import BAD_COMMAND, COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, STALE
+from raftnow.tools.sim.checks.linearizability import NotLinearizable, Read, check, execute
+from raftnow.tools.sim.workloads.histories import LINEARIZABILITY, check_linearizability, history_of
+from raftnow.tools.sim.workloads.liveness import settle
+from raftnow.tools.sim.workloads.writes import Workload
+from rigs.fuzz import campaign, runs
+from rigs.fuzz.profiles import plan_run
+from rigs.fuzz.runs import FaultRun
+from tests.sim.test_sim import led
+
+
+def done(world, request):
+    assert world.run_until_true(lambda: request.code is not None, 5000)
+    return request
+
+
+def test_history_records_all_operations_and_results():
+    world = led(nodes=3)
+    for node_id, command in (
+        (1, set_command(1, 34)),
+        (2, add_command(0, -5)),
+        (3, cas_command(1, 35, 36)),
+        (1, set_command("größe", "on")),
+        (1, cas_command("k", None, 3)),
+        (2, add_command("größe", 4)),
+        (2, delete_command("größe")),
+        (3, b"\xff"),
+    ):
+        done(world, world.propose(node_id, command))
+    world.run(200)
+    assert done(world, world.read(2)).code == COMMITTED
+    done(world, world.read(world.leader(), LEASE))
+    world.read(3, STALE)
+    leader = world.leader()
+    world.crash(leader)
+    others = [node_id for node_id in world.nodes if node_id != leader]
+    world.partition([[node_id] for node_id in world.nodes])
+    world.propose(others[0], set_command(0, 7))
+    history = history_of(world)
+    codes = [COMMITTED, COMMITTED, MISMATCH, COMMITTED, COMMITTED, NOT_AN_INTEGER, COMMITTED]
+    assert [write.code for write in history.writes] == [*codes, BAD_COMMAND, INDETERMINATE]
+    assert [one.command for one in history.applied] == [one.command for one in history.writes[:-1]]
+    assert [read.level for read in history.reads] == [LINEARIZABLE, LEASE, STALE]
+    check_linearizability(world)
+
+
+@pytest.mark.costly
+def test_runs_with_faults_have_reads_of_every_level():
+    levels, count = set(), 0
+    for seed in (1, 2, 5, 7):
+        world = FaultRun(plan_run(seed, 3, 5)).world
+        world.run_until(8000)
+        runs.settle(world)
+        history = history_of(world)
+        count += len(history.writes) + len(history.reads)
+        levels.update(read.level for read in history.reads)
+    assert count > 100
+    assert levels == {STALE, LINEARIZABLE, LEASE}
+
+
+def test_every_forged_read_that_mixes_two_moments_is_detected():
+    """Each key of a forged read has a value that it had during the call, but not all at once."""
+    world, random = led(nodes=3), Random(1)
+    workload = Workload(KeyValueStore())
+    for number in range(60):
+        done(world, world.propose(1 + number % 3, workload.command(random, number)))
+    history = history_of(world)
+    check(history)
+    states = [contents(KeyValueStore())]
+    for applied in history.applied:
+        states.append(execute(states[-1], applied.command, history.bytes_max)[0])
+    forged = 0
+    for old, new in zip(states, states[4:], strict=False):
+        changed = [key for key in new if new[key] != old.get(key)]
+        mixed = old | {key: new[key] for key in changed[-1:]}
+        if mixed not in states and forged < 30:
+            forged += 1
+            read = Read(client="forger", called_us=0, returned_us=world.now_us, values=mixed)
+            with pytest.raises(NotLinearizable, match="forger"):
+                check(replace(history, reads=[read]))
+    assert forged > 10
+
+
+def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
+    """One read result of a run is falsified."""
+
+    def lie(world):
+        settle(world)
+        reading = done(world, world.read(1))
+        reading.values["0"] = -77
+
+    monkeypatch.setattr(runs, "settle", lie)
+    result = campaign.run(3, 3, 3)
+    assert not result["ok"] and result["violation"]["property"] == LINEARIZABILITY

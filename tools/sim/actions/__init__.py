@@ -1,0 +1,1 @@
+"""What can be done to a world, and how a line of a scenario spells it."""

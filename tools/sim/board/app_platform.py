@@ -1,0 +1,476 @@
+"""Runs an app on a simulated node.
+
+The app life cycle is implemented in firmware.apps.runner. This module is its Platform for CPython:
+each run has its own fake chip, and its own asyncio loop on the simulated clock.
+"""
+
+import asyncio
+import contextlib
+import operator
+import re
+import sys
+from collections import deque
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from random import Random
+from traceback import walk_tb
+from types import CoroutineType, ModuleType
+from typing import Any
+
+from raftnow.firmware.apps import app_files
+from raftnow.firmware.apps.run import BLOCKED, SLOW_MS, Run, must_serve
+from raftnow.firmware.apps.runner import IDLE_APP_MS, Runner
+from raftnow.host_ui.client.app_status import split_app
+from raftnow.tools.sim.board import stack, stdlib
+from raftnow.tools.sim.board.app_thread import HAS_THREADS, PausableCall
+from raftnow.tools.sim.board.circuit import Circuit
+from raftnow.tools.sim.board.fake_chip import Blocked, FakeChip, Modules, Reset, Surroundings
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.workloads.histories import recorded
+from raftnow.tools.sim.world import World
+
+STEP_MS = 10  # interval at which an app is scheduled, as in firmware.board.loop
+_ROUNDS = 8  # maximum number of asyncio loop iterations per step
+_Coroutine = Coroutine | Generator[Any, None, Any]
+_OUTPUT_KINDS = ("lamp", "lights", "display")
+# An app that has none of these names cannot sleep.
+_MAY_SLEEP = re.compile(rb"\b(u?time|network|u?socket|ntptime|u?requests|umqtt|open_connection)\b")
+
+
+class Loop(asyncio.BaseEventLoop):
+    """An asyncio loop on the clock `now_s()`. It never blocks: `step` runs whatever is due."""
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        super().__init__()
+        self.time = now_s
+        self._selector = self
+        self._is_idle = False
+
+    def select(self, timeout: float | None) -> tuple[()]:
+        """Act as the selector: instead of waiting for I/O, stop the loop and note if it is idle."""
+        self._is_idle = timeout != 0
+        self.stop()
+        return ()
+
+    def _process_events(self, events: object) -> None:
+        pass
+
+    def _write_to_self(self) -> None:
+        pass
+
+    def is_due(self, now_us: int) -> bool:
+        """Return True if a callback is ready, or a timer expires by `now_us`."""
+        ready, timers = vars(self)["_ready"], vars(self)["_scheduled"]
+        return bool(ready or timers and timers[0].when() <= now_us / 1_000_000)
+
+    def step(self) -> None:
+        """Run what is due. After a round that has taken a step's time, the node is due instead."""
+        began_s = self.time()
+        # In a browser, another loop is already running.
+        outer = asyncio._get_running_loop()  # noqa: SLF001  no public call nests loops
+        asyncio._set_running_loop(None)  # noqa: SLF001  no public call nests loops
+        try:
+            for _ in range(_ROUNDS):
+                self.run_forever()
+                if self._is_idle or self.time() - began_s >= STEP_MS / 1000:
+                    return
+        finally:
+            asyncio._set_running_loop(outer)  # noqa: SLF001  no public call nests loops
+
+
+class SimulatedPlatform:
+    """Runs the current app on `node`. `sleep(ms)` puts that node into deep sleep.
+
+    Attributes:
+        chip: The fake chip while an app is running, else None.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        node: SimulatedNode,
+        circuit: Circuit,
+        sleep: Callable[[float | None], None],
+    ) -> None:
+        self.chip: FakeChip | None = None
+        self._world, self._node, self._circuit, self._sleep = world, node, circuit, sleep
+        self._random = Random("%d/app %d" % (world.seed, node.id))
+        self._runner: Runner | None = None
+        self._is_boot = True
+        self._own: dict[str, bytes] = {}  # the node's built-in app when the runner was created
+        self._sources: dict[str, bytes] = {}
+        self._can_pause = False  # the app may sleep, so its time slices get a thread
+        self._tasks: PausableCall | None = None  # that thread; between steps, only if it sleeps
+        self._handlers: dict[Callable, asyncio.TimerHandle] = {}  # of pins and timers, pending
+        self._seen: tuple = ()  # the `_surroundings` that the app's tasks have seen
+        self._idle_until_us = 0
+        self._has_warned_of_stack = False  # in this run
+        self._wake_buttons: dict[int, dict] = {}  # the parts that stay after the app has ended
+        self._loop: Loop  # set by open(), as is _modules
+        self._modules: Modules
+
+    @property
+    def _chip(self) -> FakeChip:
+        """The chip. Only valid between open() and close()."""
+        assert self.chip is not None
+        return self.chip
+
+    def parts(self) -> list[dict]:
+        """Return the app's peripherals (lamps, buttons, ...) by pin, then the user's controls."""
+        circuit = self._circuit
+        parts = self._wake_buttons if self.chip is None else self.chip.parts
+        return [
+            part | {"value": circuit.user_inputs[part["pin"]]}
+            if part["pin"] in circuit.user_inputs and part["kind"] not in _OUTPUT_KINDS
+            else part
+            for part in [*(parts[pin] for pin in sorted(parts)), *circuit.controls.values()]
+        ]
+
+    def is_idle(self, own: dict[str, bytes], now_us: int) -> bool:
+        """Return True if the app needs no `step` at `now_us`. A board skips the same steps."""
+        if now_us >= self._idle_until_us or self._tasks or self._seen != self._surroundings(own):
+            return False
+        run = self._runner and self._runner.run
+        return bool(run) and not (self._loop.is_due(now_us) or run.needs_polling())
+
+    def _surroundings(self, own: dict[str, bytes]) -> tuple:
+        """Return what may wake or stop an app, apart from its own timers."""
+        driver = self._node.running
+        state = driver.raft.applied_index, driver.raft.leader, driver.replica.is_diverged
+        return state, self._node.apps.running_app, self._node.apps.must_restart, own
+
+    def step(self, own: dict[str, bytes]) -> None:
+        """Run one step of the deployed app, or else of the node's built-in app.
+
+        Args:
+            own: The built-in app, as in World.own_app.
+        """
+        self._seen = () if self._tasks else self._surroundings(own)  # a sleep wakes no other task
+        self._idle_until_us = self._node.clock.began_us + 1000 * IDLE_APP_MS
+        runner = self._current_runner(own)
+        if runner is None or not (runner.run or runner.start_if_due()):
+            return
+        if not (self._tasks or runner.supervise()):
+            runner.finish()
+            return
+        assert runner.run is not None
+        run, had_failed = runner.run, runner.run.error is not None
+        with self._restarting_by_force():
+            self._run_tasks(runner)
+            if (took_ms := self._chip.slice_ms()) >= SLOW_MS:
+                runner.note_blocking(self._node.clock_ms(), took_ms, self._chip.busy_at)
+            # sys.exit(), a reset and deep sleep end a run too, but are not failures.
+            if not had_failed and (run.violation or isinstance(run.error, Exception)):
+                assert run.error is not None
+                stdlib.explain(run.error)
+                self._report_failure(run.error)
+            if self._chip.held_us:
+                self._node.stall(self._chip.held_us / 1000)
+                self._chip.held_us = 0
+
+    def halt(self, crash: Exception | None) -> None:
+        """Stop the app, as in Runner.halt. The node is off afterwards if that has taken force.
+
+        Only the node's own clock advances meanwhile.
+        """
+        node, runner = self._node, self._runner
+        if runner is None or runner.run is None:
+            return
+        runner.halt(crash)
+        with self._restarting_by_force():
+            with contextlib.suppress(Exception, SystemExit):  # the crash may happen again
+                while self._tasks or runner.supervise():
+                    self._run_tasks(runner)
+                    node.clock.begin_work(node.clock.began_us + self._chip.held_us + 1000 * STEP_MS)
+            runner.confirm_stopped()
+
+    @contextlib.contextmanager
+    def _restarting_by_force(self) -> Iterator[None]:
+        try:
+            yield
+        except Reset as error:
+            self._report_failure(error)
+            self.report("restarts by force")
+            self._sleep(0)
+
+    def report(self, text: str) -> None:
+        """Show `text` to the world's observers, without printing it on the node's console."""
+        for observer in self._world.observers:
+            observer.printed(self._node, text)
+
+    def _report_failure(self, error: BaseException) -> None:
+        for observer in self._world.observers:
+            observer.app_failed(self._node, error)
+
+    def _set_output(self, message: dict) -> None:
+        self._circuit.outputs[message["pin"]] = message
+        for observer in self._world.observers:
+            observer.output_changed(self._node)
+
+    def power_off(self) -> None:
+        """Drop the app without running any more of its code."""
+        if self._runner is not None and self._runner.run is not None:
+            self._runner.run.close()
+        self._runner, self._is_boot = None, True
+
+    def _current_runner(self, own: dict[str, bytes]) -> Runner | None:
+        """Return the Runner to step. It is replaced only after the previous app has stopped."""
+        runner = self._runner
+        if runner is not None:
+            if own != self._own and not self._node.apps.running_app:
+                runner.retire()  # the built-in app was edited in the browser
+            if runner.run or not runner.is_replaced():
+                return runner
+        self._own, self._runner = own, None
+        if self._node.apps.running_app or own:
+            replica = recorded(self._world, self._node)
+            self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
+        else:
+            self._node.apps.started("")
+        self._is_boot = False
+        return self._runner
+
+    def _run_tasks(self, runner: Runner) -> None:
+        """Run the tasks that are due, or the one that sleeps. Raises Reset if that takes force."""
+        run = runner.run
+        assert run is not None
+        self._chip.begin_step(self._modules.names, self._node.clock_ms())
+        if self._tasks is None:
+            run.backend.wake_tasks()
+            is_due = self._loop.is_due(self._chip.ticks_us())
+            if is_due and self._can_pause:
+                self._tasks = PausableCall(lambda: self._guarded(run, self._step_loop))
+            elif is_due:
+                self._guarded(run, self._step_loop)
+        self._resume_tasks()
+        if self._chip.interrupts:
+            run.fail(Blocked(), BLOCKED)  # the app may have caught it
+        if self._tasks is None:
+            runner.check_locks()
+
+    def _resume_tasks(self) -> None:
+        is_sleeping = False
+        try:
+            is_sleeping = self._tasks is not None and self._tasks.resume()
+        finally:
+            if not is_sleeping:
+                self._tasks = None
+
+    def _step_loop(self) -> None:
+        self._chip.resume_counting()
+        self._loop.step()
+
+    def _guarded(self, run: Run, call: Callable[[], object]) -> None:
+        """Call `call()`, and restore the trace function. An error of a handler fails the app."""
+        before = sys.gettrace()
+        try:
+            call()
+        except BaseException as error:
+            run.fail(error, self.classify(error))
+        finally:
+            sys.settrace(before)
+
+    def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
+        """Implement time.sleep_ms as a board does: the node runs meanwhile, if that is needed."""
+        chip, runner = self._chip, self._runner
+        assert runner is not None and runner.run is not None
+        end_us = chip.ticks_us() + 1000 * operator.index(ms)
+        is_safe = not (chip.is_in_handler or chip.interrupts or chip.halted)
+        tasks, run = self._tasks, runner.run
+        is_needed = must_serve(ms, chip.slice_ms())
+        if tasks and is_safe and is_needed and self._has_stack_for(ms, library_calls):
+            run.cancel_if_late(chip.now_ms())
+            while True:
+                runner.check_sleep(chip.now_ms() + (end_us - chip.ticks_us()) // 1000)
+                tasks.pause()
+                if chip.halted is not None:
+                    raise chip.halted
+                self._run_handlers(run)
+                if end_us - chip.ticks_us() < 1000 * STEP_MS:
+                    break
+        chip.is_sleeping_in_handler = chip.is_in_handler and is_needed
+        try:
+            chip.sleep_us(end_us - chip.ticks_us())
+        finally:
+            chip.is_sleeping_in_handler = False
+
+    def _has_stack_for(self, ms: int, library_calls: int) -> bool:
+        """Return True if the node can run in this sleep. Otherwise say why, once that matters."""
+        if not stack.is_too_deep(self._modules.names, library_calls):
+            return True
+        if self._chip.slice_ms() + ms >= SLOW_MS and not self._has_warned_of_stack:
+            self._has_warned_of_stack = True
+            self.print_line(f"{self._current_line()} {stack.TOO_DEEP}")
+        return False
+
+    def _current_line(self) -> str:
+        frames = self._chip.frames()
+        return "%s line %d" % frames[-1] if frames else "the app"
+
+    def _run_handlers(self, run: Run) -> None:
+        """Run the handlers that are due. As in MicroPython, none interrupts another."""
+        if not (self._chip.is_in_handler or self._chip.halted):
+            for handler, handle in list(self._handlers.items()):
+                if handle.when() <= self._loop.time():
+                    self._guarded(run, handler)
+
+    def _later(self, ms: float, call: Callable[[], object]) -> None:
+        """Schedule a pin or timer handler. Unlike a task, it also runs while the app sleeps."""
+
+        def handler() -> None:
+            self._handlers.pop(handler).cancel()
+            self._chip.is_in_handler = True
+            try:
+                call()
+            finally:
+                self._chip.is_in_handler = False
+
+        self._handlers[handler] = self._loop.call_later(ms / 1000, handler)
+
+    # Platform interface.
+
+    def log(self, error: BaseException, prefix: str) -> Iterable[object]:
+        frames = [frame for frame in self.traceback(error) if frame[0][:-3] in self._sources]
+        lines = ['  File "%s", line %d\n' % frame for frame in frames]
+        text = "Traceback (most recent call last):\n" + "".join(lines)
+        text += "%s: %s" % (type(error).__name__, error)
+        self._node.print(text)
+        return self._node.log(prefix + type(error).__name__, text.encode(errors="replace") + b"\n")
+
+    def log_line(self, text: str) -> None:
+        deque(self._node.log(text, b""), maxlen=0)
+
+    def on_stable(self) -> None:
+        pass
+
+    def load(self, number: int) -> tuple[list[str], bool]:
+        files = self._node.files
+        if number:
+            self._sources, app = self._node.modules(), app_files.load(files, number)
+            return list(self._sources), app_files.AppFileSystem(app).files_at < app.total
+        # Only its files are flashed, because source code may be too large for a bundle.
+        self._sources, packed = split_app(self._own)
+        if packed:
+            files.put(app_files.FLASHED, app_files.file_data(b"app 0\n" + packed))
+        return list(self._sources), bool(packed)
+
+    def open(self, run: Run) -> None:
+        node, circuit = self._node, self._circuit
+        loop = self._loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
+
+        def task_factory(
+            loop: asyncio.AbstractEventLoop, coroutine: _Coroutine, /, **options: object
+        ) -> asyncio.Task:
+            task = run.create_task(coroutine)
+            task.add_done_callback(lambda task: loop.call_soon(check_done, task, coroutine))
+            return task
+
+        def check_done(task: asyncio.Task, coroutine: _Coroutine) -> None:
+            coroutine.close()  # avoids a warning if the task was cancelled before it started
+            is_unread = task._log_traceback  # noqa: SLF001  asyncio tells this in no other way
+            is_unawaited = is_unread and not task.cancelled()
+            if is_unawaited and (error := task.exception()) is not None:
+                run.fail(error)
+
+        def on_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+            if "exception" in context:
+                run.fail(context["exception"])
+
+        loop.set_task_factory(task_factory)
+        loop.set_exception_handler(on_error)
+        self._can_pause = HAS_THREADS and any(map(_MAY_SLEEP.search, self._sources.values()))
+        self._handlers = {}
+        self._has_warned_of_stack = False
+        surroundings = Surroundings(
+            sources=self._sources,
+            files=node.files,
+            random=self._random,
+            now_us=lambda: node.clock.began_us,
+            uptime_us=node.clock.began_us - circuit.woke_us,
+            unix_offset_us=lambda: node.world.unix_offset_us,
+            later=self._later,
+            run_handlers=lambda: self._run_handlers(run),
+            sleep_ms=self._sleep_ms,
+            on_output=self._set_output,
+            channel=lambda: node.radio.channel,
+            router=node.radio.router,
+            runner=self._runner,
+            holds_lock=lambda: run.backend.held_lock() is not None,
+        )
+        self.chip = FakeChip(node.mac, circuit, surroundings)
+        self._modules = Modules(self.chip, self.print_line)
+        vars(self._modules.load("machine")).update(run.power_functions())
+
+    def close(self) -> None:
+        # CPython would run the `finally` blocks of leftover tasks when it collects them. A node
+        # never does, so they are unwound now, on a halted chip.
+        self._chip.halted = GeneratorExit()
+        self._chip.begin_step(self._modules.names, 0)
+        before = sys.gettrace()
+        for unwind in (self._resume_tasks, self._step_loop):
+            with contextlib.suppress(BaseException):
+                unwind()
+        sys.settrace(before)
+        self._loop.close()
+        circuit, parts = self._circuit, self._chip.parts
+        circuit.stop_watching()
+        self._wake_buttons = {pin: parts[pin] for pin in circuit.wake_pins() if pin in parts}
+        self.chip = None
+
+    def free_memory(self) -> int:
+        return sys.maxsize  # CPython's objects say nothing about a board's heap
+
+    def is_heap_full(self) -> bool:
+        return False
+
+    def create_task(self, coroutine: Coroutine) -> asyncio.Task:
+        return asyncio.Task(coroutine, loop=self._loop)
+
+    def origin_of(self, coroutine: Coroutine) -> str:
+        return self._current_line()
+
+    def begin_import(self) -> Callable[[str], ModuleType]:
+        return self._modules.load
+
+    def end_import(self) -> None:
+        self._chip.begin_slice()  # as on a board, a slow import causes no warning
+
+    def classify(self, error: BaseException) -> str | None:
+        if isinstance(error, Reset):
+            raise error
+        self._chip.resume_counting()
+        return BLOCKED if isinstance(error, Blocked) else None
+
+    def traceback(self, error: BaseException) -> list[tuple[str, int]]:
+        frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
+        if isinstance(error, SyntaxError) and error.filename and error.lineno:
+            frames.append((error.filename, error.lineno))
+        return frames
+
+    def suspended_at(self, task: asyncio.Task) -> list[tuple[str, int]]:
+        while isinstance(awaited := getattr(task, "_fut_waiter", None), asyncio.Task):
+            task = awaited
+        frames, coroutine = [], task.get_coro()
+        while isinstance(coroutine, CoroutineType) and coroutine.cr_frame is not None:
+            frames.append((coroutine.cr_code.co_filename, coroutine.cr_frame.f_lineno))
+            coroutine = coroutine.cr_await
+        return frames
+
+    def print_line(self, text: str) -> None:
+        self._node.print(text)
+        self.report(text)
+
+    def rtc_memory(self, *data: bytes) -> bytes | None:
+        chip = FakeChip(self._node.mac, self._circuit, Surroundings())
+        return Modules(chip, self.print_line).load("machine").RTC().memory(*data)
+
+    def force_restart(self, why: str) -> None:
+        self._chip.halted = Reset(why)
+        raise self._chip.halted
+
+    def reset(self) -> None:
+        self._node.reset("after machine.reset()")
+
+    def deepsleep(self, *time_ms: int) -> None:
+        ms = max(0, operator.index(*time_ms)) if time_ms else None
+        self._circuit.check_wake_sources()
+        self._sleep(ms)

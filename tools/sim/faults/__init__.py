@@ -1,0 +1,1 @@
+"""Random faults and attacks, and copies of the firmware with a known bug."""

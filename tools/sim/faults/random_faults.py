@@ -1,0 +1,555 @@
+"""Random fault injection for one simulator run, determined by its seed.
+
+Each run first chooses its kinds of faults, then the strength of each, so runs differ in kind and
+not only in detail (swarm testing). At the end, tools.sim.workloads.liveness.settle clears all
+faults.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import combinations
+from random import Random
+
+from raftnow.raft.message import CANDIDATE, LEARNER, LEASE, LINEARIZABLE, REMOVED, STALE, VOTER
+from raftnow.tools.sim.faults.attacker import Attacker, flood
+from raftnow.tools.sim.workloads.client import start_client
+from raftnow.tools.sim.workloads.holders import start_holder
+from raftnow.tools.sim.workloads.writes import Workload
+from raftnow.tools.sim.world import World
+
+DRIFT_MAX_PPM = 9000  # two clocks may differ in rate by `drift_percent`, 2 by default
+_KIND = "kind_"  # prefix of the methods that define a kind of fault
+_SHARE = 0.5  # of the runs that have a given kind of fault
+_SHARES = {"clock_jumps": 0.15, "floods": 0.15, "one_way_links": 0.2, "epochs": 0.25}  # rarer kinds
+_SHARES |= {"settings": 0.3, "bare_majorities": 0.15}
+# What the owner of a cluster may change. Nodes that differ in the last four do not work together.
+_EDITS = (
+    "relay=false",
+    "rate=far",
+    "planned_voters=1",
+    "planned_voters=7",
+    "ephemeral_s=1",
+    "vote=false",
+    "name=shed",
+    "bytes_max=100",
+    "bytes_max=6000",
+    "election_min_ms=600 election_max_ms=1200 heartbeat_ms=200",
+    "drift_percent=10",
+)
+_JUMP_MAX_MS = 1500
+_SILENT_US = 400_000  # after this time, a leader knows that a node is silent
+_TEST_US = 500_000  # longer than a lease and an election together
+_DEPOSED_US = 1_000_000  # how long an unreachable leader may stay in its role
+_ELECTION_US = 600_000  # longer than an election takes
+_ISOLATION_US = 3_000_000  # longer than the TTL of a lock
+_POLL_US = 2000
+_LEASE_US = 150_000  # approximate duration of a leader lease
+_TESTS = 8
+_BURST_SIZES = (1, 1, 1, 2, 3, 20)  # burst sizes: writes that an app makes without waiting
+
+
+class RandomFaults:
+    """The random faults of one run.
+
+    Args:
+        world: The World in which the faults are scheduled.
+        seconds: How long they last from now, in virtual time.
+        only: Comma-separated kinds of faults, or "" to let the seed choose.
+        stream: The name of the random stream, which is derived from the world's seed.
+        start_holder: Starts an app on a node that competes for the lock.
+
+    Attributes:
+        kinds: The names of the chosen kinds.
+
+    Raises:
+        ValueError: `only` names an unknown kind.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        seconds: float,
+        only: str = "",
+        stream: str = "faults",
+        start_holder: Callable[[World, int], None] = start_holder,
+    ) -> None:
+        self._start_holder = start_holder
+        self.world = world
+        self.random = random = Random("%d/%s" % (world.seed, stream))
+        self._ids = list(world.nodes)
+        self._attacker = Attacker(world, random, self._later)
+        self._workload = Workload(world.nodes[1].config.new_state_machine())
+        self._end_us = world.now_us + int(seconds * 1_000_000)
+        self._value = 0
+        self._heal_us = 0
+        self._quiet_until_us = 0  # no random writes until this time
+        self.kinds = []
+        required = only.split(",") if only else ["replays", "jams", "successions", "locks"]
+        kinds = [name.removeprefix(_KIND) for name in vars(RandomFaults) if name.startswith(_KIND)]
+        if not set(required) <= set(kinds):
+            raise ValueError("unknown kind of fault; choose from: " + ",".join(kinds))
+        for name in kinds:
+            # Draw both numbers for every kind, so that omitting one kind does not affect others.
+            exists, strength = random.random() < _SHARES.get(name, _SHARE), random.random()
+            if name in required or exists and not only:
+                self.kinds.append(name)
+                getattr(self, _KIND + name)(strength)
+        self._every(random.uniform(100, 3000), self._repair)
+        self._every(random.uniform(20, 1000), self._write_on_any_node)
+        self._every(random.uniform(20, 1000), self._read)
+        world.links("faults: " + (", ".join(self.kinds) or "none"))
+
+    # The kinds of faults; `strength` is 0..1.
+
+    def kind_loss(self, strength: float) -> None:
+        self.world.lose(round(0.02 + 0.4 * strength, 3))
+
+    def kind_delay(self, strength: float) -> None:
+        self.world.delay(round(5 + 100 * strength * strength, 3))
+
+    def kind_duplicates(self, strength: float) -> None:
+        self.world.duplicate(round(0.05 + 0.5 * strength, 3))
+
+    def kind_cuts(self, strength: float) -> None:
+        self._heal_us = 1000 * self.random.randrange(100, 3000)
+        self._every(2000 - 1800 * strength, self._cut)
+
+    def kind_partitions(self, strength: float) -> None:
+        self._heal_us = 1000 * self.random.randrange(100, 3000)
+        self._every(4000 - 3500 * strength, self._split)
+        self._every(4000 - 3500 * strength, self._replace_leader)
+
+    def kind_crashes(self, strength: float) -> None:
+        self._every(5000 - 4500 * strength, self.world.crash, self._victim)
+
+    def kind_power_cuts(self, strength: float) -> None:
+        for node_id in self._ids:
+            if self.random.random() < 0.7:
+                self.world.tear(node_id)
+        writes = partial(self.random.randint, 1, 3)
+        self._every(4000 - 3500 * strength, self.world.crash_in_write, self._victim, writes)
+
+    def kind_blackouts(self, strength: float) -> None:
+        self._every(15_000 - 10_000 * strength, self._crash_all)
+
+    def kind_slow_flash(self, strength: float) -> None:
+        """Slow down flash writes, some by up to 3 s as for sector erases.
+
+        Frames that arrive meanwhile are queued, and are all handled before the next write.
+        """
+        for node_id in self._ids:
+            write_us = self.random.randrange(int(1000 + 60_000 * strength))
+            stall_us = int(50_000 * 60 ** self.random.random())
+            self.world.slow(node_id, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000)
+
+    def kind_replays(self, strength: float) -> None:
+        """Replay frames, as an attacker without the secret can. Part of every run.
+
+        Replays continue after all other faults are cleared. Frames are also delivered late, even to
+        nodes that were unreachable when the frames were sent.
+        """
+        self._attacker.keep_replaying(200 - 180 * strength)
+        self._every(3000 - 2700 * strength, self._attacker.deliver_late, self._any_node)
+
+    def kind_jams(self, strength: float) -> None:
+        """Intercept frames and deliver them up to an hour later. Part of every run."""
+        self._every(3000 - 2700 * strength, self._attacker.hold_back, self._any_node)
+        self._later(
+            self.random.randrange(self._end_us - self.world.now_us), self._attacker.pass_an_hour
+        )
+
+    def kind_transfers(self, strength: float) -> None:
+        self._every(1000 - 900 * strength, self.world.transfer, self._any_node)
+
+    def kind_successions(self, strength: float) -> None:
+        """Change the leader while apps write and while it is unreachable. Part of every run."""
+        self._every(5000 - 4000 * strength, self._transfer_leadership)
+        self._every(10_000 - 8000 * strength, self._restart_and_silence)
+
+    def kind_changes(self, strength: float) -> None:
+        """Remove, promote and demote members by admin request. The leader restores them itself."""
+        role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
+        self._every(3000 - 2500 * strength, self.world.change, role, self._any_node)
+
+    def kind_programs(self, strength: float) -> None:
+        """Deploy new apps."""
+        self._every(5000 - 4000 * strength, self.world.app, partial(self.random.randrange, 4))
+
+    def kind_wipes(self, strength: float) -> None:
+        """Erase the flash of nodes, but never of a majority of the voters."""
+        self._every(8000 - 6000 * strength, self._wipe, self._any_node)
+
+    def kind_pauses(self, strength: float) -> None:
+        """Stall a node's processor, as a garbage collection or a flash erase does."""
+        self._longest_pause_ms = 20 + 600 * strength
+        self._every(1000 - 900 * strength, self._pause)
+
+    def kind_small_buffers(self, strength: float) -> None:
+        for node_id in self._ids:
+            self.world.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
+
+    def kind_clients(self, strength: float) -> None:
+        """Run clients that write, and retry unanswered writes through any node."""
+        for _ in range(1 + int(3 * strength)):
+            start_client(self.world, self.random.randrange(50, 1000))
+
+    def kind_noise(self, strength: float) -> None:
+        """Inject foreign and corrupted frames."""
+        self._every(100 - 90 * strength, self._attacker.send_bad_frame)
+
+    def kind_radio(self, strength: float) -> None:
+        self._side_m = 10 + 100 * strength
+        world = self.world
+        world.radio()
+        for node_id in self._ids:
+            world.place(node_id, *self._random_position())
+        if self.random.random() < 0.3:
+            # Hidden terminals: two nodes cannot sense each other, but all others receive both.
+            for node_id, x in zip(self._ids, (0, 180), strict=False):
+                world.place(node_id, x, 0)
+            for node_id in self._ids[2:]:
+                world.place(node_id, 90, 10 * node_id)
+        if self.random.random() < 0.5:
+            ms = partial(self.random.randint, 10, 2000)
+            self._every(5000 - 4000 * strength, self.world.jam, ms)
+        if self.random.random() < 0.5:
+            self._every(5000 - 4000 * strength, self._move_node)
+
+    def kind_clock_jumps(self, strength: float) -> None:
+        """Advance or stop clocks, as light sleep does. Such runs make no lease reads."""
+        self._every(5000 - 4000 * strength, partial(jump_clock, self.world, self.random))
+
+    def kind_floods(self, strength: float) -> None:
+        """Replay hundreds of frames per second to all nodes."""
+        play = partial(flood, self.world, self.random, 500, 50 + 450 * strength)
+        self._every(8000, play)
+
+    def kind_one_way_links(self, strength: float) -> None:
+        """Cut one direction of one link for the rest of the run."""
+        if len(self._ids) > 1:
+            # Repeat the cut, because other faults occasionally heal all links.
+            self._every(
+                500 - 400 * strength, partial(self.world.cut, *self.random.sample(self._ids, 2))
+            )
+
+    def kind_topologies(self, strength: float) -> None:
+        """Keep the nodes in a row, or keep some links cut, so that frames are relayed."""
+        if self.random.random() < 0.5:
+            reach = self.random.choice((1, 1 + len(self._ids) // 4, max(1, len(self._ids) // 2)))
+            apply = partial(self.world.row, reach)
+        else:
+            pairs = [pair for pair in combinations(self._ids, 2) if self.random.random() < 0.35]
+            apply = partial(self._cut_links, pairs)
+        self._every(300 - 250 * strength, apply)  # other faults occasionally heal all links
+
+    def kind_epochs(self, strength: float) -> None:
+        """Make nodes boot shortly before their epoch ends."""
+        for node_id in self._ids:
+            self.world.age(node_id, self.random.randrange(100, int(8000 - 6000 * strength)))
+
+    def kind_locks(self, strength: float) -> None:
+        """Run apps that compete for a lock, and cut off its holder. Part of every run."""
+        for node_id in self.random.sample(self._ids, min(3, len(self._ids))):
+            self._start_holder(self.world, node_id)
+        self._every(15_000 - 10_000 * strength, self._isolate_holder)
+
+    def kind_settings(self, strength: float) -> None:
+        """Give one node after another an edited config, or their first one again."""
+        self._every(10_000 - 7000 * strength, self._roll_out)
+
+    def kind_bare_majorities(self, strength: float) -> None:
+        """End with a stuck election, for which every node has been erased that can be spared."""
+        begin_us = self._end_us - int(1_000_000 * (4 + 4 * strength))
+        self._later(max(0, begin_us - self.world.now_us), self._leave_bare_majority)
+
+    # Scheduling and implementation of the faults.
+
+    def _every(
+        self, mean_ms: float, action: Callable[..., object], *draws: Callable[[], object]
+    ) -> None:
+        """Call `action` at random intervals with mean `mean_ms`; `draws` produce its arguments."""
+        due_us = self.world.now_us + int(1000 * self.random.expovariate(1 / mean_ms)) + 1
+        if due_us < self._end_us:
+            self.world.at(due_us, self._recur, mean_ms, action, draws)
+
+    def _recur(self, mean_ms: float, action: Callable[..., object], draws: tuple) -> None:
+        action(*[draw() for draw in draws])
+        self._every(mean_ms, action, *draws)
+
+    def _any_node(self) -> int:
+        return self.random.choice(self._ids)
+
+    def _others(self, node_id: int) -> list[int]:
+        return [other for other in self._ids if other != node_id]
+
+    def _victim(self) -> int:
+        """Pick a node, with a bias towards the leader, whose failure does the most harm."""
+        leader = self.world.leader()
+        if leader is not None and self.random.random() < 0.4:
+            return leader
+        return self._any_node()
+
+    def _cut(self) -> None:
+        a, b = self._victim(), self._any_node()
+        if self.random.random() < 0.5:
+            a, b = b, a
+        if a != b:
+            self.world.cut(a, b)
+            self._before_the_end(self.random.randrange(2 * self._heal_us), self.world.mend, a, b)
+
+    def _cut_links(self, pairs: list[tuple[int, int]]) -> None:
+        for a, b in pairs:
+            self.world.cut_link(a, b)
+
+    def _replace_leader(self) -> None:
+        """Isolate the leader once its log is fully committed, so that it is replaced unawares."""
+        self._quiet_until_us = self.world.now_us + _LEASE_US + _ELECTION_US
+        self._before_the_end(_LEASE_US, self._isolate)
+
+    def _isolate(self) -> None:
+        leader = self.world.leader()
+        if leader is not None:
+            isolate(self.world, leader)
+            self._await_rival(leader, self.world.now_us + _ELECTION_US)
+            self._before_the_end(
+                _ELECTION_US + self.random.randrange(2 * self._heal_us), self._heal
+            )
+
+    def _isolate_holder(self) -> None:
+        for holder in self.world.holders:
+            if holder.token:
+                isolate(self.world, holder.node.id)
+                self._before_the_end(self.random.randrange(_ISOLATION_US), self._heal)
+
+    def _await_rival(self, leader: int, until_us: int) -> None:
+        if self.world.leader() != leader:
+            self._test_old_leader(leader, self.random.choice((_LEASE_US, _DEPOSED_US)))
+        elif self.world.now_us < until_us:
+            self._later(_POLL_US, self._await_rival, leader, until_us)
+
+    def _split(self) -> None:
+        count = self.random.choice((2, 2, 3))
+        groups = [[] for _ in range(count)]
+        for node_id in self._ids:
+            self.random.choice(groups).append(node_id)
+        if self.random.random() < 0.25:
+            bridge = self._any_node()
+            for group in groups:
+                if bridge not in group:
+                    group.append(bridge)
+        if self.random.random() < 0.2:
+            # Star topology: every node reaches only the hub, which may lack entries.
+            hub = self._any_node()
+            groups = [[hub, node_id] for node_id in self._others(hub)]
+        leader = self.world.leader()
+        self.world.partition([group for group in groups if group])
+        if leader is not None:
+            self._test_old_leader(leader, _TEST_US)
+        self._before_the_end(self.random.randrange(2 * self._heal_us), self._heal)
+
+    def _heal(self) -> None:
+        self.world.heal()
+        self._attacker.deliver_late(self._any_node())
+
+    def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
+        self.world.after(delay_us, function, *arguments)
+
+    def _before_the_end(
+        self, delay_us: int, function: Callable[..., object], *arguments: object
+    ) -> None:
+        """Like `_later`, for a change of the links: after the faults, they belong to `settle`."""
+        if self.world.now_us + delay_us < self._end_us:
+            self.world.after(delay_us, function, *arguments)
+
+    def _random_position(self) -> tuple[float, float]:
+        side_m = self._side_m
+        return round(self.random.uniform(0, side_m), 1), round(self.random.uniform(0, side_m), 1)
+
+    def _move_node(self) -> None:
+        """Move a node, perhaps out of range."""
+        x, y = self._random_position()
+        self.world.place(self._any_node(), 2 * x, 2 * y)
+
+    def _roll_out(self) -> None:
+        random = self.random
+        words = " ".join(random.sample(_EDITS, random.choice((0, 0, 1, 1, 3)))).split()
+        apart_us = random.choice((1, 100_000, 1_000_000))
+        for position, node_id in enumerate(random.sample(self._ids, len(self._ids))):
+            if random.random() < 0.8 and self.world.now_us + position * apart_us < self._end_us:
+                self._later(position * apart_us, self._configure, node_id, words)
+
+    def _configure(self, node_id: int, words: Sequence[str]) -> None:
+        if self.world.checks.committed:  # or the cluster could be created with another capacity
+            self.world.configure(node_id, *([words] if words else []))
+            self.world.restart(node_id)
+
+    def _crash_all(self) -> None:
+        for node_id in self._ids:
+            self.world.crash(node_id)
+
+    def _repair(self) -> None:
+        dead = [node_id for node_id in self._ids if not self.world.nodes[node_id].alive]
+        if dead:
+            self.world.restart(self.random.choice(dead))
+
+    def _write_on_any_node(self) -> None:
+        alive = self.world.alive()
+        if alive and self.world.now_us >= self._quiet_until_us:
+            self._write(self.random.choice(alive).id)
+
+    def _write(self, node_id: int) -> None:
+        """Propose a burst of writes, sometimes more than fit in the node's session or the log."""
+        for _ in range(self.random.choice(_BURST_SIZES)):
+            self._propose(node_id)
+
+    def _transfer_leadership(self) -> None:
+        """Transfer leadership while the leader's app writes, then often cut its outgoing links."""
+        leader = self.world.leader()
+        if leader is None:
+            return
+        self._write(leader)
+        self.world.transfer(self._any_node())
+        self._write(leader)
+        if self.random.random() < 0.5:
+            self._silence(leader)
+
+    def _restart_and_silence(self) -> None:
+        """Restart all nodes and write at once; silence the next leader before its first entry."""
+        for node_id in self._ids:
+            self.world.crash(node_id)
+            self.world.restart(node_id)
+            self._write(node_id)
+        self._await_candidate(self.world.now_us + _DEPOSED_US)
+
+    def _await_candidate(self, until_us: int) -> None:
+        for node in self.world.alive():
+            if node.raft.role == CANDIDATE:
+                self._silence(node.id)
+                self._before_the_end(self.random.randrange(_LEASE_US), self._transfer_leadership)
+                return
+        if self.world.now_us < until_us:
+            self._before_the_end(_POLL_US // 2, self._await_candidate, until_us)
+
+    def _silence(self, node_id: int) -> None:
+        """Cut the node's outgoing links for a while. It still receives, and continues to write."""
+        for other in self._others(node_id):
+            self.world.cut(node_id, other)
+        self._later(self.random.randrange(_TEST_US), self._write, node_id)
+        self._before_the_end(self.random.randrange(2 * _ELECTION_US), self._heal)
+
+    def _propose(self, node_id: int) -> None:
+        self._value += 1
+        self.world.propose(node_id, self._workload.command(self.random, self._value))
+
+    def _read(self) -> None:
+        alive = self.world.alive()
+        if alive:
+            self._read_at(self.random.choice(alive).id)
+
+    def _read_at(self, node_id: int) -> None:
+        level = self.random.choice((LINEARIZABLE, LEASE, LEASE, STALE))
+        is_unsafe = level == LEASE and "clock_jumps" in self.kinds
+        self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
+
+    def _leave_bare_majority(self) -> None:
+        self.world.lose(0.9)
+        for node_id in self.random.sample(self._ids, len(self._ids)):
+            self._wipe(node_id)
+            self._later(_SILENT_US + 1, self.world.restart, node_id)
+
+    def _wipe(self, node_id: int) -> None:
+        """Crash a node, and erase its flash shortly afterwards.
+
+        The delay is needed because the leader may rely on the node in a membership change until it
+        notices that the node is silent.
+        """
+        self.world.crash(node_id)
+        boots = self.world.nodes[node_id].boots
+        self._later(_SILENT_US, self._wipe_if_dead, node_id, boots)
+
+    def _wipe_if_dead(self, node_id: int, boots: int) -> None:
+        """Erase the node's flash, unless the intact voters could then never form a majority."""
+        world = self.world
+        if world.nodes[node_id].alive or world.nodes[node_id].boots != boots:
+            return
+        intact = [b.durable.identity for b in world.nodes.values() if b.id != node_id]
+        for configuration in world.checks.configurations():
+            if sum(who in intact for who in configuration.voters) < configuration.majority:
+                return
+        world.wipe(node_id)
+
+    def _pause(self) -> None:
+        node_id = self._victim()
+        ms = round(self.random.uniform(1, self._longest_pause_ms), 3)
+        self.world.stall(node_id, ms)
+        if node_id == self.world.leader():
+            self._test_old_leader(node_id, round(1000 * ms))
+
+    def _test_old_leader(self, leader: int, us: int) -> None:
+        """Probe for stale reads during the `us` in which `leader` may be deposed unawares.
+
+        Other nodes write while the old leader is asked for reads. It gets few writes itself: after
+        a write its reads would block (read index rule) and test nothing.
+        """
+        self._quiet_until_us = self.world.now_us + us
+        if self.random.random() < 0.3:
+            self._propose(leader)
+        for _ in range(_TESTS):
+            self._later(self.random.randrange(us), self._read_at, leader)
+            self._later(self.random.randrange(us), self._write_on_other_node, leader)
+            self._later(self.random.randrange(us), self._attacker.deliver_late, leader)
+        self._later(us - 1, self._read_at, leader)
+
+    def _write_on_other_node(self, leader: int) -> None:
+        others = [node.id for node in self.world.alive() if node.id != leader]
+        if others:
+            self._propose(self.random.choice(others))
+
+
+class AssumedFaults(RandomFaults):
+    """The faults that an app must tolerate. They write nothing, and none acts after `seconds`.
+
+    A pause and the flash writes around it together stay below a lock's margin of 0.5 s. Each
+    `number` gives other faults.
+    """
+
+    _ALWAYS = ("crashes", "partitions")
+    _SOMETIMES = ("loss", "delay", "duplicates", "cuts", "power_cuts", "blackouts", "slow_flash")
+    _SOMETIMES += ("replays", "transfers", "successions", "pauses", "noise", "one_way_links")
+
+    def __init__(self, world: World, seconds: float, number: int) -> None:
+        random = Random("%d/kinds %d" % (world.seed, number))
+        kinds = [*self._ALWAYS, *(kind for kind in self._SOMETIMES if random.random() < _SHARE)]
+        super().__init__(world, seconds, ",".join(kinds), "faults %d" % number)
+
+    def kind_slow_flash(self, strength: float) -> None:
+        for node_id in self._ids:
+            self.world.slow(node_id, 2, round(0.05 * strength, 3), self.random.randrange(20, 80))
+
+    def kind_pauses(self, strength: float) -> None:
+        self._longest_pause_ms = 20 + 230 * strength
+        self._next_pause_us = 0
+        self._every(1000 - 900 * strength, self._pause)
+
+    def _pause(self) -> None:
+        if self.world.now_us >= self._next_pause_us:  # or pauses could add up
+            self._next_pause_us = self.world.now_us + 500_000
+            super()._pause()
+
+    def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
+        self._before_the_end(delay_us, function, *arguments)
+
+    def _propose(self, node_id: int) -> None:
+        pass
+
+
+def isolate(world: World, node_id: int) -> None:
+    """Cut one node off from all others."""
+    others = [other for other in world.nodes if other != node_id]
+    world.partition([[node_id], others] if others else [[node_id]])
+
+
+def jump_clock(world: World, random: Random) -> None:
+    """Advance or stop the clock of a random node."""
+    jump = random.choice((world.advance_clock, world.stop_clock))
+    jump(random.choice(list(world.nodes)), random.randrange(50, _JUMP_MAX_MS))

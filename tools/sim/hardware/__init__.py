@@ -1,0 +1,1 @@
+"""The parts of a simulated node: its clock, its radio and its flash."""

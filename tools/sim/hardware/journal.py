@@ -1,0 +1,185 @@
+"""The journal of a simulated node: its faults, and what is known to be durable."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from random import Random
+
+from raftnow.firmware.flash.journal import Journal
+from raftnow.firmware.flash.journal_reader import Recovered
+from raftnow.firmware.interfaces import JournalStorage
+from raftnow.raft.interfaces import Buffer, Entry
+from raftnow.raft.log import Log
+from raftnow.raft.message import identity
+from raftnow.raft.snapshot import Snapshot
+from raftnow.tools.sim.hardware.clock import NodeClock
+from raftnow.tools.sim.hardware.memory_storage import MemoryStorage
+
+
+class PowerCut(Exception):
+    """A power cut during a flash write. It propagates through the driver and terminates it."""
+
+
+@dataclass
+class FlashFaults:
+    """The faults of a node's journal storage.
+
+    Attributes:
+        write_us: Each sync blocks the node for this long.
+        stall: The probability that it takes `stall_us` more, as if a sector were erased.
+        cut_at_sync: 1: the power is cut in the next sync; 0: in none.
+        tears: A power cut leaves a part of that sync's data on the flash.
+    """
+
+    write_us: int = 0
+    stall: float = 0.0
+    stall_us: int = 0
+    cut_at_sync: int = 0
+    tears: bool = False
+
+
+class SimulatedStorage(MemoryStorage):
+    """Storage with `faults`. A power cut loses whatever `sync` has not finished."""
+
+    def __init__(
+        self, image: Buffer, faults: FlashFaults, clock: NodeClock, random: Random
+    ) -> None:
+        super().__init__(image)
+        self._faults, self._clock, self._random = faults, clock, random
+
+    def sync(self) -> None:
+        # If the power is cut, raw flash keeps what was programmed until then.
+        self._cut_if_due(self._faults.tears and len(self.pending))
+        super().sync()
+        self._take_time()
+
+    def finish(self) -> None:
+        self._cut_if_due(0)
+        super().finish()
+        self._take_time()
+
+    def _cut_if_due(self, torn_max: int) -> None:
+        if self._faults.cut_at_sync:
+            self._faults.cut_at_sync -= 1
+            if not self._faults.cut_at_sync:
+                self.image += self.pending[: self._random.randrange(torn_max + 1)]
+                raise PowerCut()
+
+    def _take_time(self) -> None:
+        self._clock.elapsed_us += self._faults.write_us
+        if self._faults.stall and self._random.random() < self._faults.stall:
+            self._clock.elapsed_us += self._faults.stall_us
+
+
+class DurableView:
+    """The state that is known to be durable on a node's flash.
+
+    It is updated after each sync, so that no check has to parse the flash image.
+
+    Attributes:
+        identity: The node's identity, or 0 for none.
+        term: The durable term.
+        vote: The durable vote.
+        base: The last index covered by the snapshot.
+        terms: The terms of the log entries after `base`.
+        writes: The number of completed journal writes.
+    """
+
+    def __init__(self) -> None:
+        self.identity = 0
+        self.writes = 0
+        self.fresh = []  # (index, entry) written in the last step
+        self.clear()
+
+    def clear(self) -> None:
+        self.term = self.vote = self.base = 0
+        self.terms = []
+
+    @property
+    def last_index(self) -> int:
+        return self.base + len(self.terms)
+
+    def belongs_to(self, member: int, incarnation: int) -> None:
+        self.identity = identity(member, incarnation)
+
+    def set_hard_state(self, term: int, vote: int) -> None:
+        self.term, self.vote = term, vote
+
+    def append(self, index: int, term: int) -> None:
+        del self.terms[index - self.base - 1 :]
+        self.terms.append(term)
+
+    def install_snapshot(self, index: int, term: int) -> None:
+        """Replace all entries up to `index` with a snapshot."""
+        if self.holds(index, term):
+            del self.terms[: index - self.base]
+        else:
+            self.terms = []
+        self.base = index
+
+    def holds(self, index: int, term: int) -> bool:
+        """Return True if the entry is in the log or covered by the snapshot."""
+        if index <= self.base:
+            return True
+        return index <= self.last_index and self.terms[index - self.base - 1] == term
+
+
+class WatchedJournal(Journal):
+    """A journal that calls `on_write()` before each write, and keeps `durable` current."""
+
+    def __init__(
+        self, storage: JournalStorage, durable: DurableView, on_write: Callable[[], None]
+    ) -> None:
+        super().__init__(storage)
+        self._durable = durable
+        self._on_write = on_write
+        self._noted = []  # (method of the view, its arguments): called after the next sync
+
+    def recover(self) -> Recovered:
+        found = super().recover()
+        view = self._durable
+        view.identity = identity(*found.identity[:2]) if found.identity else 0
+        view.set_hard_state(found.term, found.vote)
+        view.base = 0 if found.snapshot is None else found.snapshot.index
+        view.terms = [entry[0] for entry in found.entries]
+        return found
+
+    def hard_state(self, term: int, vote: int) -> None:
+        super().hard_state(term, vote)
+        self._noted.append((self._durable.set_hard_state, term, vote))
+
+    def identity(self, member: int, incarnation: int, chip: int) -> None:
+        super().identity(member, incarnation, chip)
+        self._noted.append((self._durable.belongs_to, member, incarnation))
+
+    def entry(self, index: int, entry: Entry, applied_index: int = 0) -> None:
+        super().entry(index, entry, applied_index)
+        self._durable.fresh.append((index, entry))
+        self._noted.append((self._durable.append, index, entry[0]))
+
+    def snapshot(self, snapshot: Snapshot) -> None:
+        super().snapshot(snapshot)
+        self._noted.append((self._durable.install_snapshot, snapshot.index, snapshot.term))
+
+    def sync(self) -> None:
+        self._on_write()
+        super().sync()
+        self._now_durable()
+
+    def reset(self, member: int, incarnation: int, chip: int) -> None:
+        super().reset(member, incarnation, chip)
+        self._durable.clear()
+        self._now_durable()
+
+    def rewrite(
+        self, term: int, vote: int, snapshot: Snapshot, log: Log, applied_index: int = 0
+    ) -> None:
+        self._on_write()
+        super().rewrite(term, vote, snapshot, log, applied_index)
+        self._durable.clear()
+        self._now_durable()
+
+    def _now_durable(self) -> None:
+        self._durable.writes += 1
+        for change, *what in self._noted:
+            change(*what)
+        self._noted.clear()

@@ -1,0 +1,213 @@
+"""In-memory journal storage, files and identity. A power cut loses unsynced data."""
+
+import errno
+import io
+
+from raftnow.firmware.flash.records import APP_FOLDER, FULL, WearCounters
+
+TYPE_CHECKING = False  # MicroPython has no module `typing`
+if TYPE_CHECKING:
+    from typing import Any
+
+    from raftnow.raft.interfaces import Buffer
+
+
+class MemorySpool:
+    """A `raft.interfaces.Spool` in memory. As on flash, a write can only clear bits."""
+
+    def __init__(self) -> None:
+        self.reset(0)
+
+    def reset(self, size: int) -> None:
+        self.size = size
+        self._data = bytearray(b"\xff" * size)
+
+    def write(self, offset: int, data: "Buffer") -> None:
+        old = self.read(offset, len(data))
+        is_blank = old == b"\xff" * len(old)
+        new = data[: len(old)] if is_blank else bytes([a & b for a, b in zip(old, data)])  # noqa: B905
+        self._data[offset : offset + len(old)] = new
+
+    def read(self, offset: int, size: int) -> "Buffer":
+        return self._data[offset : offset + size]
+
+
+class MemoryStorage(WearCounters):
+    """Journal storage in memory. `image` is what survives a power cut."""
+
+    def __init__(self, image: "Buffer" = b"") -> None:
+        super().__init__()
+        self.spool = MemorySpool()
+        self.image = bytearray(image)
+        self.pending = bytearray()
+        self._at = self._whole = 0
+        self.failing = False
+
+    def find(self) -> None:
+        pass
+
+    def next_part(self) -> None:
+        return None
+
+    def location(self, at: int) -> str:
+        return "byte %d of the journal" % at
+
+    def is_torn(self, at: int, is_short: bool) -> bool:
+        return is_short
+
+    def mark(self, at: int) -> None:
+        pass
+
+    def read(self, n: int) -> "Buffer":
+        chunk = bytes(self.image[self._at : self._at + n])
+        self._at += len(chunk)
+        return chunk
+
+    def append(self, record: "Buffer", sequence: int) -> None:
+        if self.failing:
+            raise OSError(28)
+        super().append(record, sequence)
+        self.pending.extend(bytes(record))
+
+    def sync(self) -> None:
+        if self.failing:
+            raise OSError(5)
+        self.image.extend(self.pending)
+        self.pending = bytearray()
+
+    def begin(self) -> None:
+        self.pending = bytearray()
+
+    def finish(self) -> None:
+        if self.failing:
+            raise OSError(5)
+        self.image = self.pending
+        self._whole = len(self.image)
+        self.pending = bytearray()
+
+    def discard(self) -> None:
+        pass
+
+    def background_erase(self) -> None:
+        pass
+
+    def needs_erase(self) -> bool:
+        return False
+
+    def needs_compaction(self) -> bool:
+        return len(self.image) - self._whole > 24576
+
+    def cut(self, at: int) -> None:
+        self.image = bytearray(self.image[:at])
+
+
+class MemoryFiles:
+    """A fake `firmware.board.files.Files` with a capacity of `free_kb` KB.
+
+    Attributes:
+        contents: {path: data} of all files. A path has no leading slash.
+        folders: The paths of all folders.
+    """
+
+    def __init__(self, free_kb: int = 1000) -> None:
+        self.capacity_kb = free_kb
+        self.contents: dict[str, bytes] = {}
+        self.folders: set[str] = set()
+
+    def names(self) -> "list[str]":
+        return [name for name in self.contents if name.startswith(APP_FOLDER)]
+
+    def open(self, name: str, mode: str) -> "Any":
+        if mode != "rb":
+            if "/" in name:
+                self.make_folder(name.split("/")[0])
+            return _New(self.contents, name, self.contents.get(name, b"") * (mode == "ab"))
+        if name not in self.contents:
+            raise OSError(errno.ENOENT)
+        return io.BytesIO(self.contents[name])
+
+    def put(self, name: str, data: bytes) -> None:
+        """Write a file as a host does by USB, in none of the node's time."""
+        self.contents[name] = data
+
+    def make_folder(self, folder: str) -> bool:
+        is_new = folder not in self.folders and folder not in self.contents
+        if is_new:
+            self.folders.add(folder)
+        return is_new
+
+    def size(self, name: str) -> int:
+        return len(self.contents.get(name, b""))
+
+    def rename(self, name: str, new: str) -> None:
+        self.contents[new] = self.contents.pop(name)
+
+    def remove(self, name: str) -> None:
+        del self.contents[name]
+
+    def free_kb(self) -> int:
+        return -(-self.space() // 1024)
+
+    def space(self) -> int:
+        """Return the free bytes."""
+        return 1024 * self.capacity_kb - sum([len(data) for data in self.contents.values()])
+
+    def keep_reserve(self) -> tuple:
+        return ()
+
+    def release_reserve(self) -> None:
+        raise OSError(FULL)
+
+
+class _New:
+    """A file open for writing. Its contents become visible when it is closed."""
+
+    def __init__(self, contents: "dict[str, bytes]", name: str, data: bytes) -> None:
+        self._contents = contents
+        self._name = name
+        self._data = bytearray(data)
+        contents[name] = data
+
+    def tell(self) -> int:
+        return len(self._data)
+
+    def write(self, data: "Buffer") -> None:
+        self._data.extend(data)
+
+    def close(self) -> None:
+        self._contents[self._name] = bytes(self._data)
+
+
+class MemoryIntegers:
+    """A fake `firmware.board.nvs.NvsIntegers`."""
+
+    def __init__(self) -> None:
+        self._numbers = {}
+
+    def get(self, name: str) -> int:
+        return self._numbers.get(name, 0)
+
+    def set(self, name: str, value: int) -> bool:
+        self._numbers[name] = value
+        return True
+
+
+class MemoryIdentity:
+    """A fake `firmware.board.identity.ChipIdentity`."""
+
+    def __init__(self, chip: int, joined: bool = False) -> None:
+        self.chip = chip
+        self.joined = joined
+        self.numbers = MemoryIntegers()
+
+    def has_joined(self) -> bool:
+        return self.joined
+
+    def mark_joined(self) -> None:
+        self.joined = True
+
+    def channel(self) -> int:
+        return self.numbers.get("channel") if self.joined else 0
+
+    def keep_channel(self, channel: int) -> None:
+        self.numbers.set("channel", channel)

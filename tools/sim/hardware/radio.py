@@ -1,0 +1,158 @@
+"""The radio of a simulated node, with the interface of firmware.board.espnow.EspNowRadio."""
+
+from collections import deque
+from collections.abc import Callable
+
+from raftnow.host_ui.client.client import original_of
+from raftnow.raft.interfaces import Buffer
+from raftnow.raft.wire import FRAME_MAX
+from raftnow.tools.rates import MBITS
+from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.hardware.clock import NodeClock
+from raftnow.tools.sim.medium.memory_router import MemoryRouter
+from raftnow.tools.sim.medium.wifi_driver import WifiDriver
+
+RXBUF_BYTES = 4096  # what firmware.board.espnow asks ESP-NOW for
+RXBUF_OVERHEAD = 13  # bytes per frame in that buffer, in addition to the payload
+
+
+class SimulatedRadio:
+    """The station `mac` in `world`. It calls `on_send(frame)` when the driver sends a frame.
+
+    Attributes:
+        original: The frame that was read last; for a relayed copy, its original.
+        read_us: When it was read, counted from the start of the node's present work.
+        is_silent: As in EspNowRadio. Only tests set it.
+        is_mute: A fault: while this returns True, nobody receives the node.
+        misses: A fault: the node does not receive a frame for which this returns True.
+        router: The node's Wi-Fi, which shares the radio, or None.
+    """
+
+    def __init__(
+        self,
+        world: Environment,
+        clock: NodeClock,
+        mac: bytes,
+        on_send: Callable[[bytes], None],
+        channel: int,
+        rate: str,
+    ) -> None:
+        self.frame = bytearray(FRAME_MAX)
+        self.original = b""
+        self.read_us = 0
+        self.rssi = 0
+        self.received = 0
+        self.channel = channel
+        self.rate = rate
+        self.rxbuf_limit = RXBUF_BYTES
+        self.rxbuf_drops = 0
+        self.is_silent = False
+        self.is_mute: Callable[[], bool] = lambda: False
+        self.misses: Callable[[bytes], bool] = lambda frame: False
+        self.router: MemoryRouter | None = None
+        self._world, self._clock, self._mac, self._on_send = world, clock, mac, on_send
+        self._rxbuf: deque[tuple[bytes, int]] = deque()
+        self._rxbuf_bytes = 0
+        self._power_cuts = 0
+        world.air.station(mac, on=False)
+
+    def switch_on(self) -> None:
+        """Use the present channel and rate."""
+        self._world.air.station(self._mac, self.channel, on=True, rate=MBITS[self.rate])
+
+    def switch_off(self) -> None:
+        self._power_cuts += 1
+        self._world.air.station(self._mac, on=False)
+
+    def enqueue_frame(self, frame: bytes, rssi: int) -> None:
+        """Add a frame to the receive buffer, or drop it if the buffer is full."""
+        if self.misses(frame) or self._has_moved_on():
+            return
+        size = len(frame) + RXBUF_OVERHEAD
+        if self._rxbuf_bytes + size > self.rxbuf_limit:
+            self.rxbuf_drops += 1
+            return
+        self._rxbuf_bytes += size
+        self._rxbuf.append((frame, rssi))
+
+    def add_wifi(self, node_id: int) -> MemoryRouter:
+        """Share this radio with a Wi-Fi driver until the next boot, and return its router."""
+        network = self._world.network
+        wlan = WifiDriver(
+            clock=lambda: self._time_us() / 1000,
+            block=lambda ms: self.sleep_us(1000 * ms),
+            in_range=lambda: network.in_range_of(node_id),
+            on_tune=self._follow_wifi,
+        )
+        wlan.channel = self.channel
+        self.router = MemoryRouter(network, wlan)
+        return self.router
+
+    def _time_us(self) -> int:
+        return max(self._world.now_us, self._clock.time_us)
+
+    def _follow_wifi(self, channel: int) -> None:
+        """Change the channel once the work so far is done, which may have blocked for long."""
+        self.channel = channel
+        self._world.at(self._time_us(), self._arrive, self._power_cuts, channel)
+
+    def _arrive(self, power_cuts: int, channel: int) -> None:
+        if power_cuts == self._power_cuts:
+            self._world.air.station(self._mac, channel)
+
+    def _has_moved_on(self) -> bool:
+        """Return True if the Wi-Fi driver has changed the channel by itself since the last look."""
+        if self.router is None:
+            return False
+        before = self.channel
+        self.router.wlan.advance()
+        return self.channel != before
+
+    def has_frames(self) -> bool:
+        return bool(self._rxbuf)
+
+    # What the firmware calls
+
+    def receive(self) -> int:
+        """Read the next frame into `frame` and return its length, or 0 if there is none."""
+        self._clock.stale_us = None
+        if not self._rxbuf:
+            return 0
+        frame, self.rssi = self._rxbuf.popleft()
+        self.received += 1
+        self.original, self.read_us = original_of(frame), self._clock.elapsed_us
+        length = len(frame)
+        self._rxbuf_bytes -= length + RXBUF_OVERHEAD
+        self.frame[:length] = frame
+        return length
+
+    def send(self, view: Buffer) -> bool:
+        """Transmit a frame once the work so far is done, unless the power is cut first."""
+        if not (self.is_mute() or self._has_moved_on()):
+            frame = bytes(view)
+            self._on_send(frame)
+            if self._clock.elapsed_us:
+                self._world.after(self._clock.elapsed_us, self._leave, self._power_cuts, frame)
+            else:
+                self._leave(self._power_cuts, frame)
+        return True
+
+    def _leave(self, power_cuts: int, frame: bytes) -> None:
+        if power_cuts == self._power_cuts:
+            self._world.transmit(self._mac[-1], self._mac, frame)
+
+    def sleep_us(self, us: int) -> None:
+        self._clock.elapsed_us += us
+
+    def tune(self, channel: int) -> bool:
+        if self.router is None:
+            self.channel = channel
+            self.switch_on()
+        elif self.router.wlan.is_idle():
+            self.router.wlan.tune(channel)
+        return self.channel == channel
+
+    def restart_espnow(self) -> None:
+        """Drop the frames in the receive buffer."""
+        self._rxbuf.clear()
+        self._rxbuf_bytes = 0

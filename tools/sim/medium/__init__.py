@@ -1,0 +1,1 @@
+"""What lies between the nodes: the air, its frame loss, and a Wi-Fi router."""

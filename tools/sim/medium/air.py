@@ -1,0 +1,425 @@
+"""The radio medium: airtime, carrier sense, collisions, path loss, frame loss and faults.
+
+    air = Air(random.Random(7))                      # or Air(random.Random(7), "radio")
+    air.station(A); air.station(B)
+    air.submit(now_us, A, 50, token="hello")
+    while (due_us := air.next_us()) is not None:
+        for at_us, frame, deliveries, done in air.advance(due_us):
+            print(frame.token, deliveries)           # "hello", received by B
+
+The model has no clock and does no I/O: the caller supplies the time in microseconds and a
+`random.Random`, so the same calls with the same seed give the same result. Both the simulator and
+virtual boards use it.
+
+`submit` queues a frame in a station's radio. Its receivers are known only when the transmission
+ends: `next_us` returns the time of the next event, and `advance` returns the events up to a given
+time. All frames are broadcast. docs/design/internals.md describes the model and its limits.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from heapq import heappop, heappush
+from math import dist, log10
+from random import Random
+from typing import Any, NamedTuple, TypeVar
+
+from raftnow.tools.rates import RATES, airtime_us
+from raftnow.tools.sim.medium.frame_loss import Links, check_probability
+
+T = TypeVar("T")
+QUEUE_MAX = 32  # frames in a transmit queue; a full queue drops the newest
+SLOT_US = 9  # backoff slot time (802.11g)
+_NEAR_DBM = -40  # signal strength if the sender or the receiver has no position
+_SENT_DBM = 20  # ESP-IDF: default maximum
+_FIRST_METRE_DB = 40  # path loss over the first metre: free space at 2.44 GHz
+_DECADE_DB = 30  # path loss per tenfold distance: 20 in free space, 40 with walls
+_SENSED_DBM = -82  # carrier sense threshold: 802.11 OFDM CCA
+_MARGIN_DB = 10  # capture threshold: a frame this much stronger survives a collision, as in ns-2
+
+
+class Profile(NamedTuple):
+    """Medium access parameters."""
+
+    difs_us: int  # the channel must be idle for this long before the backoff begins: 802.11g
+    slots: int  # the longest backoff, in slots: 802.11g
+    blind_us: int  # a transmission is not sensed until this long after its start: one slot
+    frame_us: int  # minimum interval between a radio's frames: measured at 54 Mbit/s
+
+
+PROFILES = {"plain": Profile(0, 0, 0, 0), "radio": Profile(28, 15, SLOT_US, 260)}
+
+# Within one microsecond, transmissions end before others begin.
+_ENDS, _BEGINS = range(2)
+
+
+@dataclass(eq=False)
+class _Medium:
+    """The state of one channel."""
+
+    channel: int
+    active: list["Frame"] = field(default_factory=list)  # being transmitted, by start time
+    busy_us: int = 0  # total time during which any station was transmitting
+    busy_until_us: int = 0
+
+
+@dataclass(eq=False)
+class Station:
+    """A radio, with its channel, transmit queue and counters."""
+
+    mac: bytes
+    medium: _Medium  # its channel
+    on: bool = False
+    rate: float = 1  # Mbit/s
+    position: tuple[float, float] | None = None  # metres; None: in range of all stations
+    queue: deque["Frame"] = field(default_factory=deque)  # the head is contending or being sent
+    slots: int = 0  # remaining backoff slots
+    idle_us: int = 0  # when it last sensed the channel become idle; the backoff begins DIFS later
+    start_us: int = 0  # when the head of the queue may be transmitted
+    ready_us: int = 0  # when the radio is ready for the next frame
+    frames: int = 0  # frames sent
+    airtime_us: int = 0  # total airtime of those frames
+
+
+@dataclass(eq=False)
+class Frame:
+    """A frame that is queued or being transmitted."""
+
+    sender: Station
+    length: int
+    token: Any
+    order: int  # tie-breaker for frames that may begin at the same time: lowest first
+    medium: _Medium
+    begin_us: int = 0  # these three are set when the transmission begins
+    end_us: int = 0
+    rate: float = 0
+    listeners: list[Station] = field(default_factory=list)  # stations reachable over the links
+    overlapping: list[Station] = field(default_factory=list)  # those that transmit meanwhile
+
+
+class Air(Links):
+    """All channels and all stations. MACs are bytes of length 6."""
+
+    def __init__(self, rng: Random, profile: str = "plain") -> None:
+        """Create an empty medium. See `use` for `profile`."""
+        super().__init__(rng)
+        self.stations = {}
+        # Optional filter: reach(frame, stations) returns the stations that the frame may reach.
+        self.reach: Callable | None = None
+        self._media = {}  # channel -> _Medium
+        self._waiting = []  # stations that are contending for their channel
+        self._due_us = None  # earliest start time among _waiting
+        self._events = []  # heap of (us, phase, serial, method, argument)
+        self._serial = 0
+        self._output = []  # what advance() returns next
+        self._jammed_us = 0  # all stations sense noise until this time
+        self._delay_us = (0, 0)  # shortest and longest extra delay
+        self._duplicate = 0.0
+        self._levels = {}  # (Station, Station) -> dBm, a cache
+        self.use(profile)
+
+    def use(self, profile: str) -> None:
+        """Select the access profile: "plain" has no gaps or collisions, "radio" follows 802.11."""
+        self.profile = PROFILES[profile]
+
+    # --- stations ---
+
+    def station(
+        self, mac: bytes, channel: int = 1, on: bool = True, rate: float | None = None
+    ) -> Station:
+        """Add a station, or change its channel, power state or rate, and return it.
+
+        Args:
+            mac: The station's MAC address.
+            channel: The Wi-Fi channel.
+            on: False: the station receives nothing, but frames already queued are still sent.
+            rate: Mbit/s, or None to leave it unchanged.
+        """
+        medium = self._media.setdefault(channel, _Medium(channel))
+        station = self.stations.get(mac)
+        if station is None:
+            station = self.stations[mac] = Station(bytes(mac), medium)
+        station.rate = rate or station.rate
+        before, station.medium = station.medium, medium
+        station.on = on
+        if before is not station.medium and station in self._waiting:
+            self._plan(station)
+        return station
+
+    def place(self, mac: bytes, position: tuple[float, float] | None) -> None:
+        """Move a station to (x, y) in metres. With None, it is in range of all stations."""
+        self.stations[mac].position = position
+        self._levels.clear()
+
+    # --- frames ---
+
+    def submit(self, now_us: int, src: bytes, length: int, token: Any = None) -> int:
+        """Queue a frame in the radio of `src`.
+
+        Args:
+            now_us: The current time.
+            src: The sender's MAC address.
+            length: The payload size in bytes.
+            token: Any value; `advance` returns it as `Frame.token`.
+
+        Returns:
+            The time at which to call `advance` next.
+        """
+        sender = self.stations[src]
+        self._run(now_us)
+        frame = Frame(sender, length, token, self._next(), sender.medium)
+        if len(sender.queue) >= QUEUE_MAX:
+            self.lost["overflow"] += 1
+            self._output.append((now_us, frame, [], True))
+            return now_us
+        sender.queue.append(frame)
+        self._find_listeners(frame)
+        if len(sender.queue) == 1:
+            self._contend(sender)
+        due_us = self.next_us()
+        assert due_us is not None  # at least this frame is pending
+        return due_us
+
+    def next_us(self) -> int | None:
+        """Return the time at which to call `advance` next, or None if nothing is pending."""
+        if self._output:
+            return self._now_us
+        return self._events[0][0] if self._events else None
+
+    def advance(self, now_us: int) -> list[tuple[int, Frame, list[tuple[bytes, int]], bool]]:
+        """Run the model until `now_us`.
+
+        Returns:
+            The events since the last call, in order, as (time in us, frame, deliveries, done).
+            `deliveries` lists (MAC, RSSI in dBm) for each station that receives the frame at that
+            time. `done` is True when the transmission ends; only delayed deliveries can follow.
+        """
+        self._run(now_us)
+        output, self._output = self._output, []
+        return output
+
+    def _run(self, now_us: int) -> None:
+        events = self._events
+        while events and events[0][0] <= now_us:
+            self._now_us, _, _, method, argument = heappop(events)
+            method(argument)
+        self._now_us = now_us
+
+    def _next(self) -> int:
+        self._serial += 1
+        return self._serial
+
+    def _at(self, at_us: int, phase: int, method: Callable[[T], None], argument: T) -> None:
+        heappush(self._events, (at_us, phase, self._next(), method, argument))
+
+    def _find_listeners(self, frame: Frame) -> None:
+        """Set the frame's listeners to the stations reachable over the links."""
+        sender = frame.sender
+        medium = frame.medium = sender.medium
+        stations = self.stations.values()
+        listeners = [s for s in stations if s.on and s.medium is medium and s is not sender]
+        listeners = [s for s in listeners if self.passes(sender.mac, s.mac)]
+        if self.reach is not None:
+            listeners = self.reach(frame, listeners)
+        frame.listeners = listeners
+
+    # --- carrier sense ---
+
+    def _contend(self, station: Station) -> None:
+        """Make `station` contend for its channel, to send the head of its queue."""
+        self._waiting.append(station)
+        self._plan(station)
+
+    def _plan(self, station: Station) -> None:
+        """Choose a random backoff, and calculate when it ends."""
+        slots = self.profile.slots
+        station.slots = self.rng.randrange(slots + 1) if slots else 0
+        station.idle_us = max(self._now_us, self._jammed_us)
+        self._count_down(station)
+        for frame in station.medium.active:
+            self._defer(station, frame)
+        self._schedule_start()
+
+    def _defer(self, station: Station, frame: Frame) -> None:
+        """Postpone the start of `station` if it senses `frame`."""
+        if frame.sender is not station:
+            if station.start_us < frame.begin_us + self.profile.blind_us:
+                return
+            if self._level(frame.sender, station) < _SENSED_DBM:
+                return
+        if station.slots:
+            counted_us = max(0, frame.begin_us - station.idle_us - self.profile.difs_us)
+            station.slots -= min(station.slots, counted_us // SLOT_US)
+        station.idle_us = max(station.idle_us, frame.end_us)
+        self._count_down(station)
+
+    def _count_down(self, station: Station) -> None:
+        start_us = station.idle_us + self.profile.difs_us + station.slots * SLOT_US
+        station.start_us = max(start_us, station.ready_us)
+
+    def _schedule_start(self) -> None:
+        """Schedule `_begins` for the earliest start time of a contending station."""
+        due_us = min([station.start_us for station in self._waiting])
+        if self._due_us is None or due_us < self._due_us:
+            self._due_us = due_us
+            self._at(due_us, _BEGINS, self._begins, due_us)
+
+    def _begins(self, due_us: int) -> None:
+        if due_us != self._due_us:
+            return  # superseded by an earlier event
+        self._due_us = None
+        ready = [station for station in self._waiting if station.start_us == due_us]
+        for station in sorted(ready, key=lambda station: station.queue[0].order):
+            if station.start_us == due_us:  # otherwise it deferred to a frame that just began
+                self._waiting.remove(station)
+                self._start(station, station.queue[0])
+        if self._waiting:
+            self._schedule_start()
+
+    def _start(self, station: Station, frame: Frame) -> None:
+        """Begin transmitting `frame` from `station`."""
+        if frame.medium is not station.medium:
+            self._find_listeners(frame)  # the sender has changed its channel
+        medium, now_us = frame.medium, self._now_us
+        frame.rate = station.rate
+        frame.begin_us = now_us
+        frame.end_us = end_us = now_us + airtime_us(frame.length, frame.rate)
+        for other in medium.active:
+            if other.end_us > now_us:
+                frame.overlapping.append(other.sender)
+                other.overlapping.append(station)
+        medium.active.append(frame)
+        for waiting in self._waiting:
+            if waiting.medium is medium:
+                self._defer(waiting, frame)
+        station.frames += 1
+        station.airtime_us += end_us - now_us
+        medium.busy_us += max(0, end_us - max(now_us, medium.busy_until_us))
+        medium.busy_until_us = max(medium.busy_until_us, end_us)
+        self._at(end_us, _ENDS, self._ends, frame)
+
+    # --- reception ---
+
+    def _ends(self, frame: Frame) -> None:
+        received = []
+        for station in frame.listeners:
+            if not self._tuned(station, frame):
+                continue
+            level, reason = self._received(frame, station)
+            if reason is None:
+                received.append((station, level))
+            else:
+                self.lose(frame.sender.mac, station.mac, reason)
+        frame.medium.active.remove(frame)
+        self._output.append((self._now_us, frame, self._delivered(frame, received), True))
+        sender = frame.sender
+        sender.ready_us = frame.begin_us + self.profile.frame_us
+        sender.queue.popleft()
+        if sender.queue:
+            self._contend(sender)
+
+    def _tuned(self, station: Station, frame: Frame) -> bool:
+        return station.on and station.medium is frame.medium
+
+    def _delivered(
+        self, frame: Frame, received: list[tuple[Station, int]]
+    ) -> list[tuple[bytes, int]]:
+        """Return the immediate deliveries, and schedule the delayed ones."""
+        least_us, most_us = self._delay_us
+        if not (most_us or self._duplicate):
+            return [(station.mac, level) for station, level in received]
+        deliveries = []
+        for station, level in received:
+            for _ in range(1 + (self.rng.random() < self._duplicate)):
+                delay_us = self.rng.randint(least_us, most_us)
+                if delay_us:
+                    late = frame, station, level
+                    self._at(self._now_us + delay_us, _ENDS, self._arrives, late)
+                else:
+                    deliveries.append((station.mac, level))
+        return deliveries
+
+    def _arrives(self, late: tuple[Frame, Station, int]) -> None:
+        frame, station, level = late
+        if self._tuned(station, frame):
+            self._output.append((self._now_us, frame, [(station.mac, level)], False))
+
+    def _received(self, frame: Frame, station: Station) -> tuple[int, str | None]:
+        """Return (RSSI in dBm, reason for the loss), with reason None if `frame` is received."""
+        level = self._level(frame.sender, station)
+        if level < RATES[frame.rate].dbm or frame.rate < 1 <= station.rate:
+            return level, "weak"  # only radios in long range mode receive long range frames
+        for other in frame.overlapping:
+            if other is station:
+                return level, "deaf"
+            if self._level(other, station) > level - _MARGIN_DB:
+                return level, "collision"
+        return level, None
+
+    def _level(self, sender: Station, station: Station) -> int:
+        """Return the signal strength of `sender` at `station`, rounded to integer dBm."""
+        if sender.position is None or station.position is None:
+            return _NEAR_DBM
+        link = sender, station
+        if link not in self._levels:
+            distance = max(1.0, dist(sender.position, station.position))
+            loss_db = _FIRST_METRE_DB + _DECADE_DB * log10(distance)
+            self._levels[link] = max(-127, min(0, round(_SENT_DBM - loss_db)))
+        return self._levels[link]
+
+    # --- faults ---
+
+    def set_delay(self, min_ms: float, max_ms: float) -> None:
+        """Delay each delivery by a random time in this range, which can reorder frames."""
+        self._delay_us = int(min_ms * 1000), int(max_ms * 1000)
+
+    def set_duplicate(self, p: float) -> None:
+        """Deliver each frame twice with probability `p`. The copy has its own delay."""
+        check_probability(p)
+        self._duplicate = p
+
+    def jam(self, now_us: int, until_us: int) -> None:
+        """Jam all channels until `until_us`: frames in flight are lost, and senders wait."""
+        self._run(now_us)
+        self._jammed_us = until_us
+        for medium in self._media.values():
+            for frame in medium.active:
+                self.lost["jammed"] += len(frame.listeners)
+                frame.listeners = []
+        for station in self._waiting:
+            self._plan(station)
+
+    def calm(self, now_us: int) -> None:
+        """Return to the plain profile, without positions, noise, loss, delay or duplication.
+
+        Cuts and partitions remain until `heal` is called.
+        """
+        self.use("plain")
+        for mac in self.stations:
+            self.place(mac, None)
+        self.set_loss(0.0)
+        self.set_delay(0, 0)
+        self.set_duplicate(0.0)
+        self._run(now_us)
+        self._jammed_us = 0
+        for station in self._waiting:
+            self._plan(station)
+
+    # --- counters ---
+
+    def stats(self) -> dict[str, dict]:
+        """Return counters per station (by MAC in hex) and per channel, and losses by reason.
+
+        `airtime_us` covers the preamble and the data, without DIFS and backoff. `busy_us` is the
+        time during which any station on the channel was transmitting.
+        """
+        return {
+            "stations": {
+                mac.hex(): {"frames": station.frames, "airtime_us": station.airtime_us}
+                for mac, station in self.stations.items()
+            },
+            "channels": {
+                str(channel): {"busy_us": medium.busy_us} for channel, medium in self._media.items()
+            },
+            "lost": dict(self.lost),
+        }

@@ -1,0 +1,87 @@
+"""An in-memory Wi-Fi router, and each node's connection to it. This runs on MicroPython too."""
+
+import errno
+
+from raftnow.firmware.board.wifi import Router
+from raftnow.tools.sim.medium.wifi_driver import AccessPoint, WifiDriver
+
+TYPE_CHECKING = False  # MicroPython has no module `typing`
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from raftnow.firmware.interfaces import Stream
+    from raftnow.raft.interfaces import Buffer
+
+
+class MemoryNetwork(AccessPoint):
+    """A router that accepts any name and password. No server behind it answers.
+
+    Attributes:
+        clock: Returns the time in ms.
+        has_router: False while the router is off.
+        has_internet: False while an app gets no answer from DNS, or from a public address.
+        silent_servers: The names and addresses from which an app gets not even a refusal.
+        repeaters: Further access points of the network, which are off while the router is.
+    """
+
+    def __init__(self, clock: "Callable[[], float]", channel: int = 1) -> None:
+        super().__init__(channel)
+        self.clock = clock
+        self.has_router = True
+        self.has_internet = True
+        self.silent_servers: set[str] = set()
+        self.repeaters: list[AccessPoint] = []
+
+    def set_router(self, channel: int) -> None:
+        """Switch the router on, on `channel`, or off if that is 0."""
+        self.has_router = channel > 0
+        self.channel = channel or self.channel
+
+    def in_range_of(self, node_id: int) -> list[AccessPoint]:
+        """Return the access points that are on, and reach that node."""
+        if not self.has_router:
+            return []
+        return [each for each in [self] + self.repeaters if node_id not in each.out_of_range]
+
+    def connect(self, router: "MemoryRouter", host: str, port: int, is_udp: bool) -> "Stream":
+        """Open a stream to a server, for the node that has `router`."""
+        raise OSError(errno.EHOSTUNREACH)
+
+
+class MemoryRouter(Router):
+    """The firmware's own Router on the model of the driver, with streams into `network`."""
+
+    wlan: WifiDriver
+
+    def __init__(self, network: MemoryNetwork, wlan: WifiDriver) -> None:
+        super().__init__(wlan)
+        self.network = network
+
+    def make_room(self) -> None:
+        pass
+
+    def dns_server(self) -> str:
+        return "10.0.0.1"
+
+    def connect(self, host: str, port: int, is_udp: bool = False) -> "Stream":
+        return _WirelessStream(self.network.connect(self, host, port, is_udp), self.wlan)
+
+
+class _WirelessStream:
+    """A stream that is silent while the router is gone."""
+
+    def __init__(self, stream: "Stream", wlan: WifiDriver) -> None:
+        self._stream = stream
+        self._wlan = wlan
+
+    def is_open(self) -> bool:
+        return self._wlan.has_link() and self._stream.is_open()
+
+    def read(self) -> bytes:
+        return self._stream.read() if self._wlan.has_link() else b""
+
+    def write(self, data: "Buffer") -> int:
+        return self._stream.write(data) if self._wlan.has_link() else len(data)
+
+    def close(self) -> None:
+        self._stream.close()

@@ -1,0 +1,108 @@
+"""Recording of a simulated cluster: its frames for the viewer, or its actions for a scenario."""
+
+from functools import partial
+
+from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.host_ui.model.logs import ObservedLog
+from raftnow.host_ui.model.node_state import NodeState
+from raftnow.host_ui.model.recording import FAULT
+from raftnow.host_ui.model.report import Report
+from raftnow.host_ui.model.timeline import Live
+from raftnow.raft.message import FOLLOWER, VOTER
+from raftnow.tools.sim.actions.forms import spelled
+from raftnow.tools.sim.environment import codec_of
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World
+
+# Actions that the viewer shows in its topology view, with its names for them.
+_FAULT_NAMES = {"crash": "kill", "restart": "start", "partition": "partition", "heal": "heal"}
+# Actions not listed as events: they are evident from the frames, or last for the entire run.
+_UNLISTED = ("propose", "read", "client", "hear", "play", "lose", "delay", "duplicate")
+
+
+class Transcript(Observer[SimulatedNode]):
+    """An observer that appends each action to `lines`, as (time in us, scenario line)."""
+
+    def __init__(self, world: World, lines: list[tuple[int, str]]) -> None:
+        self._world, self._lines = world, lines
+        world.observers.append(self)
+
+    def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
+        self._lines.append((self._world.now_us, spelled(forms, arguments)))
+
+
+class Recorder(Observer[SimulatedNode]):
+    """A recorder of all frames sent in `world` by nodes, clients and attackers.
+
+    The recording, `live`, starts from the nodes' durable state. It does not affect the run.
+    """
+
+    def __init__(self, world: World) -> None:
+        config = next(iter(world.nodes.values())).config
+        self._codec = codec_of(config, 0, 0)
+        now_ms = world.now_us // 1000
+        self.live = Live(config.cluster, now_ms)
+        for node_id, node in world.nodes.items():
+            log = ObservedLog.segment(0, 0, node.durable.terms)
+            known = NodeState(node_id, now_ms, role=FOLLOWER, term=node.durable.term, log=log)
+            known.last_index = known.durable_index = log.last
+            self.live.model.nodes[node_id] = known
+        self.live.checkpoints[0].model = self.live.model.copy()
+        self._world = world
+        world.observers.append(self)
+
+    def transmitted(self, node_id: int, frame: bytes) -> None:
+        self.live.take([ReceivedFrame.by(self._codec, self._world.now_us // 1000, bytes(frame))])
+
+    def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
+        line = spelled(forms, arguments)
+        command, *words = line.split()
+        if command in _FAULT_NAMES:
+            self.note(FAULT + " ".join([_FAULT_NAMES[command], *words]))
+        elif command not in _UNLISTED:
+            self.note(line)
+
+    def note(self, text: str) -> None:
+        """Add a line of text to the event list."""
+        self.live.note(self._world.now_us // 1000, None, text)
+
+
+class StateRecorder(Recorder):
+    """A Recorder that also records the nodes' true state whenever it changes, for lessons."""
+
+    def stepped(self, node: SimulatedNode) -> None:
+        self.report()
+
+    def died(self, node: SimulatedNode, how: str) -> None:
+        self.report()
+
+    def report(self) -> None:
+        """Record the true state of each node of which the frames have given a different picture."""
+        for node in self._world.nodes.values():
+            self.live.report(report_of(self._world, node))
+
+
+def report_of(world: World, node: SimulatedNode) -> Report:
+    """Return the true state of `node`."""
+    durable, now_ms = node.durable, world.now_us // 1000
+    rafts = [one.raft for one in world.alive() if one.raft.configuration.voters]
+    newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index), default=None)
+    member = newest.configuration.find(node.id)[1] if newest else VOTER
+    state = node.raft if node.alive else durable
+    known = partial(Report, now_ms, node.id, state.term, state.vote & 0xFF)
+    if not node.alive:
+        first, terms = durable.base + 1, list(durable.terms)  # the view lacks a snapshot's term
+        if not durable.base or not terms:
+            first, terms = 0, [0, *terms]
+        return known(first, terms, durable.last_index, member)
+    raft, log = node.raft, node.raft.log
+    terms = [log.base_term, *(log.entry(at + 1)[0] for at in range(log.base_index, log.last_index))]
+    return partial(known, log.base_index, terms, durable.last_index, member)(
+        role=raft.role,
+        commit_index=raft.commit_index,
+        applied_index=raft.applied_index,
+        store=node.running.state_machine.snapshot(),
+        leader=raft.leader,
+        election_at_ms=now_ms + raft.election_at_ms - node.clock.local_ms(world.now_us),
+    )

@@ -1,0 +1,241 @@
+"""The timing model of an ESP32: processor, flash cache, flash, garbage collection and sleep.
+
+A World uses it only if it is given a Timing. The instructions and cache misses of each kind of work
+(tools.sim.timing.probes) are in costs.json, which `make costs` measures on the official MicroPython
+image. This module adds only the constants of the hardware. docs/reference/benchmarks.md compares
+the model with a complete emulation.
+"""
+
+import functools
+import json
+import pathlib
+from bisect import bisect
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from raftnow.firmware.board.housekeeping import GARBAGE_MAX, IdleGc
+from raftnow.firmware.flash.ring_storage import RingStorage
+from raftnow.firmware.node.driver import Driver
+from raftnow.firmware.services.leases import Leases
+from raftnow.host_ui.client.names import TYPE_NAMES
+from raftnow.raft.message import APPEND, LEADER
+from raftnow.tools.sim.hardware.clock import NodeClock
+from raftnow.tools.sim.hardware.memory_flash import MemoryFlash
+from raftnow.tools.sim.timing import probes
+
+COSTS = pathlib.Path(__file__).with_name("costs.json")
+
+MHZ = 240
+CYCLES_PER_INSTRUCTION = 1.7
+FLASH_MHZ, FAST_FLASH_MHZ = 40, 80  # a plain ESP32's flash clock, without and with `fast_flash`
+MISS_US = 4  # to fill a cache line of 32 bytes from flash, in DIO mode at FLASH_MHZ
+ERASE_US = 45_000  # for a flash sector
+PROGRAM_US, PROGRAM_BYTE_US = 300, 2  # for a flash write, and for each of its bytes
+READ_US = 23  # for a read of 32 bytes by the file system
+TICK_US = 10_000  # of FreeRTOS: a sleeping loop notices frames and timeouts only after a tick
+SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
+
+# An ESP32's counts relative to those in the table, which come from the ESP32-C3's image with fake
+# hardware. docs/reference/benchmarks.md derives them under "Calibration".
+INSTRUCTIONS_FACTOR, MISSES_FACTOR = 0.8, 1.15
+
+SNAPSHOT_KINDS = ("pack", "save", "restore", "spool_read", "spool_write")
+_BY_ROLE = ("in", "out", "core", "tick", "loop", "wake")
+_WATCH_US = 1000  # a loop that stays awake polls the radio this often
+
+
+def duration_us(instructions: float, misses: float, mhz: int, flash_mhz: int = FLASH_MHZ) -> float:
+    """Return an ESP32's time for work that has these counts on the ESP32-C3's image."""
+    cycles = INSTRUCTIONS_FACTOR * instructions * CYCLES_PER_INSTRUCTION
+    return cycles / mhz + MISSES_FACTOR * misses * MISS_US * FLASH_MHZ / flash_mhz
+
+
+def program_us(size: int) -> int:
+    """Return the flash chip's time to write `size` bytes."""
+    return PROGRAM_US + size * PROGRAM_BYTE_US
+
+
+def cost_name(kind: str, frame_type: int, is_leader: bool) -> str:
+    """Return the name of some work in the cost table, like "in Ack leader"."""
+    words = [kind, TYPE_NAMES.get(frame_type, "unknown")] if frame_type else [kind]
+    if kind in _BY_ROLE:
+        words.append("leader" if is_leader else "follower")
+    return " ".join(words)
+
+
+@dataclass(frozen=True)
+class Costs:
+    """The cost table.
+
+    Attributes:
+        work: {name: [size, instructions, cache misses, allocated bytes] for some sizes}.
+        observed: What the emulated node showed as a whole. The simulator should show the same.
+        return_waits: How often the main loop waits between a write's result and its return.
+    """
+
+    work: dict[str, list[list[int]]]
+    observed: dict[str, float]
+    return_waits: int
+
+    def counts(self, kind: str, frame_type: int, is_leader: bool, size: int) -> list[float]:
+        """Return the [instructions, cache misses, allocated bytes] of some work.
+
+        Sizes between measured ones are interpolated. A frame type that was not measured in either
+        role costs as much as an AppendEntries.
+        """
+        names = [
+            cost_name(kind, each, role)
+            for each in (frame_type, APPEND)
+            for role in (is_leader, not is_leader)
+        ]
+        points = next(self.work[name] for name in names if name in self.work)
+        above = bisect(points, [size])
+        if above == 0:
+            return list(points[0][1:])
+        if above == len(points):
+            # Snapshots take time in proportion to their size. Other sizes were all measured.
+            factor = size / points[-1][0] if kind in SNAPSHOT_KINDS else 1
+            return [factor * count for count in points[-1][1:]]
+        low, high = points[above - 1], points[above]
+        share = (size - low[0]) / (high[0] - low[0])
+        return [a + share * (b - a) for a, b in zip(low[1:], high[1:], strict=True)]
+
+
+@functools.cache
+def costs() -> Costs:
+    """Return the table that `make costs` has written."""
+    table = json.loads(COSTS.read_text("utf-8"))
+    return Costs(table["work"], table["observed"], **table["policy"])
+
+
+@dataclass(frozen=True)
+class Timing:
+    """The hardware of the simulated nodes.
+
+    Attributes:
+        mhz: The processor's frequency.
+        has_partition: True: the journal is a real RingStorage, on flash that takes a chip's time.
+            False: it is the storage of an untimed node, whose delays and power cuts are faults.
+        flash_mhz: The flash clock, which determines the time of a cache miss.
+    """
+
+    mhz: int = MHZ
+    has_partition: bool = True
+    flash_mhz: int = FLASH_MHZ
+
+
+@functools.cache
+def _price(
+    mhz: int, flash_mhz: int, kind: str, frame_type: int, is_leader: bool, size: int
+) -> tuple[int, int]:
+    """Return the microseconds and the allocated bytes of some work."""
+    instructions, misses, allocated = costs().counts(kind, frame_type, is_leader, size)
+    return round(duration_us(instructions, misses, mhz, flash_mhz)), round(allocated)
+
+
+class Processor:
+    """The processor and main loop of a simulated node, from one boot of its `driver`.
+
+    It adds the time of all work to the node's `clock`.
+
+    Attributes:
+        busy_us: The time that the processor has worked, without the flash chip's.
+    """
+
+    def __init__(self, clock: NodeClock, driver: Driver, timing: Timing) -> None:
+        self.busy_us = 0
+        self._clock, self._driver = clock, driver
+        self._mhz, self._flash_mhz = timing.mhz, timing.flash_mhz
+        self._costs = costs()
+        self._allocated = self._frames = 0
+        self._garbage = IdleGc(self._collect, lambda: 0)
+        self._poll_us = _WATCH_US
+        self._results: list[tuple[int, Callable[[], object]]] = []  # (when due, in waits; resume)
+        self._waits = 0
+        probes.attach(driver, self._mark)
+
+    def _mark(self, move: int, kind: str | None, frame_type: int, size: int) -> None:
+        if kind is not None:
+            self._frames += kind in ("skip", "out", "copy")
+            self.charge(kind, size, frame_type)
+
+    def charge(self, kind: str, size: int = 0, frame_type: int = 0) -> None:
+        """Spend the time of some work, and collect garbage if the heap has no room for more."""
+        is_leader = self._driver.raft.role == LEADER
+        time_us, allocated = _price(self._mhz, self._flash_mhz, kind, frame_type, is_leader, size)
+        self._clock.elapsed_us += time_us
+        self.busy_us += time_us
+        self._allocated += allocated
+        if self._allocated >= GARBAGE_MAX:
+            self._collect()
+
+    def _collect(self) -> None:
+        self._allocated = 0
+        self.charge("collect")
+
+    def resume_app(self, resume: Callable[[], object]) -> None:
+        """Call `resume()` when the app's call returns, whose result the driver has just found."""
+        self._results.append((self._waits + self._costs.return_waits, resume))
+
+    def before_step(self) -> None:
+        """Do the main loop's work between a wait and the next step."""
+        self._waits += 1
+        if self._results:
+            self._return_results()
+        else:
+            self.charge("wake")
+
+    def after_step(self) -> None:
+        """Do the main loop's work between a step and the next wait."""
+        if self._results:
+            self._return_results()
+        else:
+            self.charge("holding" if self._is_inside_a_lock() else "loop")
+        self._garbage.collect_if_quiet(self._frames, self._can_collect)
+
+    def _is_inside_a_lock(self) -> bool:
+        leases = self._driver.replica.find(Leases)
+        return leases is not None and any(claim.token for claim in leases.claims)
+
+    def _can_collect(self) -> bool:
+        return self._driver.sleep_ms() > 0 and self._driver.is_quiet()
+
+    def _return_results(self) -> None:
+        count = len(self._results)
+        while self._results and self._results[0][0] <= self._waits:
+            self.charge("return", count)
+            self._results.pop(0)[1]()
+
+    def wait(self, now_us: int, has_input: bool) -> int:
+        """Begin the wait that the firmware chooses, and return its end unless a frame arrives."""
+        sleep_ms = 0 if has_input else self._driver.sleep_ms()
+        self._poll_us = TICK_US if sleep_ms else _WATCH_US
+        if sleep_ms:
+            return self.notices_us(now_us + 1000 * sleep_ms)
+        return now_us if has_input or self._results else now_us + 1000 * self._driver.idle_ms()
+
+    def notices_us(self, at_us: int) -> int:
+        """Return when the waiting loop notices something that happens at `at_us`."""
+        phase_us = self._driver.raft.id * 3819  # spreads the nodes' ticks evenly
+        return at_us + (phase_us - at_us) % self._poll_us
+
+
+def erased_partition() -> MemoryFlash:
+    """Return a journal partition whose sectors are all ready for use."""
+    flash = MemoryFlash(SECTORS)
+    storage = RingStorage(flash)
+    storage.find()
+    while storage.dirty:
+        storage.background_erase()
+    return flash
+
+
+class FlashTime:
+    """An OperationLog that charges the time of each flash operation to a node's `clock`."""
+
+    def __init__(self, clock: NodeClock) -> None:
+        self._clock = clock
+
+    def append(self, operation: tuple) -> None:
+        data = operation[1]
+        self._clock.elapsed_us += ERASE_US if data is None else program_us(len(data))

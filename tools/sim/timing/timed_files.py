@@ -1,0 +1,119 @@
+"""Files whose operations block a simulated node for as long as littlefs does on an ESP32.
+
+The counts of flash operations were measured with MicroPython 1.27's littlefs on a counting block
+device. docs/reference/benchmarks.md gives the source of each duration.
+"""
+
+from collections import Counter
+from posixpath import dirname
+from typing import BinaryIO
+
+from raftnow.firmware.flash.records import APP_FOLDER
+from raftnow.raft.interfaces import Buffer
+from raftnow.tools.sim.hardware.clock import NodeClock
+from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
+from raftnow.tools.sim.timing.model import ERASE_US, READ_US, program_us
+
+_BLOCK = 4096  # littlefs erases a block when a file first grows into it
+_CACHE = 128  # it programs this much at a time, and reads it back; a shorter file needs no block
+_COMMITS_MAX = 61  # each change of a folder is appended to its log, which is compacted when full
+# Reads, for each file in a folder and each commit in its log.
+_LIST_READS, _RENAME_READS, _COMPACT_READS = 2.4, 3.6, 10
+_OPEN_READS = 180
+_FREE_READS = 2100  # to count the used blocks, and to list the reserve
+
+
+class TimedFiles(MemoryFiles):
+    """The files of a node, which add the time of each operation to its `clock`."""
+
+    def __init__(self, clock: NodeClock) -> None:
+        super().__init__()
+        self._clock = clock
+        self._commits: Counter[str] = Counter()  # by folder, since its last compaction
+
+    def names(self) -> list[str]:
+        self._scan(APP_FOLDER, _LIST_READS)
+        return super().names()
+
+    def size(self, name: str) -> int:
+        self.charge_read(_OPEN_READS)
+        return super().size(name)
+
+    def open(self, name: str, mode: str) -> "_TimedFile":
+        self.charge_read(_OPEN_READS)
+        if mode != "rb" and name not in self.contents:
+            self.charge_commit(name)
+        return _TimedFile(self, name, super().open(name, mode), mode)
+
+    def rename(self, name: str, new: str) -> None:
+        self._scan(dirname(name), _RENAME_READS)
+        self.charge_commit(name)
+        super().rename(name, new)
+
+    def remove(self, name: str) -> None:
+        self.charge_read(_OPEN_READS)
+        self.charge_commit(name)
+        super().remove(name)
+
+    def free_kb(self) -> int:
+        self.charge_read(_FREE_READS)
+        return super().free_kb()
+
+    def charge_read(self, count: float) -> None:
+        self._clock.elapsed_us += round(count * READ_US)
+
+    def charge_program(self, count: int) -> None:
+        self._clock.elapsed_us += count * (program_us(_CACHE) + READ_US)
+
+    def charge_erase(self) -> None:
+        self._clock.elapsed_us += ERASE_US
+
+    def _scan(self, folder: str, reads: float) -> None:
+        files = sum(dirname(name) == folder for name in self.contents)
+        self.charge_read(reads * files * (files + self._commits[folder]))
+
+    def charge_commit(self, name: str) -> None:
+        folder = dirname(name)
+        self._commits[folder] += 1
+        if self._commits[folder] == _COMMITS_MAX:
+            self._scan(folder, _COMPACT_READS)
+            self.charge_erase()
+            self._commits[folder] = 0
+        self.charge_program(1)
+
+
+class _TimedFile:
+    """An open `file` of `files`."""
+
+    def __init__(self, files: TimedFiles, name: str, file: BinaryIO, mode: str) -> None:
+        self.tell = file.tell
+        self._files, self._name, self._file = files, name, file
+        self._needs_commit = mode != "rb"
+        self._has_block = False  # its last block was erased since it was opened
+
+    def seek(self, *position: int) -> int:
+        return self._file.seek(*position)
+
+    def read(self, size: int = -1) -> bytes:
+        data = self._file.read(size)
+        self._files.charge_read(max(size, len(data)) * 4 // _CACHE + 1)  # like reads of 32 bytes
+        return data
+
+    def write(self, data: Buffer) -> None:
+        start, end = self.tell(), self.tell() + len(data)
+        self._file.write(data)
+        if end <= _CACHE:
+            return
+        if not self._has_block:
+            # To append, littlefs copies what the last block holds to a new one.
+            self._has_block, start = True, start - start % _BLOCK
+            self._files.charge_erase()
+        for _ in range(start // _BLOCK, end // _BLOCK):
+            self._files.charge_erase()
+        self._files.charge_program(end // _CACHE - start // _CACHE)
+
+    def close(self) -> None:
+        self._file.close()
+        if self._needs_commit:
+            self._needs_commit = False
+            self._files.charge_commit(self._name)

@@ -1,0 +1,156 @@
+"""A simulated client, which sends commands to nodes by radio using the real client code."""
+
+from random import Random
+
+from raftnow.firmware.frame_types import HELLO
+from raftnow.host_ui.client.commands import Commands
+from raftnow.host_ui.client.handshake import Handshake
+from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, Command
+from raftnow.raft.message import (
+    COMMITTED,
+    FIRST_CLIENT_ID,
+    INDETERMINATE,
+    REJECTED,
+    RESULT,
+    Message,
+)
+from raftnow.raft.wire import DST_AT, FRAME_MAX, TYPE_AT
+from raftnow.tools.sim.environment import codec_of
+from raftnow.tools.sim.observer import Proposal
+from raftnow.tools.sim.workloads.writes import Workload
+from raftnow.tools.sim.world import World, action
+
+_OWN_VALUES = 12  # low bits for a per-client counter, so that values are unique across clients
+_POLL_US = 20_000  # a client does its work this often
+
+
+@action("client TIME")
+def start_client(world: World, result_timeout_ms: float) -> None:
+    """Start a client that makes one write after another. It retries on another node if it gets no
+    answer within this time.
+    """
+    number = len(world.clients)
+    random = Random("%d/client %d" % (world.seed, number))
+    world.clients.append(
+        SimulatedClient(world, FIRST_CLIENT_ID + number, random, result_timeout_ms)
+    )
+
+
+class SimulatedClient:
+    """A client that makes one write after another.
+
+    Args:
+        world: The World to run in.
+        node_id: The client's id, 0xE0..0xFE.
+        random: The client's own random stream.
+        result_timeout_ms: How long it waits for a result before it retries on another node.
+
+    Attributes:
+        keeps_running: If False, it makes only the writes that `write` is called for.
+        loss: The share of the nodes' answers that it misses.
+    """
+
+    loss = 0.05
+
+    def __init__(
+        self, world: World, node_id: int, random: Random, result_timeout_ms: float
+    ) -> None:
+        self.world = world
+        self.me = node_id
+        self.random = random
+        self.keeps_running = True
+        self._result_timeout_ms = result_timeout_ms
+        self._workload = Workload(world.nodes[1].config.new_state_machine())
+        self._value = node_id << _OWN_VALUES
+        self._restarts = random.choice((0.0, 0.0, 0.3))
+        self._request = 0
+        self._proposal: Proposal | None = None  # the one in flight
+        self._buf = bytearray(FRAME_MAX)
+        self._start()
+        world.add_listener(self._overhear)
+        world.after(_POLL_US, self._advance)
+
+    def _start(self) -> None:
+        """Start or restart the client, discarding its session and any unfinished command."""
+        incarnation, epoch = 1 + self.random.randrange(0xFFFF), 1 + self.random.randrange(1 << 23)
+        self._codec = codec_of(self.world.nodes[1].config, self.me, incarnation, epoch)
+        self._commands = Commands(
+            self._codec, self._send, self._new_request, lambda *_: self._some_node()
+        )
+        self._handshake = Handshake(self._codec, self._send, self._commands.introduced)
+
+    @property
+    def _now_ms(self) -> int:
+        return self.world.real_us // 1000
+
+    def _new_request(self) -> int:
+        self._request += 1
+        return self._request
+
+    def _send(self, message: Message, now_ms: int) -> int:
+        self._codec.now_ms = now_ms
+        length = self._codec.encode(message, self._buf)
+        self.world.send_from_outside(bytes(self._buf[:length]))
+        return length
+
+    def _advance(self) -> None:
+        self._handshake.tick(self._now_ms)
+        self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
+        self._commands.tick(self._now_ms)
+        self._take_finished()
+        if self._proposal is None:
+            if not self.keeps_running:
+                return
+            if self.random.random() < self._restarts:
+                self._start()
+            self._value += 1
+            data = self._workload.command(self.random, self._value)
+            # Half of the commands rotate through all nodes.
+            self.write(None if self._value % 2 else self._some_node(), data)
+        else:
+            self.world.after(_POLL_US, self._advance)
+
+    def write(self, node_id: int | None, data: bytes) -> Proposal:
+        """Send the command `data` to a node, or to any. Raises ValueError if one is in flight."""
+        if self._proposal is not None:
+            raise ValueError("the last write has no result yet: put 'until answered' first")
+        self._proposal = self.world.begin_proposal(self.me, data)
+        self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
+        command = Command(self._new_request(), node_id, self._now_ms, "", data)
+        command.result_timeout_ms, command.any_node = self._result_timeout_ms, node_id is None
+        self._commands.start(command)
+        self.world.after(_POLL_US, self._advance)
+        return self._proposal
+
+    def _some_node(self) -> int:
+        return self.random.choice(list(self.world.nodes))
+
+    def _overhear(self, frame: bytes) -> None:
+        """Handle a frame sent by a node."""
+        if frame[DST_AT] != self.me and frame[TYPE_AT] != HELLO or self.random.random() < self.loss:
+            return
+        message = self.world.message_of(frame)
+        if message is None:
+            return
+        if self._handshake.drop_reason(message, self._now_ms) is None and message.type == RESULT:
+            to = message.dst_incarnation, message.dst_epoch
+            if to == (self._codec.incarnation, self._codec.epoch):
+                self._commands.result(message, self._now_ms)
+                self._take_finished()
+
+    def _take_finished(self) -> None:
+        for command in self._commands.finished():
+            if command.state == STATE_INDETERMINATE and self.random.random() < 0.9:
+                try:
+                    self._commands.retry(command, self._some_node(), self._now_ms)
+                    continue
+                except ValueError:
+                    pass  # its session is closed
+            code = COMMITTED if command.state == DONE else max(command.code, REJECTED)
+            if command.state == STATE_INDETERMINATE:
+                code = INDETERMINATE
+            proposal, self._proposal = self._proposal, None
+            assert proposal is not None
+            self.world.end_proposal(
+                proposal, code, command.log_index, command.log_term, command.output
+            )

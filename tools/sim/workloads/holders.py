@@ -1,0 +1,213 @@
+"""Simulated apps that compete for one lock, and the checks of locks.
+
+They drive firmware.services.leases as firmware.api.lock does, but without asyncio. A holder that
+loses the lock stays inside for the whole margin, so each loss tests the guaranteed worst case.
+"""
+
+from itertools import combinations, permutations
+from random import Random
+
+from raftnow.firmware.api.lock import default_ttl_ms
+from raftnow.firmware.node.metadata import CHANNEL
+from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, Leases, LockClaim
+from raftnow.firmware.store.encoding import LOCK
+from raftnow.firmware.store.kvstore import delete_command, set_command, while_held
+from raftnow.raft.message import LEADER, id_of
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.workloads.histories import recorded
+from raftnow.tools.sim.world import World, action
+
+MUTUAL_EXCLUSION = "mutual exclusion"  # the names of the properties
+LOCK_RETENTION = "lock retention"
+KEY = LOCK + b"pump"
+TTLS_MS = (1000, 2000)
+_GRACE_US = 1000 * (CHECK_MS + MARGIN_MS)
+_RECOVERY_US = 1_000_000  # a node may need this long to serve again after a fault
+
+
+@action("lock A..")
+def start_holder(world: World, node_id: int) -> None:
+    """Run an app on the node that competes for one lock, and writes while it holds it."""
+    world.holders.append(Holder(world, world.nodes[node_id]))
+
+
+def require_lock_retention(world: World) -> None:
+    """From now on, let a Holder that loses its lock without a cause raise a Violation.
+
+    There is no cause if the holder and a majority of the voters have had power and lossless links
+    among each other since shortly before its last renewal. Each leader of that time must be one of
+    them, unless it has lost power and the TTL is at least the default, which outlasts an election.
+    Nor does a shorter TTL outlast a router's first answer, which blocks a node for 235 ms.
+    Stalls, delays, jamming and clock jumps are not recognised as causes: do not inject them.
+    """
+    world.observers.append(_Retention(world))
+
+
+class _Retention(Observer[SimulatedNode]):
+    """What `require_lock_retention` must remember of the nodes' past."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._boots = {node.id: node.boots for node in world.nodes.values()}
+        self._off_us: dict[int, int] = {}  # node id -> when it was last seen off, or to restart
+        self._led_us: dict[int, int] = {}  # node id -> when it was last seen as a leader
+        self._returning: set[int] = set()  # ids of the nodes that have yet to find the channel
+        self._watch()
+
+    def _watch(self) -> None:
+        self._look()
+        self._world.after(1000 * CHECK_MS, self._watch)
+
+    def _look(self) -> None:
+        channel = self._world.checks.metadata[CHANNEL]
+        for node in self._world.nodes.values():
+            if not node.alive or node.boots != self._boots.get(node.id):
+                self._boots[node.id], self._off_us[node.id] = node.boots, self._world.now_us
+                self._returning.add(node.id)
+            elif node.id in self._returning and channel not in (0, node.channels.home):
+                self._off_us[node.id] = self._world.now_us  # it was off when its cluster moved
+            else:
+                self._returning.discard(node.id)
+            if node.alive and node.raft.role == LEADER:
+                self._led_us[node.id] = self._world.now_us
+
+    def _blocked_by_wifi(self, since_us: int) -> set[int]:
+        """Return the ids of the nodes that have derived a Wi-Fi key since then."""
+        blocked = set()
+        for node in self._world.nodes.values():
+            derived_ms = node.radio.router.wlan.derived_ms if node.radio.router else None
+            if derived_ms is not None and 1000 * derived_ms >= since_us:
+                blocked.add(node.id)
+        return blocked
+
+    def lock_lost(self, node: SimulatedNode, claim: LockClaim) -> None:
+        """Raise a Violation unless a fault explains that `node` has just lost the lock."""
+        self._look()
+        world, configuration = self._world, node.raft.configuration
+        since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
+        off = {node_id for node_id, at_us in self._off_us.items() if at_us >= since_us}
+        leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
+        if claim.ttl_ms >= default_ttl_ms(node.raft.settings):
+            leaders -= off
+        else:
+            off |= self._blocked_by_wifi(since_us)
+        for majority in combinations(map(id_of, configuration.voters), configuration.majority):
+            group = sorted({node.id, *majority, *leaders})
+            links = permutations([world.nodes[node_id].mac for node_id in group], 2)
+            is_lossless = all(world.air.faulty_us.get(link, -1) < since_us for link in links)
+            if is_lossless and off.isdisjoint(group):
+                template = "node %d loses its lock, although nodes %s have power and lossless links"
+                world.checks.broken(LOCK_RETENTION, template, node.id, group)
+
+
+class Holder:
+    """An app that takes the lock, writes under it, leaves and begins again, across restarts.
+
+    Attributes:
+        node: The node that it runs on.
+        keeps_running: Set it to False to end the app.
+    """
+
+    key = KEY
+    hold_mean_s = 4.0
+    write_share = 0.03  # of its polls while it is inside
+
+    def __init__(
+        self, world: World, node: SimulatedNode, ttls_ms: tuple[int, ...] = TTLS_MS
+    ) -> None:
+        self.keeps_running = True
+        self._world = world
+        self.node = node
+        self._ttls_ms = ttls_ms
+        self._random = Random("%d/holder %d" % (world.seed, node.id))
+        self._claim: LockClaim | None = None
+        self._boot = 0  # in which `_claim` was made
+        self.valid_us = 0  # when it last found its lease valid, on `real_us`
+        self._leave_us = 0  # likewise
+        self._is_lost = False
+        world.at(world.now_us, self._poll, True)
+
+    @property
+    def token(self) -> int:
+        """The fencing token while the app is inside, otherwise 0."""
+        claim, node = self._claim, self.node
+        is_running = node.alive and node.boots == self._boot
+        return claim.token if is_running and claim is not None and claim.index else 0
+
+    def _wake(self) -> None:
+        self._world.at(self.node.clock.time_us, self._poll, False)
+
+    def _poll(self, repeats: bool) -> None:
+        world, node = self._world, self.node
+        if node.alive and node.busy_until_us > world.now_us:
+            world.at(node.busy_until_us, self._poll, repeats)
+            return
+        if node.alive:
+            node.clock.begin_work(world.now_us)
+            self._run(node.leases)
+            if node.running.idle_ms() <= 0:
+                world.touch(node.id, lambda raft: None)
+        if repeats and self.keeps_running:
+            world.after(1000 * CHECK_MS, self._poll, True)
+
+    def _run(self, leases: Leases) -> None:
+        claim, now_us = self._claim, self._world.real_us
+        if not self.keeps_running:
+            leases.release_all()
+        elif claim is None or claim not in leases.claims:  # after a restart, or the end of an app
+            self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
+            self._boot, self._is_lost = self.node.boots, False
+        elif not claim.token:
+            if leases.enter(claim):
+                self._check_entry()
+                self.valid_us = now_us
+                self._leave_us = now_us + int(1e6 * self._random.expovariate(1 / self.hold_mean_s))
+        elif now_us >= self._leave_us:
+            leases.release(claim)
+            self._claim = None
+        elif self._is_lost or not leases.is_valid(claim):
+            if not self._is_lost:
+                for observer in self._world.observers:
+                    observer.lock_lost(self.node, claim)
+            self._is_lost, self._leave_us = True, self.valid_us + _GRACE_US
+        else:
+            self.valid_us = now_us
+            if self._random.random() < self.write_share:
+                self._write(leases, claim)
+
+    def _write(self, leases: Leases, claim: LockClaim) -> None:
+        """Write to a key that other clients use too: under the lock, or as an ephemeral key."""
+        command = set_command("lamp", "holder %d" % self._world.now_us)
+        command = self._random.choice(
+            (
+                while_held(self.key, claim.lease, command),
+                leases.as_ephemeral(command),
+                leases.as_owner(delete_command("lamp")),
+            )
+        )
+        recorded(self._world, self.node).propose(command, lambda *result: None)
+
+    def _check_entry(self) -> None:
+        """Check that every other holder has left, or was paused for longer than the margin."""
+        world, checks = self._world, self._world.checks
+        checks.counts["locks"] += 1
+        highest, checks.token = checks.token, max(checks.token, self.token)
+        if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
+            return  # a clock jump violates the bound on drift
+        if self.token <= highest:
+            template = "node %d enters with token %d, after a holder with token %d"
+            checks.broken(MUTUAL_EXCLUSION, template, self.node.id, self.token, highest)
+        for other in world.holders:
+            if not isinstance(other, Holder) or other is self or other.key != self.key:
+                continue
+            if other.token and world.real_us < other.valid_us + _GRACE_US:
+                template = "node %d enters while node %d holds the lock"
+                checks.broken(MUTUAL_EXCLUSION, template, self.node.id, other.node.id)
+
+
+class Keeper(Holder):
+    """An app that stays inside the lock until it loses it, and writes nothing."""
+
+    hold_mean_s = 1e9
+    write_share = 0.0

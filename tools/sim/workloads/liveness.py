@@ -1,0 +1,80 @@
+"""The liveness checks: once all faults are cleared, the cluster must recover in time."""
+
+from collections.abc import Callable
+
+from raftnow.raft.message import COMMITTED
+from raftnow.tools.sim.workloads.writes import unconditional_command
+from raftnow.tools.sim.world import World
+
+LIVENESS_MS = 10_000  # 33 times the longest election timeout
+_LAST_VALUES = 1 << 24  # values from here up are unused by the fault phase
+
+
+def settle(world: World) -> None:
+    """Clear all faults, then require a leader, a successful write and converged stores.
+
+    Raises:
+        Violation: The cluster does not recover in time, or another property is violated.
+    """
+    world.repair()
+
+    def quiet() -> object:
+        return world.leader() and world.checks.all_equal()
+
+    if any(holder.keeps_running for holder in world.holders):
+        demand(world, lambda: any(h.token for h in world.holders), "a lock holder")
+        for holder in world.holders:
+            holder.keeps_running = False
+        demand(world, lambda: not world.checks.store.has_leases(), "the end of all leases")
+
+    demand(world, quiet, "a leader, equal logs")
+    demand(world, _committed_everywhere(world), "a write on every node")
+
+    def one_app() -> object:
+        # Agreeing on the app takes one more entry, which may not be on all nodes yet.
+        return len({b.apps.running_app for b in world.alive()}) == 1 and quiet()
+
+    demand(world, one_app, "one app")
+    world.checks.finish()
+
+
+def _committed_everywhere(world: World) -> Callable[[], bool]:
+    """Return a predicate that retries a write on the leader until all nodes have applied it."""
+    tries = []
+    boots = []  # of the node at each try
+
+    def has_failed() -> bool:
+        last = tries[-1]
+        if not last.code:  # an app may restart its node, which then never answers
+            return world.nodes[last.node].boots != boots[-1]
+        return last.code != COMMITTED
+
+    def done() -> bool:
+        if not tries or has_failed():
+            leader = world.leader()
+            if leader is None:
+                return False
+            command = unconditional_command(_LAST_VALUES + len(tries))
+            boots.append(world.nodes[leader].boots)
+            tries.append(world.propose(leader, command))
+        return tries[-1].code == COMMITTED and world.checks.all_equal()
+
+    return done
+
+
+def demand(
+    world: World, predicate: Callable[[], object], what: str, limit_ms: float = LIVENESS_MS
+) -> None:
+    """Run until `predicate()` is true.
+
+    Raises:
+        Violation: That takes more than `limit_ms`. The message names `what` as missing.
+    """
+    if not world.run_until_true(predicate, limit_ms):
+        nodes = "; ".join(
+            "node %d term %d, %d/%d"
+            % (b.id, b.raft.term, b.raft.applied_index, b.raft.log.last_index)
+            for b in world.alive()
+        )
+        facts = "%d ms after the last fault, still missing: %s; leader %s; %s"
+        raise world.violation("liveness", facts % (limit_ms, what, world.leader(), nodes))
