@@ -448,7 +448,7 @@ class Simulation:
         self._date = datetime.fromtimestamp(when, self._zone).date()
         if self._world.now_ms < BOOT_SPREAD_MS:
             self._do(self._world.run_until, BOOT_SPREAD_MS)
-        self._do(self._world.set_time, when)
+        self._do(self._world.admin.set_time, when)
 
     def always(self, condition: Callable[[], object]) -> None:
         """Require `condition()` to be true now, and whenever a pin, a store or the power changes.
@@ -503,15 +503,15 @@ class Simulation:
         lists = [[group] if isinstance(group, _Which) else group for group in groups]
         ids = [[self.node(node).id for node in group] for group in lists]
         rest = [node.id for node in self.nodes if not any(node.id in group for group in ids)]
-        self._world.partition([group for group in [*ids, rest] if group])
+        self._world.links.partition([group for group in [*ids, rest] if group])
 
     def cut(self, one: _Which, other: _Which) -> None:
         """Cut the link between two nodes, in both directions."""
-        self._world.cut_link(self.node(one).id, self.node(other).id)
+        self._world.links.cut_link(self.node(one).id, self.node(other).id)
 
     def row(self, reach: int = 1) -> None:
         """Place the nodes in a row, in which each reaches only the next `reach` on either side."""
-        self._world.row(reach)
+        self._world.links.row(reach)
 
     def router_off(self) -> None:
         """Switch off the Wi-Fi router. At first it is on, and accepts any name and password."""
@@ -552,7 +552,7 @@ class Simulation:
 
     def heal(self) -> None:
         """Undo every `partition`, `cut` and `row`."""
-        self._world.heal()
+        self._world.links.heal()
 
     # Running the world, and raising the failure that the watcher has recorded
 

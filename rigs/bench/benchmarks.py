@@ -76,7 +76,7 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
             writer = cluster.followers()[number // 2 % (nodes - 1)]
             leaves = number % 2
             if leaves:
-                cluster.world.touch(leader, lambda raft: raft.transfer_to_successor())
+                cluster.world.admin.touch(leader, lambda raft: raft.transfer_to_successor())
                 cluster.world.run(1)
             began_us = cluster.world.now_us
             cluster.write(writer)
@@ -97,9 +97,9 @@ def jam(runs=100, nodes=5, seconds=10):
     for seed in range(1, runs + 1):
         cluster = BenchCluster(nodes, seed=seed)
         cluster.warm_up()
-        cluster.world.lose(0.9)
+        cluster.world.links.lose(0.9)
         asked = cluster.flood(20, seconds)
-        cluster.world.lose(0)
+        cluster.world.links.lose(0)
         ends_us = cluster.world.now_us
         cluster.wait(cluster.world.leader)
         leads.append((cluster.world.now_us - ends_us) / 1000)

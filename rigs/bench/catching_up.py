@@ -59,7 +59,7 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
     _leave_behind(cluster)
     writers = [node.id for node in world.alive()]
     # The return falls into another phase of the log's compaction for each seed.
-    began_ms, first = world.now_ms + 1000 + 400 * seed, len(world.proposals)
+    began_ms, first = world.now_ms + 1000 + 400 * seed, len(world.history.proposals)
     world.at(round(1000 * began_ms), world.restart, late)
     cluster.keep_writing(
         writers,
@@ -68,7 +68,7 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
         lambda: _have_caught_up(cluster, [late]),
     )
     seconds = (world.now_ms - began_ms) / 1000 if _have_caught_up(cluster, [late]) else None
-    writes = [write for write in world.proposals[first:] if write.at_us >= 1000 * began_ms]
+    writes = [write for write in world.history.proposals[first:] if write.at_us >= 1000 * began_ms]
     return _row(cluster, writes, seconds)
 
 

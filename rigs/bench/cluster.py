@@ -67,7 +67,7 @@ class BenchCluster:
         world.air.use("radio")
         self._place_nodes(nodes)
         if loss:
-            world.lose(loss)
+            world.links.lose(loss)
         self.mbits = MBITS[world.nodes[1].radio.rate]
         self._written = 0
         self.last_us = {}  # node id -> when it last passed a frame to the radio
@@ -86,7 +86,7 @@ class BenchCluster:
         for node_id in self.world.nodes:
             angle = 2 * pi * node_id / nodes
             x, y = _RADIUS_M * cos(angle), _RADIUS_M * sin(angle)
-            self.world.place(node_id, round(x, 1), round(y, 1))
+            self.world.links.place(node_id, round(x, 1), round(y, 1))
 
     def _members(self):
         leader = self.world.leader()

@@ -153,7 +153,9 @@ def wake_up(wakes=100, voters=5):
             if moved:
                 channels = world.nodes[cluster.leader()].channels
                 channel = (channels.home + number % 12) % 13 + 1
-                world.touch(cluster.leader(), lambda _, c=channels, to=channel: c.propose_move(to))
+                world.admin.touch(
+                    cluster.leader(), lambda _, c=channels, to=channel: c.propose_move(to)
+                )
             for _ in range(missed):
                 cluster.write(cluster.leader())
             world.run(_SLEEP_MS + world.random.randrange(100))

@@ -44,7 +44,7 @@ class Contest(BenchCluster):
                 continue
             if (holder == leader) == holder_leads:
                 return
-            world.transfer(holder if holder_leads else world.random.choice(self.followers()))
+            world.admin.transfer(holder if holder_leads else world.random.choice(self.followers()))
 
     def kill_holder(self, holder_leads: bool) -> float:
         """Cut the holder's power, and return the ms until another node has entered."""

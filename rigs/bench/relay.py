@@ -44,7 +44,7 @@ class RowCluster(BenchCluster):
 
     def _place_nodes(self, nodes):
         for node_id in self.world.nodes:
-            self.world.place(node_id, node_id * self._topology.apart_m, 0)
+            self.world.links.place(node_id, node_id * self._topology.apart_m, 0)
 
     def _power_up(self):
         world = self.world

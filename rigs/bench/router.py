@@ -34,7 +34,7 @@ class Home(BenchCluster):
         if layout == "two of three":
             self.world.crash(self.followers()[0])
         elif layout == "three in a row":
-            self.world.cut_link(self.leader(), self.followers()[0])
+            self.world.links.cut_link(self.leader(), self.followers()[0])
         self.world.run(_SETTLE_MS)
 
     def gateway_after_s(self, channel: int) -> float:

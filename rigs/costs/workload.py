@@ -95,7 +95,7 @@ class Workload:
         for _ in range(20):
             if self._peer().raft.leader == CHIP:
                 return
-            self._world.transfer(CHIP)
+            self._world.admin.transfer(CHIP)
             yield from self._pause(500)
         raise RuntimeError("the measured node does not become the leader")
 
@@ -204,7 +204,7 @@ class LocksAndRelaying(Everyday):
         yield lambda: "copy" in chip.samples
         yield from self._write(5, batch=1)
         yield from self._pause(1000)
-        world.heal()
+        world.links.heal()
         self._on_progress("inside a lock")
         chip.set_locking(True)
         yield from self._pause(2000)

@@ -548,7 +548,7 @@ class ApiRun(Observer[_ApiNode]):
             demand(self.world, lambda h=holder, t=task: h.token or t.done(), "a lock holder")
             if holder.node is alone:
                 isolate(self.world, alone.id)
-        self.world.heal()
+        self.world.links.heal()
         self.world.run(500)
         for task in tasks:
             task.cancel()
@@ -563,7 +563,9 @@ class ApiRun(Observer[_ApiNode]):
                     "api ephemeral", "the key has expired, or is not protected"
                 )
         isolate(self.world, alone.id)
-        self.world.hold_back(alone.id, 60_000)  # or a prompt replay could bridge the partition
+        self.world.links.hold_back(
+            alone.id, 60_000
+        )  # or a prompt replay could bridge the partition
         cut_ms = self.world.now_ms
         self.world.run(_QUORUM_MS)
         if alone.cluster.has_quorum or alone.cluster.leader:
@@ -575,8 +577,8 @@ class ApiRun(Observer[_ApiNode]):
             lambda: self.world.checks.store.get(_EPHEMERAL) is None, left_ms
         ):
             raise self.world.violation("api ephemeral", "the key of an unreachable node stays")
-        self.world.heal()
-        self.world.give_back(alone.id)
+        self.world.links.heal()
+        self.world.links.give_back(alone.id)
         demand(self.world, lambda: alone.cluster.has_quorum, "a quorum for node %d" % alone.id)
         self._await_view([], _ONLINE_MS)
         if self._result(alone, alone.cluster.get(_EPHEMERAL)) == 1:

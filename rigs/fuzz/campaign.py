@@ -102,7 +102,7 @@ def _play(world: World, kinds: list[str], play: Callable[[], None], record: str 
         "seconds": round(time.perf_counter() - began_s, 3),
         "events": world.events,
         **{kind: world.checks.counts[kind] for kind in KINDS},
-        "operations": len(world.proposals) + len(world.readings),
+        "operations": len(world.history.proposals) + len(world.history.readings),
         "hash": world.hash(),
     }
     if broken is not None:

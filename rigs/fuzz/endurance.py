@@ -93,7 +93,9 @@ class Endurance:
         for node_id, node in world.nodes.items():
             node.epoch_left_ms = None
             if self._random.random() < 0.4:
-                world.age(node_id, self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S))
+                world.hardware.age(
+                    node_id, self._random.randrange(1000 * SHORT_S // 2, 1000 * SHORT_S)
+                )
             world.reset(node_id)
         settle(world)
         self._write()
@@ -101,7 +103,7 @@ class Endurance:
     def _promote_all(self) -> None:
         """Try to promote every node, because the fault phase may have left few voters."""
         for node_id in self.world.nodes:
-            self.world.change(VOTER, node_id)
+            self.world.admin.change(VOTER, node_id)
             self.world.run(_CHANGE_MS)
 
     def _show_collector(self) -> None:
@@ -153,7 +155,7 @@ class Endurance:
             self.world.crash(victim)
         else:
             self._one_way = victim, leader
-            self.world.cut(victim, leader)
+            self.world.links.cut(victim, leader)
 
     def _jump_clock(self) -> None:
         jump_clock(self.world, self._random)
@@ -186,7 +188,7 @@ class Endurance:
         """Write once from each node whose links are intact, and require every write to commit."""
         world = self.world
         proposals = [
-            world.propose(node.id, unconditional_command(-len(world.proposals)))
+            world.propose(node.id, unconditional_command(-len(world.history.proposals)))
             for node in world.alive()
             if node.id not in self._one_way
         ]

@@ -203,7 +203,7 @@ class ExpiryRun(ApiRun):
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
         for _ in range(3000 * _LAST_TTL_S // _ELECTION_MS):
             voters = [node.id for node in self.world.nodes[1].cluster.nodes if node.voter]
-            self.world.transfer(
+            self.world.admin.transfer(
                 self._draws.choice([v for v in voters if v != self.world.leader()] or voters)
             )
             self.world.run(_ELECTION_MS)
@@ -222,8 +222,10 @@ class ExpiryRun(ApiRun):
         async def write(method: Any, *arguments: Any) -> Any:
             if not calls:
                 for other in sorted(self.world.nodes.keys() - {node.id}):
-                    (self.world.cut if is_heard else self.world.cut_link)(other, node.id)
-                self.world.after(1_200_000 * _CALL_S, self.world.heal)
+                    (self.world.links.cut if is_heard else self.world.links.cut_link)(
+                        other, node.id
+                    )
+                self.world.after(1_200_000 * _CALL_S, self.world.links.heal)
             calls.append(arguments)
             return await method(*arguments)
 

@@ -83,8 +83,8 @@ class FixedHouse:
         links = random_links(self._random, list(world.nodes), voters)
         for link in permutations(world.nodes, 2):
             if link not in links:
-                world.cut(*link)
-        world.lose(self._random.choice((0, 0.05)))
+                world.links.cut(*link)
+        world.links.lose(self._random.choice((0, 0.05)))
         self._demand_writes(links, "the move")
         for node_id in world.nodes:
             world.reset(node_id)
@@ -95,7 +95,7 @@ class FixedHouse:
         world = self._world
         if len(world.nodes) >= 5 and self._random.random() < 0.5:
             for node_id in self._random.sample(list(world.nodes), 2):
-                world.change(LEARNER, node_id)
+                world.admin.change(LEARNER, node_id)
                 world.run(_CHANGE_MS)
             settle(world)
 
@@ -117,7 +117,9 @@ class FixedHouse:
         """Return the ids of the nodes whose write is not committed within a round."""
         world = self._world
         proposals = [
-            world.propose(node_id, unconditional_command(_FIRST_VALUE + len(world.proposals)))
+            world.propose(
+                node_id, unconditional_command(_FIRST_VALUE + len(world.history.proposals))
+            )
             for node_id in world.nodes
         ]
         world.run(_ROUND_MS)

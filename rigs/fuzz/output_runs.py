@@ -97,7 +97,7 @@ class OutputRun(Observer[AppNode]):
         return lock_apps.source(name, self._draws.choice(TTLS_MS) / 1000).encode()
 
     def _push(self, source: bytes) -> None:
-        self.world.push(pack({"app": source}).bundle)
+        self.world.admin.push(pack({"app": source}).bundle)
 
     def _push_random_app(self) -> None:
         self._push(self._random_app())
@@ -108,7 +108,7 @@ class OutputRun(Observer[AppNode]):
             is_crash = self._draws.choice((None, None, False, True))
             if is_crash is None or self._draws.random() < 0.5:
                 isolate(self.world, holder)
-                self.world.after(1000 * _CUT_OFF_MS, self.world.heal)
+                self.world.after(1000 * _CUT_OFF_MS, self.world.links.heal)
             if is_crash is not None and self.world.nodes[holder].alive:
                 self.world.nodes[holder].reset("at random", is_crash)
 

@@ -50,7 +50,7 @@ class Overload(HealthyRun):
         self._away: set[int] = set()  # the nodes that are off, or have yet to catch up
         self.kinds = [kind for kind in _KINDS if random.random() < 0.7]
         self._restrict(only, _KINDS)
-        world.radio()
+        world.links.radio()
 
     def _begin(self) -> None:
         world = self._world

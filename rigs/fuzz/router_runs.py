@@ -116,7 +116,7 @@ class RouterFaults(HealthyRun, Observer):
         self._later(1000 * random.uniform(*_FAULT_S), self._end_node_fault, victim)
 
     def _end_node_fault(self, victim: int) -> None:
-        self._world.heal()
+        self._world.links.heal()
         self._world.restart(victim)
         self._later(1000 * self._random.uniform(*_FAULT_S), self._begin_node_fault)
 

@@ -130,7 +130,7 @@ class IdleLife(Workload):
 
     def _boot_and_play(self) -> Script:
         yield self._world.leader
-        self._world.push(packing.load(IDLE_APP).bundle)
+        self._world.admin.push(packing.load(IDLE_APP).bundle)
         yield lambda: "waits" in self.chip.output()
         self.garbage_bytes = 0
         yield from self._idle()
@@ -194,7 +194,7 @@ class _Life(Workload):
             self._fill_store()
         bundle, self._frozen = _build(case)
         self._held_bytes = max(0, case.app_bytes - len(bundle) - _WLAN_BYTES * case.app_wifi)
-        world.push(bundle)
+        world.admin.push(bundle)
         self._prepare(lambda: self._peer().apps.running_app)
         self._boot_us = world.now_us
         self._limit_us = 0
@@ -225,7 +225,7 @@ class _Life(Workload):
                 entry = commands_entry(session, 1, 0, set_command("writes", 0))
                 raft.propose(entry, codes.SESSION_COMMAND)
 
-        self._world.touch(self._world.leader() or 0, open_and_write)
+        self._world.admin.touch(self._world.leader() or 0, open_and_write)
         self._prepare(lambda: len(self._peer().raft.sessions.ids()) == SESSIONS_MAX)
 
     def _fill_store(self) -> None:
@@ -279,7 +279,7 @@ class _Life(Workload):
         if self._world.now_ms >= self._poll_ms:
             self._poll_ms, peer = self._world.now_ms + ROUND_MS, self._peer()
             self._polls += 1
-            self._world.touch(peer.id, poll)
+            self._world.admin.touch(peer.id, poll)
 
     def _to_chip(self, frame: bytes) -> None:
         if frame[SRC_AT] != self._unheard or frame[TYPE_AT] & COPY:
@@ -443,7 +443,7 @@ class DeepSleeper(_Life):
         self._on_progress("receives a push")
         yield from self._set("pause", 1)
         yield lambda: "sleeps until it is replaced" in self.chip.output()
-        self._world.push(packing.load(APP).bundle)
+        self._world.admin.push(packing.load(APP).bundle)
         yield lambda: not self._store.get("alive")
         yield lambda: self._store.get("alive")
         if "blocked" in self.chip.output() or "Error" in self.chip.output():

@@ -94,7 +94,7 @@ class WatchedLife(Workload):
 
     def _boot_and_play(self) -> Script:
         yield self._world.leader
-        self._world.push(packing.load(IDLE_APP).bundle)
+        self._world.admin.push(packing.load(IDLE_APP).bundle)
         yield lambda: "waits" in self.chip.output()
         yield from self._pause(_SETTLE_MS)
         yield from self._play()

@@ -130,7 +130,7 @@ def app(version: str, size: int = 5000) -> bytes:
 def with_an_app(nodes: int, **options) -> tuple[World, list]:
     output = Output()
     world = settled(1, nodes, kind=AppNode, observers=[output], **options)
-    world.push(app("a"))
+    world.admin.push(app("a"))
     assert world.run_until_true(lambda: len(output.lines) == nodes, 10_000)
     output.lines.clear()
     return world, output.lines
@@ -142,11 +142,11 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(then):
     """While the node is off, the cluster may go back to the old app."""
     for ms in range(0, 1000, 50):
         world, lines = with_an_app(1)
-        world.push(app("b"))
+        world.admin.push(app("b"))
         world.run(ms)
         world.crash(1)
         world.restart(1)
-        world.push(app(then))
+        world.admin.push(app(then))
         world.run(2000)
         texts = [text for _, text in lines]
         assert set(texts) <= {"a ['aaa', 'aaa', 'own']", "b ['bbb', 'bbb', 'own']"}, ms
@@ -157,5 +157,5 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(then):
 
 def test_writing_the_largest_files_causes_no_election():
     world, lines = with_an_app(3, timing=Timing())
-    world.push(app("b", 50_000))
+    world.admin.push(app("b", 50_000))
     assert world.run_until_true(lambda: len(lines) == 3, 20_000) and len(world.checks.leaders) == 1

@@ -60,7 +60,7 @@ def test_node_fetches_an_app_while_all_others_write_without_a_pause():
     cluster = BenchCluster(5)
     world, absent = cluster.world, cluster.followers()[0]
     world.crash(absent)
-    world.push(b"app 8000\n" + bytes(8000))
+    world.admin.push(b"app 8000\n" + bytes(8000))
     world.run(1000)
     world.restart(absent)
     apps = world.nodes[absent].apps
@@ -178,7 +178,7 @@ def test_lock_survives_the_death_of_the_leader_but_not_a_partition():
     assert row["lost_idle"] == row["lost_in_deaths"] == 0
     cluster = locks.Contest(3, 0.0)
     cluster.wait(cluster.holder)
-    cluster.world.lose(1)
+    cluster.world.links.lose(1)
     cluster.world.run(cluster.ttl_ms)
     assert cluster.losses() == 1
 

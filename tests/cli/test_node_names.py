@@ -17,7 +17,7 @@ NAMES = ["house", "shed", "gate"]
 def test_status_radio_and_the_views_show_names():
     model = Model()
     with DemoCluster(3, names=NAMES) as demo:
-        demo.world.row()
+        demo.world.links.row()
         demo.sleep(3)
         text = "\n".join(status.lines(status.collect(demo.cluster)))
         assert "house leads" in text and "3 gate" in text and "via shed" in text

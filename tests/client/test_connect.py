@@ -76,7 +76,7 @@ def test_script_that_has_lost_its_session_during_a_pause_writes_exactly_once(dem
         demo.sleep(6)
         for number in range(SESSIONS_MAX):
             name = client_name(FIRST_CLIENT_ID, number, 1)
-            demo.world.touch(1, lambda raft, name=name: raft.propose(name, OPEN_SESSION))
+            demo.world.admin.touch(1, lambda raft, name=name: raft.propose(name, OPEN_SESSION))
         demo.sleep(0.5)
         losses = iter([True])
         demo.network.loses = lambda datagram: is_forward(datagram) and next(losses, False)
@@ -242,7 +242,7 @@ async def test_script_writes_keys_that_expire(cluster, demo):
 async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     assert await cluster.holder("pump") is None
     demo.world.nodes[2].leases.claim(LOCK + b"pump", 60_000)
-    demo.world.touch(2, lambda raft: None)
+    demo.world.admin.touch(2, lambda raft: None)
     await cluster.sleep(0.3)
     demo.world.nodes[3].kill()
     holder, nodes = await cluster.holder("pump"), await cluster.nodes()

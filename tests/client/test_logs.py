@@ -88,7 +88,7 @@ def check_shown(shown: list[str], printed: list[str]) -> None:
 def stop(world: World) -> None:
     """End the apps, and let the follower catch up."""
     world.own_app = {}
-    world.lose(0)
+    world.links.lose(0)
     world.run(3000)
 
 
@@ -96,8 +96,8 @@ def stop(world: World) -> None:
 @pytest.mark.costly
 def test_no_line_is_lost_at_five_lines_a_second(seed):
     world, follower, printed = followed(seed, nodes=5)
-    world.lose(Random(seed).choice((0.05, 0.1)))
-    world.duplicate(0.1)
+    world.links.lose(Random(seed).choice((0.05, 0.1)))
+    world.links.duplicate(0.1)
     world.own_app = {"app": (COUNTS % 0.2).encode()}
     world.run(12_000)
     stop(world)
@@ -123,10 +123,10 @@ def test_gaps_are_marked_and_no_line_is_repeated_or_out_of_order(seed):
     random = Random(seed)
     pause = "random.choice((0, 0.01, 0.01, 0.02, 0.05, 0.05, 0.6))"
     world.own_app = {"app": (COUNTS % pause).encode()}
-    world.duplicate(0.1)
+    world.links.duplicate(0.1)
     for _ in range(6):
-        world.lose(random.choice((0, 0.1, 0.4)))
-        world.delay(random.choice((0, 50)))
+        world.links.lose(random.choice((0, 0.1, 0.4)))
+        world.links.delay(random.choice((0, 50)))
         world.run(random.uniform(500, 2500))
         random.choice(list(world.nodes.values())).kill(random.uniform(0.01, 0.4))
     world.run(2000)
@@ -151,7 +151,7 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
 
     before, terms, replies = wear(), len(world.checks.leaders), []
     world.add_listener(lambda frame: replies.append(world.message_of(frame)))
-    world.lose(0.05)
+    world.links.lose(0.05)
     world.run(5000)
     assert len(printed) > 1000
     assert wear() == before and len(world.checks.leaders) == terms

@@ -17,7 +17,7 @@ from tests.support.demo_cluster import DemoCluster
 
 def test_status_and_radio_name_the_relay_node():
     with DemoCluster(nodes=3) as demo, demo.link() as link:
-        demo.world.cut_link(1, 3)
+        demo.world.links.cut_link(1, 3)
         assert link.run(lambda: demo.world.relays() and demo.world.nodes[3].raft.leader, 10)
         found = radio.listen(demo.cluster, 1.2)
         (row,) = [line for line in status.lines(status.collect(demo.cluster)) if "via" in line]
@@ -77,12 +77,12 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
 def test_topology_view_shows_each_hop():
     world = led_by(1, 3)
     model = Recorder(world).live.model
-    world.row()
+    world.links.row()
     world.run(1500)
     assert SceneBuilder().show(model, world.now_ms).nodes[3].word == "follower via node 2"
     marks = [Mark(0, APPEND, 1, None, 1, 1, True), Mark(0, ACK, 3, 1, 1, 1, True)]
     hops = [(mark.src, mark.dst) for mark in routed(marks, model)]
     assert hops == [(1, 2), (2, 3), (3, 2), (2, 1)]
-    world.heal()
+    world.links.heal()
     world.run(9000)
     assert list(routed(marks, model)) == marks

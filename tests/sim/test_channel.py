@@ -87,7 +87,7 @@ def all_on(world, channel, limit_ms):
 
 def move(world, channel):
     leader = world.nodes[world.leader()]
-    world.touch(leader.id, lambda raft: leader.channels.propose_move(channel))
+    world.admin.touch(leader.id, lambda raft: leader.channels.propose_move(channel))
 
 
 def test_admin_request_moves_all_nodes_without_an_election():
@@ -147,10 +147,10 @@ def test_nodes_on_different_channels_find_each_other():
     # Three nodes receive the entry, but only two learn that it is committed.
     move(world, 6)
     assert world.run_until_true(lambda: world.nodes[leader].channels._next, 1000)
-    world.partition([[leader, near], far])
+    world.links.partition([[leader, near], far])
     world.crash(far[0])
     world.run(6000)
-    world.heal()
+    world.links.heal()
     world.run_until_true(lambda: False, 12000)
     assert len(channels(world)) == 1 or world.run_until_true(lambda: len(channels(world)) == 1, 500)
     assert world.run_until_true(lambda: world.leader() is not None, 3000)
@@ -282,9 +282,9 @@ def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
     world = settled(1, nodes=3)
     leader = world.leader()
     for follower in sorted(set(world.nodes) - {leader}):
-        world.cut(follower, leader)  # they commit by overhearing each other
+        world.links.cut(follower, leader)  # they commit by overhearing each other
     move(world, 6)
     world.run(350)
-    world.heal()
+    world.links.heal()
     world.run(2000)
     assert channels(world) == {6} and len(world.checks.leaders) == 1

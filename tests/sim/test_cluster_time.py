@@ -45,12 +45,12 @@ def test_time_survives_the_restart_of_all_nodes_but_one(survivor, seed):
 
 def test_survivor_that_was_cut_off_brings_the_time_back():
     world, has_kept_time = running_for_a_while(1, 4, voters=3)
-    world.partition([[1, 2, 3], [4]])
+    world.links.partition([[1, 2, 3], [4]])
     for node_id in 1, 2, 3:
         world.reset(node_id)
     world.run(2000)
     assert world.leader() and not has_kept_time(1)
-    world.heal()
+    world.links.heal()
     for _ in range(150):
         world.run(20)
         assert has_kept_time(4)

@@ -37,7 +37,7 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     random = Random(seed)
     world = unchecked_world(seed, random.choice((3, 4, 6)), voters=5)
     world.own_app = {"pump": (ROOT / "examples" / "pump.py").read_bytes()}
-    world.lose(random.choice((0, 0.1)))
+    world.links.lose(random.choice((0, 0.1)))
     pause_us = round(10 ** random.uniform(4.3, 6.5))  # from 50 writes per second to hardly any
 
     def write(_=None):

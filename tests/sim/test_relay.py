@@ -23,7 +23,9 @@ def led_by(leader, nodes, **options):
     assert world.run_until_true(lambda: all_follow(world), 5000)
     world.run(300)
     if world.leader() != leader:
-        assert world.run_until_true(lambda: not is_busy(world), 1000) and world.transfer(leader)
+        assert world.run_until_true(lambda: not is_busy(world), 1000) and world.admin.transfer(
+            leader
+        )
     world.run(500)
     assert world.leader() == leader
     return world
@@ -31,7 +33,7 @@ def led_by(leader, nodes, **options):
 
 def in_a_row(leader, nodes, reach=1):
     world = led_by(leader, nodes)
-    world.row(reach)
+    world.links.row(reach)
     world.run(2500)
     assert world.leader() == leader
     return world
@@ -49,7 +51,7 @@ def relaying(world):
 
 
 def writes(world, node_id):
-    proposal = world.propose(node_id, set_command("x", len(world.proposals)))
+    proposal = world.propose(node_id, set_command("x", len(world.history.proposals)))
     return world.run_until_true(lambda: proposal.code, 1000) == COMMITTED
 
 
@@ -67,8 +69,8 @@ def test_frames_pass_through_two_relay_nodes():
 
 def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
     world = led_by(2, 5)
-    world.row()
-    world.mend(2, 4)
+    world.links.row()
+    world.links.mend(2, 4)
     world.run(10_000)
     assert world.relays() == {4: 3, 5: 4}
     assert writes(world, 4)
@@ -80,9 +82,9 @@ def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
 def test_far_node_finds_the_only_neighbour_that_hears_it(helper):
     """Regression: it took turns between the two neighbours whose acks came first."""
     world = led_by(1, 7)
-    world.cut_link(1, 7)
+    world.links.cut_link(1, 7)
     for deaf in {2, 3, 4, 5, 6} - {helper}:
-        world.cut(7, deaf)
+        world.links.cut(7, deaf)
     assert world.run_until_true(lambda: relaying(world) == [helper], 15_000)
 
 
@@ -96,9 +98,9 @@ def test_another_node_takes_over_from_a_dead_relay_node():
 
 def test_far_nodes_share_a_relay_node():
     world = led_by(1, 7)
-    world.cut_link(1, 6)
+    world.links.cut_link(1, 6)
     world.run(1000)
-    world.cut_link(1, 7)
+    world.links.cut_link(1, 7)
     world.run(6000)
     (only,) = relaying(world)
     assert world.relays() == {6: only, 7: only}
@@ -106,15 +108,15 @@ def test_far_nodes_share_a_relay_node():
 
 def test_relaying_ends_when_the_leader_is_in_range_again_despite_loss():
     world = in_a_row(1, 3)
-    world.heal()
-    world.lose(0.05)
+    world.links.heal()
+    world.links.lose(0.05)
     world.run(9000)
     assert not relaying(world) and not world.relays() and writes(world, 3)
 
 
 def test_relaying_ends_when_the_relay_node_becomes_leader():
     world = in_a_row(1, 3)
-    assert world.transfer(2)
+    assert world.admin.transfer(2)
     world.run(400)
     assert world.leader() == 2 and not relaying(world) and not world.relays()
 
@@ -125,9 +127,9 @@ def test_short_outage_of_a_relay_node_causes_no_election():
     world = led_by(2, 5)
     terms = len(world.checks.leaders)
     for _ in range(4):
-        world.row()
+        world.links.row()
         world.run(6010)  # a silence extends the election timeout for about this long
-        world.cut(2, 3)
+        world.links.cut(2, 3)
         world.run(200)
     assert len(world.checks.leaders) == terms
 
@@ -137,12 +139,12 @@ def test_short_outage_of_a_relay_node_causes_no_election():
 @pytest.mark.costly(fast_cases=1)
 def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     world = led_by(1, nodes)
-    world.cut(*link)
+    world.links.cut(*link)
     world.run(5000)
     for _ in range(12):
         assert list(world.relays()) == [3] and writes(world, 3)
         world.run(1000)
-    world.heal()
+    world.links.heal()
     world.run(11_000)
     assert not relaying(world)
 
@@ -164,7 +166,7 @@ def test_busy_leader_is_not_taken_for_a_distant_one():
 def test_new_node_that_the_leader_does_not_hear_joins():
     world = led_by(1, 3)
     world.join(4)
-    world.cut(4, 1)
+    world.links.cut(4, 1)
     assert world.run_until_true(lambda: all_follow(world), 15_000)
     world.run(6000)
     assert writes(world, 4)
@@ -186,9 +188,9 @@ def test_new_nodes_that_have_long_waited_for_a_leader_ask_for_no_relay():
 def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
     world = led_by(1, 3)
     hello = next(frame for frame in world.sent if frame[1] == HELLO)
-    world.cut(3, 1)
+    world.links.cut(3, 1)
     for _ in range(400):
-        world.deliver(3, hello)
+        world.links.deliver(3, hello)
         world.run(15)
     assert not world.relays() and sum(frame[1] == RELAY_REQUEST for frame in world.sent) <= 2
     assert world.run_until_true(world.relays, 6000)
@@ -210,7 +212,7 @@ def test_node_that_no_relay_can_help_backs_off():
 @pytest.mark.costly
 def test_copies_count_against_the_airtime_share():
     world = led_by(1, 3, settings={"airtime_percent": 30, "rate": "far"})
-    world.row()
+    world.links.row()
     world.run(1500)
 
     def load(ms):
@@ -229,8 +231,8 @@ def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
     """Node 1 is in the leader's range, but in nobody else's."""
     world = in_a_row(2, 5)
     world.run(4000)
-    assert not world.transfer(target)
-    world.touch(2, lambda raft: raft.transfer_to_successor())
+    assert not world.admin.transfer(target)
+    world.admin.touch(2, lambda raft: raft.transfer_to_successor())
     world.run(200)
     assert world.leader() in (3, 4)
 
@@ -238,14 +240,14 @@ def test_leadership_is_not_transferred_to_a_node_that_cannot_win(target):
 def test_leader_that_needed_relayed_votes_keeps_the_leadership():
     """A gateway passes it on at once. That left the row without a leader, again and again."""
     world = in_a_row(2, 3)
-    world.change(LEARNER, 2)
+    world.admin.change(LEARNER, 2)
     world.run(5000)
     for node in world.alive():
         world.reset(node.id)
     leader = world.run_until_true(world.leader, 10_000)
     assert world.run_until_true(world.nodes[leader].raft.is_current, 5000)
     for _ in range(60):
-        world.touch(leader, lambda raft: raft.transfer_to_successor())
+        world.admin.touch(leader, lambda raft: raft.transfer_to_successor())
         world.run(50)
         assert world.leader() == leader
 
@@ -260,8 +262,8 @@ def test_far_learner_replaces_a_dead_voter_unless_a_near_one_is_ready(far, succe
     settings = {"promote_ms": 1000, "replace_ms": 2000, "planned_voters": 3}
     world = led_by(1, 5, voters=3, settings=settings)
     for node_id in far:
-        world.cut_link(1, node_id)
-        world.cut_link(3, node_id)
+        world.links.cut_link(1, node_id)
+        world.links.cut_link(3, node_id)
     world.run(4000)
     world.crash(3)
     world.run(4000)
@@ -273,7 +275,7 @@ def test_far_learner_replaces_a_dead_voter_unless_a_near_one_is_ready(far, succe
 def test_voters_grow_only_if_one_of_the_two_learners_is_near(far, voters):
     world = led_by(1, 5, voters=3, settings={"promote_ms": 5000, "planned_voters": 5})
     for node_id in far:
-        world.cut_link(1, node_id)
+        world.links.cut_link(1, node_id)
     world.run(10_000)
     assert len(voters_of(world)) == voters
 
@@ -281,11 +283,11 @@ def test_voters_grow_only_if_one_of_the_two_learners_is_near(far, voters):
 @pytest.mark.parametrize(
     "change",
     [
-        lambda world: world.change(LEARNER, 2),
-        lambda world: world.change(REMOVED, 2),
+        lambda world: world.admin.change(LEARNER, 2),
+        lambda world: world.admin.change(REMOVED, 2),
         lambda world: world.wipe(2) or world.restart(2),
         lambda world: world.configure(2, ["vote=false"]) or world.restart(2),
-        lambda world: world.crash(2) or world.join(4) or world.partition([[1, 4], [4, 3]]),
+        lambda world: world.crash(2) or world.join(4) or world.links.partition([[1, 4], [4, 3]]),
     ],
     ids=["demoted", "removed", "erased", "vote=false", "replaced"],
 )
@@ -307,7 +309,7 @@ def test_row_elects_a_leader_whichever_nodes_vote(seed):
     random = Random(seed)
     world = in_a_row(3, 5)
     for node_id in random.sample(range(1, 6), random.randint(2, 3)):
-        while not world.change(LEARNER, node_id):
+        while not world.admin.change(LEARNER, node_id):
             assert world.now_ms < 60_000
             world.run(500)
     world.run(1000)
@@ -339,7 +341,7 @@ def test_few_of_ten_nodes_relay_at_a_time_without_a_majority(members, voters, er
 def test_votes_are_not_relayed_on_request():
     world = in_a_row(3, 5)
     world.sent.clear()
-    world.touch(1, lambda raft: raft.set_election_timer(0))
+    world.admin.touch(1, lambda raft: raft.set_election_timer(0))
     world.run(100)
     assert 2 in relaying(world) and any(frame[1] == VOTE_REQUEST for frame in world.sent)
     assert not any(frame[1] - COPY in (VOTE_REQUEST, VOTE) for frame in world.sent)
@@ -353,9 +355,9 @@ def test_recording_is_not_amplified_and_starts_no_relay():
     for is_relaying in (True, False):
         before = world.checks.counts["relayed"]
         for frame in recorded:
-            world.deliver(2, frame)
-            world.deliver(2, bytes([frame[0], frame[1] + COPY]) + frame[2:])
-            world.deliver(2, frame[:-1] + bytes([frame[-1] ^ 1]))
+            world.links.deliver(2, frame)
+            world.links.deliver(2, bytes([frame[0], frame[1] + COPY]) + frame[2:])
+            world.links.deliver(2, frame[:-1] + bytes([frame[-1] ^ 1]))
         assert world.checks.counts["relayed"] == before
         assert bool(relaying(world)) == is_relaying
         world.run(3200)
@@ -366,7 +368,7 @@ def test_far_node_joins_and_receives_a_snapshot():
     for _ in range(10):
         assert writes(world, 1)
     world.join(4)
-    world.partition([[1, 2, 3], [3, 4]])
+    world.links.partition([[1, 2, 3], [3, 4]])
     assert world.run_until_true(world.checks.all_equal, 8000)
     assert world.checks.counts["installed"] == 1 and writes(world, 4)
     world.reset(4)  # a learner requests no votes, but it does request a relay
@@ -376,17 +378,17 @@ def test_far_node_joins_and_receives_a_snapshot():
 
 def test_far_node_follows_a_channel_change():
     world = in_a_row(1, 3)
-    world.touch(1, lambda _: world.nodes[1].channels.propose_move(6))
+    world.admin.touch(1, lambda _: world.nodes[1].channels.propose_move(6))
     world.run(1500)
     assert {node.radio.channel for node in world.alive()} == {6} and writes(world, 3)
 
 
 def test_two_relay_nodes_that_cannot_sense_each_other():
     world = led_by(1, 7, timing=Timing())
-    world.radio()
+    world.links.radio()
     positions = (0, 0), (-20, 0), (-20, 10), (200, -120), (200, 120), (300, -330), (300, 330)
     for node_id, position in enumerate(positions, 1):
-        world.place(node_id, *position)
+        world.links.place(node_id, *position)
     world.run(3000)
     assert relaying(world) == [4, 5] and all(writes(world, node_id) for node_id in (6, 7, 6, 7))
 
@@ -398,7 +400,7 @@ def test_fully_connected_cluster_sends_not_one_frame_more(loss):
     sent = []
     for relay in (False, True):
         world = World(1, settings={"relay": relay}, joined=False)
-        world.lose(loss)
+        world.links.lose(loss)
         world.run(3000)
         assert all(writes(world, node_id) for node_id in world.nodes)
         leader = world.leader()
@@ -417,6 +419,6 @@ def test_disabled_node_neither_asks_nor_relays():
     for disabled in (3, 2):
         for node in world.nodes.values():
             node.driver.transport.relay.repeater.is_enabled = node.id != disabled
-        world.row()
+        world.links.row()
         world.run(1500)
         assert not world.checks.counts["relayed"] and bool(world.relays()) == (disabled == 2)

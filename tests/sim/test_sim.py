@@ -145,7 +145,7 @@ def test_follower_that_cannot_reach_the_leader_keeps_following():
     world = led(nodes=3)
     leader = world.leader()
     follower = world.nodes[leader % 3 + 1]
-    world.cut(follower.id, leader)
+    world.links.cut(follower.id, leader)
     assert not world.run_until_true(lambda: follower.raft.leader != leader, 1000 * LONG_S)
 
 
@@ -156,7 +156,9 @@ def test_faults_that_have_ended_leave_the_links_alone():
         world = World(seed, 3)
         RandomFaults(world, 2, "partitions,cuts,successions")
         world.run(2000)
-        world.heal = world.partition = world.cut = world.mend = lambda *_: pytest.fail("changed")
+        world.links.heal = world.links.partition = world.links.cut = world.links.mend = lambda *_: (
+            pytest.fail("changed")
+        )
         world.run(3000)
 
 
@@ -181,7 +183,7 @@ def test_replay_attack_does_no_harm():
     assert faults.kinds == ["replays"] and len(world.checks.leaders) == 1
     assert all(
         proposal.code is not None and proposal.code != INDETERMINATE
-        for proposal in world.proposals[:-5]
+        for proposal in world.history.proposals[:-5]
     )
     assert sum(node.driver.transport.drops["replay"] for node in world.nodes.values()) > 20
     with pytest.raises(ValueError, match="choose from: loss,"):
@@ -202,7 +204,7 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     world.add_listener(lambda frame: recorded.append(frame) if frame[1] == kind else None)
     cluster.warm_up()
     successor = world.leader() % 5 + 1
-    while not world.transfer(successor):
+    while not world.admin.transfer(successor):
         world.run(1)  # its processor is busy
     world.run(12_000)  # nodes scan every 10 s
     proposal = []
@@ -222,7 +224,7 @@ def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
     world.sent.clear()
     for _ in range(20):
         for node_id in world.nodes:
-            world.deliver(node_id, recorded)
+            world.links.deliver(node_id, recorded)
         world.run(100)
     caused = [frame for frame in world.sent if frame[1] in (DISCOVER, ANNOUNCE)]
     assert 20 <= len(caused) <= 30

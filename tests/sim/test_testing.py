@@ -105,7 +105,7 @@ def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
 def test_chaos_restarts_nodes_and_leaves_the_store_to_the_app(app):
     with Simulation(app("print('up')")) as sim:
         sim.chaos(8)
-        assert not sim._world.proposals
+        assert not sim._world.history.proposals
         assert any(node.output.count("up") > 1 for node in sim.nodes), "no node restarted"
 
 
@@ -114,7 +114,7 @@ def test_writes_of_the_app_are_checked_for_linearizability(app):
         with Simulation(app("await asyncio.sleep(1)", "await cluster.add('n', 1)")) as sim:
             sim.run_until(lambda: sim.get("n") == 3)
             histories.check_linearizability(sim._world)
-            sim._world.proposals.pop()
+            sim._world.history.proposals.pop()
 
 
 @pytest.mark.parametrize("method", ["always", "run_until"])

@@ -54,10 +54,10 @@ def test_new_leader_within_one_second_and_online_within_four(cluster):
 def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard(cluster):
     world, leader, mute = cluster.world, cluster.leader(), NODES_MAX
     for other in range(1, mute):
-        world.cut(mute, other)
+        world.links.cut(mute, other)
     assert is_true_within(cluster, 4000, lambda: not api(cluster, mute).has_quorum)
     for other in cluster.followers():
-        world.cut_link(leader, other)
+        world.links.cut_link(leader, other)
     assert is_true_within(cluster, 2000, lambda: not api(cluster, leader).has_quorum)
 
 
@@ -95,7 +95,7 @@ def test_ready_learner_replaces_a_silent_voter_on_time():
 def test_farthest_node_is_served_within_ten_seconds_of_a_power_cut(nodes, relays):
     world = BenchCluster(nodes).world
     cells = [list(range(1, nodes - relays)), *([each] for each in range(nodes - relays, nodes + 1))]
-    world.partition([near + far for near, far in pairwise(cells)])
+    world.links.partition([near + far for near, far in pairwise(cells)])
     for node_id in world.nodes:
         world.reset(node_id)
     world.run(9000)

@@ -27,7 +27,7 @@ def push_settings(world: World, revision: int, own: dict[int, dict] | None = Non
         node.id: node.first_settings | marks_of(revision) | (own or {}).get(node.id, {})
         for node in world.nodes.values()
     }
-    world.push(bundle_of(configs), ADMIN_CONFIGURE)
+    world.admin.push(bundle_of(configs), ADMIN_CONFIGURE)
 
 
 def revision_of(node: SimulatedNode) -> int:
@@ -81,7 +81,9 @@ def demand_no_rollback(world: World, field: int) -> None:
     (proven,) = pushes()
     for node in world.alive():
         send = node.running.replica.send_admin
-        world.touch(node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, proven[0]))
+        world.admin.touch(
+            node.id, lambda raft, send=send: send(raft.leader, ADMIN_FAILS, proven[0])
+        )
     world.run(500)
     if (proven[1], proven[1]) in pushes() - {proven}:
         raise world.violation("trial rule", "the nodes have rolled back a push that was proven")

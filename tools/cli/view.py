@@ -182,9 +182,9 @@ def demo(
     if not app:
         running.live.run_example(example)
     if row:
-        running.world.row()
+        running.world.links.row()
     for link in links:
-        running.world.cut_link(*link)
+        running.world.links.cut_link(*link)
     with running:
         cluster = running.cluster
         progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))

@@ -144,7 +144,7 @@ class LiveCluster(Observer[DemoNode]):
 
     def _set_time_of_host(self) -> None:
         if FIRST_S <= time.time() < END_S:
-            self.world.set_time(round(time.time()))
+            self.world.admin.set_time(round(time.time()))
 
     # Nodes and links
 
@@ -168,7 +168,7 @@ class LiveCluster(Observer[DemoNode]):
 
     def heal(self) -> None:
         self.heals += 1
-        self.world.heal()
+        self.world.links.heal()
 
     # Examples
 

@@ -161,13 +161,13 @@ class Environment:
     def add_to_hash(self, kind: bytes, node_id: int = 0, data: bytes = b"") -> None:
         self._hash.update(pack("<QBB", self.now_us, node_id, len(data) & 0xFF) + kind + data)
 
-    def links(self, text: str) -> None:
+    def note_links(self, text: str) -> None:
         """Add `text`, which describes a link change, to the hash."""
         self.add_to_hash(b"links", 0, text.encode())
 
     def set_router(self, channel: int) -> None:
         """Switch the router on, on `channel`, or off if that is 0."""
-        self.links("the router is on channel %d" % channel if channel else "the router is off")
+        self.note_links("the router is on channel %d" % channel if channel else "the router is off")
         self.network.set_router(channel)
 
     def violation(self, name: str, facts: str) -> Violation:
@@ -196,6 +196,11 @@ class Environment:
             observer.transmitted(node_id, frame)
         self._await_air(self.air.submit(self.now_us, mac, len(frame), frame))
 
+    def calm_air(self) -> None:
+        """End the loss, delays and jamming of the medium."""
+        self.air.calm(self.now_us)
+        self._await_air(self.air.next_us())
+
     def _await_air(self, due_us: int | None) -> None:
         if due_us is not None and (self._air_us is None or due_us < self._air_us):
             self._air_us = due_us
@@ -207,10 +212,11 @@ class Environment:
         self._air_us = None
         for _, sent, deliveries, _ in self.air.advance(due_us):
             if deliveries:
-                self._receive(sent.token, deliveries)
+                self.receive(sent.token, deliveries)
         self._await_air(self.air.next_us())
 
-    def _receive(self, frame: bytes, deliveries: list[tuple[bytes, int]]) -> None:
+    def receive(self, frame: bytes, deliveries: list[tuple[bytes, int]]) -> None:
+        """Hand `frame` to the running nodes among `deliveries`, which are (MAC, RSSI in dBm)."""
         ids = bytearray()
         for mac, rssi in deliveries:
             if hear := self.receivers.get(mac):

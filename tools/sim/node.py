@@ -34,7 +34,7 @@ from raftnow.firmware.store.kvstore import KeyValueStore
 from raftnow.host_ui.client.app_status import read_modules
 from raftnow.raft.core import Raft
 from raftnow.raft.interfaces import Buffer
-from raftnow.raft.message import COUNTER_LIMIT, NOBODY, Message
+from raftnow.raft.message import COUNTER_LIMIT, LEADER, NOBODY, Message
 from raftnow.raft.wire import EPOCH_MS
 from raftnow.tools.sim.environment import Environment, Violation
 from raftnow.tools.sim.hardware.clock import NodeClock
@@ -494,3 +494,19 @@ class SimulatedNode:
         if self.alive:
             for observer in self.world.observers:
                 observer.writing(self)
+
+
+Kind = TypeVar("Kind", bound=SimulatedNode)
+
+
+def running(nodes: Mapping[int, Kind]) -> list[Kind]:
+    """Return the nodes that have power."""
+    return [node for node in nodes.values() if node.alive]
+
+
+def leader_of(nodes: Mapping[int, SimulatedNode]) -> int | None:
+    """Return the id of the leader with the highest term, or None if there is no leader."""
+    leaders = [node for node in running(nodes) if node.raft.role == LEADER]
+    if not leaders:
+        return None
+    return max(leaders, key=lambda node: node.raft.term).id

@@ -173,10 +173,12 @@ class Host:
 
         def change(to: link.Link, node: int | None, data: bytes, timeout_s: float) -> Command:
             """Add the write to the world's history."""
-            proposal = world.begin_proposal(FIRST_CLIENT_ID, data)
+            proposal = world.history.begin_proposal(FIRST_CLIENT_ID, data)
             done = _CHANGE(to, node, data, timeout_s)
             if done.state == DONE:
-                world.end_proposal(proposal, COMMITTED, done.log_index, done.log_term, done.output)
+                world.history.end_proposal(
+                    proposal, COMMITTED, done.log_index, done.log_term, done.output
+                )
             return done
 
         def connect(port: Port, *_: object) -> SerialBoard:

@@ -310,7 +310,7 @@ class House(Observer[HouseNode]):
 
     def fault_isolation(self, random: Random, seconds: float) -> str:
         victim = self._victim(random)
-        self.world.partition([[victim.id]])
+        self.world.links.partition([[victim.id]])
         return "node %d is cut off" % victim.id
 
     def fault_long_frames(self, random: Random, seconds: float) -> str:

@@ -135,9 +135,9 @@ class Invariants(Observer[HouseNode]):
 
     def check_history(self) -> None:
         """Check that the history of this generation is linearizable."""
-        self.world.readings = [
+        self.world.history.readings = [
             read
-            for read in self.world.readings
+            for read in self.world.history.readings
             if (read.node, read.boot) in self.checks.boots
             and (read.values or {}).get(SERIAL) != DAMAGED
         ]
@@ -147,7 +147,7 @@ class Invariants(Observer[HouseNode]):
         generation, older = node.running.replica.generation, self.checks
         if generation > older.generation:
             self.check_history()
-            self.world.forget_results()
+            self.world.history.forget_results()
             self.checks = _Generation(self, generation)
             self.checks.continue_from(older, node.raft)
             self.permitted.update(self.requests)  # its log may have entries that were not committed

@@ -95,7 +95,7 @@ class HouseholdRun:
             demand(world, world.leader, "a first leader", 30_000)
             world.propose(world.leader() or 1, update_command({SERIAL: 1, "goal": 0}, {}))
             if "time" in house.features:
-                world.set_time(round(owner.host.unix_s()))
+                world.admin.set_time(round(owner.host.unix_s()))
             world.run(1000)
             for number, name in self.steps.items():
                 random = owner.random = Random("%d/step %d" % (world.seed, number))

@@ -32,7 +32,7 @@ def test_a_node_has_the_sources_of_its_app(tmp_path):
     assert world.nodes[1].modules() == {}
     late = next(node_id for node_id in world.nodes if node_id != world.leader())
     world.crash(late)
-    world.push(made.bundle)
+    world.admin.push(made.bundle)
     world.run(1000)
     world.restart(late)
     assert world.run_until_true(lambda: running(world) == {made.number}, 20_000)
@@ -57,7 +57,7 @@ def with_two_apps(nodes=3, **options):
     world, numbers = World(3, nodes, **options), []
     assert world.run_until_true(world.leader, 5000)
     for app in 1, 2:
-        world.app(app)
+        world.admin.app(app)
         world.run(1000)
         numbers += running(world)
     return world, *numbers
@@ -66,7 +66,7 @@ def with_two_apps(nodes=3, **options):
 def fail_everywhere(world):
     """Return the apps that run after the present one has failed on all nodes that are up."""
     for node in world.alive():
-        world.touch(node.id, lambda _, node=node: node.apps.give_up())
+        world.admin.touch(node.id, lambda _, node=node: node.apps.give_up())
     world.run(2000)
     return running(world)
 
@@ -74,7 +74,7 @@ def fail_everywhere(world):
 def go_back(world, number):
     apps = world.nodes[world.leader()].apps
     assert world.run_until_true(lambda: apps.deployment().holds(number), 1000)
-    world.touch(world.leader(), lambda _: apps.activate(number))
+    world.admin.touch(world.leader(), lambda _: apps.activate(number))
     assert world.run_until_true(lambda: running(world) == {number}, 5000)
 
 
@@ -93,7 +93,7 @@ def test_app_is_proven_once_it_has_run_for_a_minute_on_the_leader():
     world.run(60_000)
     apps.mark_stable()
     world.run(2000)
-    world.touch(1, lambda raft: apps.note_failure(raft.identity, new))
+    world.admin.touch(1, lambda raft: apps.note_failure(raft.identity, new))
     world.run(1000)
     assert running(world) == {new}
 
@@ -117,8 +117,8 @@ def test_learners_that_sleep_through_the_trial_do_not_prevent_a_rollback():
 
 def test_rollback_skips_an_app_that_was_replaced_while_it_failed_in_its_trial():
     world, old, _ = with_two_apps(1)
-    world.touch(1, lambda _: world.nodes[1].apps.failed("app.py line 1: NameError: x"))
-    world.app(3)
+    world.admin.touch(1, lambda _: world.nodes[1].apps.failed("app.py line 1: NameError: x"))
+    world.admin.app(3)
     world.run(1000)
     assert running(world) != {old} == fail_everywhere(world)
 
@@ -133,9 +133,9 @@ def test_board_that_joins_later_can_go_back_as_leader():
     world, old, _ = with_two_apps(2)
     world.join(3)
     world.run(3000)
-    world.change(VOTER, 3)
+    world.admin.change(VOTER, 3)
     world.run(6000)
-    assert world.transfer(3)
+    assert world.admin.transfer(3)
     assert world.run_until_true(lambda: world.leader() == 3, 1000)
     world.run(500)
     go_back(world, old)
@@ -143,7 +143,7 @@ def test_board_that_joins_later_can_go_back_as_leader():
 
 def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     world = settled(1, 3)
-    world.app(1)
+    world.admin.app(1)
     world.run(2000)
     apps = world.nodes[world.leader()].apps
     number = apps.running_app

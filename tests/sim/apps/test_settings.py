@@ -222,7 +222,7 @@ def test_node_that_was_off_during_two_pushes_and_an_app_tries_the_settings_alone
     for revision in 1, 2:
         site.begin(revision, {late.id: own} if revision == 2 else {})
         site.world.run(6000)
-        site.world.app(revision)
+        site.world.admin.app(revision)
         site.world.run(1000)
     site.world.run(PROVEN_MS)
     site.world.restart(late.id)
@@ -274,7 +274,7 @@ def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
 def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
     older_copy = {node.id: node.first_settings | marks_of(2) for node in site.followers()}
     left_out = site.world.nodes[site.world.leader()]
-    site.world.push(bundle_of(older_copy), ADMIN_CONFIGURE)
+    site.world.admin.push(bundle_of(older_copy), ADMIN_CONFIGURE)
     site.world.run(1000)
     assert sorted(site.settled()) == [1, 2, 2] and left_out.revisions == [0, 1, 1]
 
@@ -296,9 +296,9 @@ def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_on
 def test_new_board_that_is_unplugged_after_its_restart_rolls_nothing_back(site):
     site.world.join(4)
     site.world.run_until_true(lambda: site.world.nodes[4].boots == 2, 10_000)
-    site.world.partition([[1, 2, 3], [4]])
+    site.world.links.partition([[1, 2, 3], [4]])
     site.world.run(TRIAL_MS + 1000)
-    site.world.heal()
+    site.world.links.heal()
     assert site.settled() == [1, 1, 1, 0]
 
 
@@ -349,7 +349,7 @@ def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
         node.cut_in = draws.randrange(20)
         push_settings(site.world, revision, {node.id: draws.choice([{}, {}, INVALID, MUTE])})
         site.world.run(draws.randrange(2500))
-        site.world.app(revision)
+        site.world.admin.app(revision)
         site.world.run(draws.randrange(2500))
     site.world.run_until(25_000)
     for node in site.world.nodes.values():

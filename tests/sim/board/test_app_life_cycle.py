@@ -47,14 +47,14 @@ def push(world, name, source):
     for offset in range(0, len(app.bundle), APP_CHUNK_MAX):
         chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
         chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
-        world.touch(
+        world.admin.touch(
             leader,
             lambda _, p=chunk: world.nodes[leader].receive_app_chunk(
                 make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
             ),
         )
     assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
-    world.touch(leader, lambda _: apps.activate(app.number))
+    world.admin.touch(leader, lambda _: apps.activate(app.number))
 
 
 def reports(world):
@@ -123,11 +123,11 @@ def test_app_that_lets_an_outage_escape_restarts_without_backoff_or_rollback():
     push(world, "counts", source)
     assert world.run_until_true(lambda: all(report.running_app for report in reports(world)), 9000)
     pushed = reports(world)[0].running_app
-    world.partition([[1], [2], [3]])
+    world.links.partition([[1], [2], [3]])
     world.run(13_000)
     assert {text for text in texts(output) if "restarts" in text} == {"counts.py restarts in 1 s"}
     assert any("line 3: Unavailable: no leader" in text for text in texts(output))
-    world.heal()
+    world.links.heal()
     before = world.stores()[1]["n"]
     world.run(3000)
     assert world.stores()[1]["n"] > before + 3
@@ -265,7 +265,7 @@ def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled()
 def test_pushed_app_that_resets_or_blocks_its_nodes_is_rolled_back(statement):
     world, output = runs(IDLE, 3)
     source = "import machine, time\nasync def main(cluster):\n    " + statement
-    world.push(pack({"bad": source.encode()}).bundle)
+    world.admin.push(pack({"bad": source.encode()}).bundle)
     world.run(1000)
     output.clear()
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 12_000), output
@@ -342,7 +342,7 @@ def with_a_sleeper():
 
 def test_each_wake_up_continues_the_search_for_the_channel():
     world, sleeper = with_a_sleeper()
-    world.partition([[1, 2, 3], [LEARNER]])
+    world.links.partition([[1, 2, 3], [LEARNER]])
     visited, boots = set(), sleeper.boots
     world.run_until_true(
         lambda: visited.add(sleeper.radio.channel) or sleeper.boots > boots + 5, 40_000
@@ -353,7 +353,7 @@ def test_each_wake_up_continues_the_search_for_the_channel():
 def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
     world, sleeper = with_a_sleeper()
     world.configure(LEARNER, ["vote=false"])
-    world.partition([[1, 2, 3], [LEARNER]])
+    world.links.partition([[1, 2, 3], [LEARNER]])
     world.restart(LEARNER)
     visited = set()
     world.run_until_true(lambda: visited.add(sleeper.radio.channel) or not sleeper.alive, 10_000)
@@ -362,7 +362,7 @@ def test_node_that_may_not_vote_finds_any_channel_in_one_wake_up():
 
 def test_learner_that_is_out_of_range_waits_for_a_leader_only_once_before_it_sleeps():
     world, sleeper = with_a_sleeper()
-    world.partition([[1, 2, 3], [LEARNER]])
+    world.links.partition([[1, 2, 3], [LEARNER]])
     assert world.run_until_true(lambda: sleeper.alive, 5000)
     assert world.run_until_true(lambda: not sleeper.alive, 3100)
 
@@ -407,7 +407,7 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     world, _ = runs(source.replace('"fan"', '"node1"'))  # the only node runs the greenhouse's fan
     world.propose(1, set_command("temp/node1", 35.5))  # too warm for the greenhouse
     world.run(1500)
-    world.set_time(int(datetime(2026, 6, 1, 6).timestamp()))  # for the irrigation
+    world.admin.set_time(int(datetime(2026, 6, 1, 6).timestamp()))  # for the irrigation
     world.nodes[1].operate(34, 1)  # the knob of the thermostat
     world.nodes[1].operate(0, 1)  # the button of the lamp and of the quiz buzzer
     chip = world.nodes[1].platform.chip

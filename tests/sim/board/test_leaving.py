@@ -39,7 +39,7 @@ class Pumps(Observer):
             self.overlaps.append(self.on())
 
     def cut_off(self) -> None:
-        self.world.partition([[self.first], [n for n in self.world.nodes if n != self.first]])
+        self.world.links.partition([[self.first], [n for n in self.world.nodes if n != self.first]])
 
     def await_next_holder(self) -> None:
         assert self.world.run_until_true(lambda: set(self.on()) - {self.first}, 8000), self.lines
@@ -89,7 +89,7 @@ def test_output_is_off_when_the_app_is_replaced(body):
 
 def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
     pumps = Pumps(lock_apps.source("careful"))
-    assert pumps.world.change(REMOVED, pumps.first)
+    assert pumps.world.admin.change(REMOVED, pumps.first)
     pumps.world.run(4000)
     assert pumps.world.nodes[pumps.first].raft.configuration.find(pumps.first)[1] == LEARNER
     assert len(pumps.on()) == 1 and not pumps.overlaps
@@ -143,9 +143,9 @@ def test_output_is_off_even_without_memory_for_the_report(monkeypatch, body, end
 def test_app_runs_again_however_often_an_outage_ends_it_by_force():
     pumps = Pumps(lock_apps.source("bare except", ttl=1))
     for _ in range(3):
-        pumps.world.partition([[1], [2], [3]])
+        pumps.world.links.partition([[1], [2], [3]])
         assert pumps.world.run_until_true(lambda: not pumps.on(), 2000)
-        pumps.world.heal()
+        pumps.world.links.heal()
         assert pumps.world.run_until_true(pumps.on, 8000)
     assert sum(boots(pumps.world)) == 6 and not any("disabled" in line for line in pumps.lines)
 

@@ -29,9 +29,9 @@ async def main(cluster):
 def test_rollback_deletes_the_file_that_the_push_has_added():
     world = World(1, 1, kind=AppNode)
     world.run(2000)
-    world.push(pack({"app": READS_CONFIG}).bundle)
+    world.admin.push(pack({"app": READS_CONFIG}).bundle)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 1, 5000)
-    world.push(pack({"app": READS_CONFIG, "/config.json": b"{"}).bundle)
+    world.admin.push(pack({"app": READS_CONFIG, "/config.json": b"{"}).bundle)
     assert world.run_until_true(lambda: "config.json" in world.nodes[1].files.contents, 5000)
     assert world.run_until_true(lambda: world.checks.store.get("starts") == 2, 20_000)
 
@@ -43,19 +43,19 @@ def test_far_battery_node_stays_awake_only_while_its_download_advances(has_space
     world.own_app = {"app": SLEEPS}
     world.run(3000)
     if world.leader() != 1:
-        world.transfer(1)
+        world.admin.transfer(1)
     world.join(4)
     sleeper = world.nodes[4]
     assert world.run_until_true(lambda: sleeper.is_asleep, 20_000)
     sleeper.kill()
     if not has_space:
         sleeper.files.put("log", bytes(990 * 1024))
-    world.cut_link(1, 4)
-    world.cut_link(2, 4)
+    world.links.cut_link(1, 4)
+    world.links.cut_link(2, 4)
     app = pack({"app": SLEEPS, "/page": bytes(50_000)})
-    world.push(app.bundle)
+    world.admin.push(app.bundle)
     world.run(4000)
-    world.lose(0.1)
+    world.links.lose(0.1)
     sleeper.start()
     world.run(25_000)
     assert world.run_until_true(lambda: sleeper.is_asleep, 120_000 if has_space else 20_000)

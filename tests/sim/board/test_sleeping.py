@@ -86,7 +86,7 @@ def test_app_that_never_yields_is_replaced(slow_chip):
 def test_holders_that_never_await_are_replaced(slow_chip, work):
     world, output = runs(sleeping_apps.EACH_HOLDS_A_LOCK % work, 3)
     assert world.run_until_true(lambda: texts(output).count("HOLDS") >= 3, 10_000)
-    world.push(pack({"idle": IDLE.encode()}).bundle)
+    world.admin.push(pack({"idle": IDLE.encode()}).bundle)
     assert world.run_until_true(lambda: texts(output).count("idle") == 3, 20_000), output
     assert not any(node.output_level(lock_apps.OUTPUT) for node in world.alive())
 

@@ -194,11 +194,11 @@ def test_node_without_a_leader_joins_on_any_channel_and_finds_its_cluster_again(
     wifi.broker.out_of_range = {2, 3}
     wifi.broker.repeaters.append(AccessPoint(3))
     wifi.broker.repeaters[0].out_of_range = {1}
-    world.partition([[1], [2, 3]])
+    world.links.partition([[1], [2, 3]])
     world.run(1000)
     assert world.run_until_true(lambda: len(connected(world)) == 3, 30_000)
     assert world.nodes[2].channels.home == 3
-    world.heal()
+    world.links.heal()
     assert world.run_until_true(world.nodes[1].running.replica.is_current, 40_000)
 
 

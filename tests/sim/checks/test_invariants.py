@@ -55,7 +55,7 @@ def isolated_leader(seed, drift_ppm):
     others = [node_id for node_id in world.nodes if node_id != leader]
     for value in range(4):  # their acks renew the lease
         write(world, leader, 1, value)
-    world.partition([[leader], others])
+    world.links.partition([[leader], others])
     for _ in range(80):
         world.propose(others[0], set_command(0, 1))
         world.read(leader, LEASE)
@@ -115,7 +115,7 @@ def test_leader_stalled_for_500_ms_serves_no_stale_read(seed):
         assert world.run_until_true(world.leader, 5000)
         world.run(300)
         stalled = world.leader() or 1
-        world.stall(stalled, 500)
+        world.hardware.stall(stalled, 500)
         readings = []
         for step in range(12):  # during the stall, at its end, and after it
             world.propose(stalled % 5 + 1, set_command(0, 12 * number + step))

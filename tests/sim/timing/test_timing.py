@@ -61,7 +61,7 @@ def test_every_kind_of_work_is_charged(monkeypatch):
         cluster.write(cluster.leader())
     cluster.world.restart(behind)
     cluster.settled()
-    cluster.world.cut_link(cluster.leader(), behind)
+    cluster.world.links.cut_link(cluster.leader(), behind)
     start_holder(cluster.world, behind)
     cluster.world.run(2000)
     assert charged == set(probes.KINDS)
@@ -106,7 +106,7 @@ def test_followers_stagger_their_acks():
     cluster = BenchCluster(5, mhz=None)
     cluster.warm_up()
     for node_id in cluster.world.nodes:
-        cluster.world.slow(node_id, 3)
+        cluster.world.hardware.slow(node_id, 3)
     acks_us = []
     cluster.world.add_listener(
         lambda frame: frame[1] == ACK and acks_us.append(cluster.world.now_us)

@@ -138,7 +138,7 @@ def test_node_that_stalls_during_a_probe_returns_from_wherever_the_driver_has_go
     world.run(LOSS_MS + 3000)
     node = next(node for node in world.alive() if node.id != world.leader())
     assert world.run_until_true(lambda: not node.radio.router.wlan.is_idle(), 1000)
-    world.stall(node.id, 500)
+    world.hardware.stall(node.id, 500)
     world.run(490)
     node.radio.router.wlan.advance()
     assert node.radio.channel != 1

@@ -50,7 +50,7 @@ def test_history_records_all_operations_and_results():
     leader = world.leader()
     world.crash(leader)
     others = [node_id for node_id in world.nodes if node_id != leader]
-    world.partition([[node_id] for node_id in world.nodes])
+    world.links.partition([[node_id] for node_id in world.nodes])
     world.propose(others[0], set_command(0, 7))
     history = history_of(world)
     codes = [COMMITTED, COMMITTED, MISMATCH, COMMITTED, COMMITTED, NOT_AN_INTEGER, COMMITTED]

@@ -18,7 +18,7 @@ def with_a_holder():
 
 def test_a_holder_that_is_paused_beyond_the_margin_is_excused_but_has_the_lower_token():
     world, holder = with_a_holder()
-    world.stall(holder.node.id, 5000)
+    world.hardware.stall(holder.node.id, 5000)
     assert world.run_until_true(lambda: world.checks.token > holder.token > 0, 4000)
 
 
@@ -51,7 +51,7 @@ def test_a_lock_that_is_lost_to_a_fault_is_excused(fault):
     world, node, _ = with_a_retained_holder()
     for other in sorted(set(world.nodes) - {node.id}):
         if fault == "cut":
-            world.cut(node.id, other)
+            world.links.cut(node.id, other)
         else:
             world.crash(other)
     world.run(4000)

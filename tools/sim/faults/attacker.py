@@ -22,7 +22,7 @@ class Attacker:
         self._ids = list(world.nodes)
 
     def keep_replaying(self, mean_ms: float) -> None:
-        self._world.play_back(self._random.randrange(1 << 30), self._random.choice(self._ids))
+        self._world.links.play_back(self._random.randrange(1 << 30), self._random.choice(self._ids))
         delay_us = 1 + int(1000 * self._random.expovariate(1 / mean_ms))
         self._later(delay_us, self.keep_replaying, mean_ms)
 
@@ -34,21 +34,23 @@ class Attacker:
         for number in range(begin, min(end, begin + _LATE_FRAMES)):
             src, dst = recorded[number][4:6]
             if src != node_id and dst in (node_id, EVERYONE):
-                self._world.play_back(number, node_id)
+                self._world.links.play_back(number, node_id)
 
     def hold_back(self, node_id: int) -> None:
         held_ms = self._random.randrange(5, 300)
-        self._world.hold_back(node_id, held_ms)
+        self._world.links.hold_back(node_id, held_ms)
         later_us = int(1000 * held_ms * 20 ** self._random.random())
-        self._later(later_us, self._world.give_back, node_id)
+        self._later(later_us, self._world.links.give_back, node_id)
 
     def pass_an_hour(self) -> None:
         for node_id in self._ids:
-            self._world.hold_back(node_id, _HELD_MS)
-        self._later(1000 * _HELD_MS, self._world.skip, _HOUR_MS)
+            self._world.links.hold_back(node_id, _HELD_MS)
+        self._later(1000 * _HELD_MS, self._world.hardware.skip, _HOUR_MS)
         for node_id in self._ids:
             self._later(
-                1000 * (_HELD_MS + self._random.randrange(1000)), self._world.give_back, node_id
+                1000 * (_HELD_MS + self._random.randrange(1000)),
+                self._world.links.give_back,
+                node_id,
             )
 
     def send_bad_frame(self) -> None:
@@ -63,7 +65,7 @@ class Attacker:
                 frame = frame[: random.randrange(1, len(frame))]
         else:
             frame = random.randbytes(random.randrange(1, FRAME_MAX + 1))
-        self._world.disturb(random.choice(self._ids), bytes(frame))
+        self._world.links.disturb(random.choice(self._ids), bytes(frame))
 
 
 def flood(world: World, random: Random, ms: float, per_second: float) -> None:
@@ -74,7 +76,7 @@ def flood(world: World, random: Random, ms: float, per_second: float) -> None:
 
     def play(number: int) -> None:
         for node_id in world.nodes:
-            world.play_back(number, node_id)
+            world.links.play_back(number, node_id)
 
     if numbers:
         for number in random.choices(numbers, k=int(per_second * ms / 1000)):

@@ -97,18 +97,18 @@ class RandomFaults:
         self._every(random.uniform(100, 3000), self._repair)
         self._every(random.uniform(20, 1000), self._write_on_any_node)
         self._every(random.uniform(20, 1000), self._read)
-        world.links("faults: " + (", ".join(self.kinds) or "none"))
+        world.note_links("faults: " + (", ".join(self.kinds) or "none"))
 
     # The kinds of faults; `strength` is 0..1.
 
     def kind_loss(self, strength: float) -> None:
-        self.world.lose(round(0.02 + 0.4 * strength, 3))
+        self.world.links.lose(round(0.02 + 0.4 * strength, 3))
 
     def kind_delay(self, strength: float) -> None:
-        self.world.delay(round(5 + 100 * strength * strength, 3))
+        self.world.links.delay(round(5 + 100 * strength * strength, 3))
 
     def kind_duplicates(self, strength: float) -> None:
-        self.world.duplicate(round(0.05 + 0.5 * strength, 3))
+        self.world.links.duplicate(round(0.05 + 0.5 * strength, 3))
 
     def kind_cuts(self, strength: float) -> None:
         self._heal_us = 1000 * self.random.randrange(100, 3000)
@@ -125,9 +125,11 @@ class RandomFaults:
     def kind_power_cuts(self, strength: float) -> None:
         for node_id in self._ids:
             if self.random.random() < 0.7:
-                self.world.tear(node_id)
+                self.world.hardware.tear(node_id)
         writes = partial(self.random.randint, 1, 3)
-        self._every(4000 - 3500 * strength, self.world.crash_in_write, self._victim, writes)
+        self._every(
+            4000 - 3500 * strength, self.world.hardware.crash_in_write, self._victim, writes
+        )
 
     def kind_blackouts(self, strength: float) -> None:
         self._every(15_000 - 10_000 * strength, self._crash_all)
@@ -140,7 +142,9 @@ class RandomFaults:
         for node_id in self._ids:
             write_us = self.random.randrange(int(1000 + 60_000 * strength))
             stall_us = int(50_000 * 60 ** self.random.random())
-            self.world.slow(node_id, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000)
+            self.world.hardware.slow(
+                node_id, write_us / 1000, round(0.05 * strength, 3), stall_us / 1000
+            )
 
     def kind_replays(self, strength: float) -> None:
         """Replay frames, as an attacker without the secret can. Part of every run.
@@ -159,7 +163,7 @@ class RandomFaults:
         )
 
     def kind_transfers(self, strength: float) -> None:
-        self._every(1000 - 900 * strength, self.world.transfer, self._any_node)
+        self._every(1000 - 900 * strength, self.world.admin.transfer, self._any_node)
 
     def kind_successions(self, strength: float) -> None:
         """Change the leader while apps write and while it is unreachable. Part of every run."""
@@ -169,11 +173,11 @@ class RandomFaults:
     def kind_changes(self, strength: float) -> None:
         """Remove, promote and demote members by admin request. The leader restores them itself."""
         role = partial(self.random.choice, (REMOVED, VOTER, LEARNER))
-        self._every(3000 - 2500 * strength, self.world.change, role, self._any_node)
+        self._every(3000 - 2500 * strength, self.world.admin.change, role, self._any_node)
 
     def kind_programs(self, strength: float) -> None:
         """Deploy new apps."""
-        self._every(5000 - 4000 * strength, self.world.app, partial(self.random.randrange, 4))
+        self._every(5000 - 4000 * strength, self.world.admin.app, partial(self.random.randrange, 4))
 
     def kind_wipes(self, strength: float) -> None:
         """Erase the flash of nodes, but never of a majority of the voters."""
@@ -186,7 +190,7 @@ class RandomFaults:
 
     def kind_small_buffers(self, strength: float) -> None:
         for node_id in self._ids:
-            self.world.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
+            self.world.hardware.rxbuf(node_id, int(300 + 2000 * (1 - strength)))
 
     def kind_clients(self, strength: float) -> None:
         """Run clients that write, and retry unanswered writes through any node."""
@@ -200,18 +204,18 @@ class RandomFaults:
     def kind_radio(self, strength: float) -> None:
         self._side_m = 10 + 100 * strength
         world = self.world
-        world.radio()
+        world.links.radio()
         for node_id in self._ids:
-            world.place(node_id, *self._random_position())
+            world.links.place(node_id, *self._random_position())
         if self.random.random() < 0.3:
             # Hidden terminals: two nodes cannot sense each other, but all others receive both.
             for node_id, x in zip(self._ids, (0, 180), strict=False):
-                world.place(node_id, x, 0)
+                world.links.place(node_id, x, 0)
             for node_id in self._ids[2:]:
-                world.place(node_id, 90, 10 * node_id)
+                world.links.place(node_id, 90, 10 * node_id)
         if self.random.random() < 0.5:
             ms = partial(self.random.randint, 10, 2000)
-            self._every(5000 - 4000 * strength, self.world.jam, ms)
+            self._every(5000 - 4000 * strength, self.world.links.jam, ms)
         if self.random.random() < 0.5:
             self._every(5000 - 4000 * strength, self._move_node)
 
@@ -229,14 +233,15 @@ class RandomFaults:
         if len(self._ids) > 1:
             # Repeat the cut, because other faults occasionally heal all links.
             self._every(
-                500 - 400 * strength, partial(self.world.cut, *self.random.sample(self._ids, 2))
+                500 - 400 * strength,
+                partial(self.world.links.cut, *self.random.sample(self._ids, 2)),
             )
 
     def kind_topologies(self, strength: float) -> None:
         """Keep the nodes in a row, or keep some links cut, so that frames are relayed."""
         if self.random.random() < 0.5:
             reach = self.random.choice((1, 1 + len(self._ids) // 4, max(1, len(self._ids) // 2)))
-            apply = partial(self.world.row, reach)
+            apply = partial(self.world.links.row, reach)
         else:
             pairs = [pair for pair in combinations(self._ids, 2) if self.random.random() < 0.35]
             apply = partial(self._cut_links, pairs)
@@ -245,7 +250,9 @@ class RandomFaults:
     def kind_epochs(self, strength: float) -> None:
         """Make nodes boot shortly before their epoch ends."""
         for node_id in self._ids:
-            self.world.age(node_id, self.random.randrange(100, int(8000 - 6000 * strength)))
+            self.world.hardware.age(
+                node_id, self.random.randrange(100, int(8000 - 6000 * strength))
+            )
 
     def kind_locks(self, strength: float) -> None:
         """Run apps that compete for a lock, and cut off its holder. Part of every run."""
@@ -294,12 +301,14 @@ class RandomFaults:
         if self.random.random() < 0.5:
             a, b = b, a
         if a != b:
-            self.world.cut(a, b)
-            self._before_the_end(self.random.randrange(2 * self._heal_us), self.world.mend, a, b)
+            self.world.links.cut(a, b)
+            self._before_the_end(
+                self.random.randrange(2 * self._heal_us), self.world.links.mend, a, b
+            )
 
     def _cut_links(self, pairs: list[tuple[int, int]]) -> None:
         for a, b in pairs:
-            self.world.cut_link(a, b)
+            self.world.links.cut_link(a, b)
 
     def _replace_leader(self) -> None:
         """Isolate the leader once its log is fully committed, so that it is replaced unawares."""
@@ -342,13 +351,13 @@ class RandomFaults:
             hub = self._any_node()
             groups = [[hub, node_id] for node_id in self._others(hub)]
         leader = self.world.leader()
-        self.world.partition([group for group in groups if group])
+        self.world.links.partition([group for group in groups if group])
         if leader is not None:
             self._test_old_leader(leader, _TEST_US)
         self._before_the_end(self.random.randrange(2 * self._heal_us), self._heal)
 
     def _heal(self) -> None:
-        self.world.heal()
+        self.world.links.heal()
         self._attacker.deliver_late(self._any_node())
 
     def _later(self, delay_us: int, function: Callable[..., object], *arguments: object) -> None:
@@ -368,7 +377,7 @@ class RandomFaults:
     def _move_node(self) -> None:
         """Move a node, perhaps out of range."""
         x, y = self._random_position()
-        self.world.place(self._any_node(), 2 * x, 2 * y)
+        self.world.links.place(self._any_node(), 2 * x, 2 * y)
 
     def _roll_out(self) -> None:
         random = self.random
@@ -408,7 +417,7 @@ class RandomFaults:
         if leader is None:
             return
         self._write(leader)
-        self.world.transfer(self._any_node())
+        self.world.admin.transfer(self._any_node())
         self._write(leader)
         if self.random.random() < 0.5:
             self._silence(leader)
@@ -433,7 +442,7 @@ class RandomFaults:
     def _silence(self, node_id: int) -> None:
         """Cut the node's outgoing links for a while. It still receives, and continues to write."""
         for other in self._others(node_id):
-            self.world.cut(node_id, other)
+            self.world.links.cut(node_id, other)
         self._later(self.random.randrange(_TEST_US), self._write, node_id)
         self._before_the_end(self.random.randrange(2 * _ELECTION_US), self._heal)
 
@@ -452,7 +461,7 @@ class RandomFaults:
         self.world.read(node_id, LINEARIZABLE if is_unsafe else level)
 
     def _leave_bare_majority(self) -> None:
-        self.world.lose(0.9)
+        self.world.links.lose(0.9)
         for node_id in self.random.sample(self._ids, len(self._ids)):
             self._wipe(node_id)
             self._later(_SILENT_US + 1, self.world.restart, node_id)
@@ -481,7 +490,7 @@ class RandomFaults:
     def _pause(self) -> None:
         node_id = self._victim()
         ms = round(self.random.uniform(1, self._longest_pause_ms), 3)
-        self.world.stall(node_id, ms)
+        self.world.hardware.stall(node_id, ms)
         if node_id == self.world.leader():
             self._test_old_leader(node_id, round(1000 * ms))
 
@@ -524,7 +533,9 @@ class AssumedFaults(RandomFaults):
 
     def kind_slow_flash(self, strength: float) -> None:
         for node_id in self._ids:
-            self.world.slow(node_id, 2, round(0.05 * strength, 3), self.random.randrange(20, 80))
+            self.world.hardware.slow(
+                node_id, 2, round(0.05 * strength, 3), self.random.randrange(20, 80)
+            )
 
     def kind_pauses(self, strength: float) -> None:
         self._longest_pause_ms = 20 + 230 * strength
@@ -546,10 +557,10 @@ class AssumedFaults(RandomFaults):
 def isolate(world: World, node_id: int) -> None:
     """Cut one node off from all others."""
     others = [other for other in world.nodes if other != node_id]
-    world.partition([[node_id], others] if others else [[node_id]])
+    world.links.partition([[node_id], others] if others else [[node_id]])
 
 
 def jump_clock(world: World, random: Random) -> None:
     """Advance or stop the clock of a random node."""
-    jump = random.choice((world.advance_clock, world.stop_clock))
+    jump = random.choice((world.hardware.advance_clock, world.hardware.stop_clock))
     jump(random.choice(list(world.nodes)), random.randrange(50, _JUMP_MAX_MS))

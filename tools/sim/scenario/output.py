@@ -150,7 +150,7 @@ class ScenarioOutput(ABC):
     def reads(self) -> list[str]:
         """Print the result of each read."""
         lines = []
-        for read in self.world.readings:
+        for read in self.world.history.readings:
             text = _result(read.code)
             if read.code == COMMITTED:
                 text = "%s, entry %d applied" % (_listed(read.values), read.index)

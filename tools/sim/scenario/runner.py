@@ -1,7 +1,7 @@
 """The interpreter for scenario commands (docs/how-to/teaching.md).
 
 Each method with a `form` is a command, and its docstring is the help text. Commands that act on
-nodes or the radio are in tools.sim.world; output commands are in tools.sim.scenario.output.
+nodes or the radio are in tools.sim.world and tools.sim.actions. Those that print are in output.py.
 """
 
 import re
@@ -22,7 +22,10 @@ from raftnow.raft.message import (
     VOTER,
     identity,
 )
+from raftnow.tools.sim.actions.admin import AdminActions
 from raftnow.tools.sim.actions.forms import ALL, LAST, CommandError, find, form, read_settings
+from raftnow.tools.sim.actions.hardware import HardwareActions
+from raftnow.tools.sim.actions.links import LinkActions
 from raftnow.tools.sim.medium.air import Frame, Station
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer, Proposal
@@ -48,7 +51,7 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
             "unknown command '%s'; there are %s" % (name, ", ".join(sorted(COMMANDS)))
         )
     command, found = find(COMMANDS[name], line, runner.given and list(runner.given.nodes))
-    target = runner.world if command in _ACTIONS else runner
+    target = _ACTIONS[command](runner.world) if command in _ACTIONS else runner
     printed = []
     for arguments in found:
         try:
@@ -224,7 +227,7 @@ class ScenarioRunner(ScenarioOutput):
             command = set_command(index % 5, 1000 * term + index)
             journal.entry(index, (term, COMMAND, command))
             # The linearizability check needs a proposal for every entry.
-            self._world.proposals.append(Proposal(node_id, command, 0))
+            self._world.history.proposals.append(Proposal(node_id, command, 0))
         journal.sync()
 
     # Time and timers.
@@ -283,7 +286,9 @@ class ScenarioRunner(ScenarioOutput):
     def timer(self, node_id: int, ms: float) -> None:
         """Set the node's election timer to expire after this time, unless it is reset."""
 
-        self.world.touch(self._alive(node_id).id, lambda raft: raft.set_election_timer(int(ms)))
+        self.world.admin.touch(
+            self._alive(node_id).id, lambda raft: raft.set_election_timer(int(ms))
+        )
 
     # Clients.
 
@@ -324,8 +329,8 @@ class ScenarioRunner(ScenarioOutput):
     @form("mend A - B")
     def mend(self, a: int, b: int) -> None:
         """Restore the link between A and B in both directions."""
-        self.world.mend(a, b)
-        self.world.mend(b, a)
+        self.world.links.mend(a, b)
+        self.world.links.mend(b, a)
 
     @form("settle")
     def settle(self) -> None:
@@ -364,7 +369,7 @@ class ScenarioRunner(ScenarioOutput):
             raise CommandError("no frame is held: 'hold' one before 'release'")
         for one in self._held[which]:
             self._held.remove(one)
-            self.world.deliver(one[1], one[0].raw)
+            self.world.links.deliver(one[1], one[0].raw)
 
     @form("play back KIND FROM -> TO", "play back WHICH KIND FROM -> TO")
     def play_back(self, *frames: Any) -> None:
@@ -379,7 +384,7 @@ class ScenarioRunner(ScenarioOutput):
         for frame in found[which[0] if which else LAST]:
             for node_id in [dst] if dst else self.world.nodes:
                 if node_id != frame.src:
-                    self.world.deliver(node_id, frame.raw)
+                    self.world.links.deliver(node_id, frame.raw)
 
     # Helpers
 
@@ -413,7 +418,13 @@ def _commands_of(owner: type) -> list[Callable]:
     return [method for method in vars(owner).values() if hasattr(method, "forms")]
 
 
-_ACTIONS = [*_commands_of(World), start_client, start_holder]  # their first argument is the World
+# For each action, the function that finds its first argument in a World.
+_ACTIONS: dict[Callable, Callable[[World], object]] = {
+    **dict.fromkeys([*_commands_of(World), start_client, start_holder], lambda world: world),
+    **dict.fromkeys(_commands_of(AdminActions), lambda world: world.admin),
+    **dict.fromkeys(_commands_of(LinkActions), lambda world: world.links),
+    **dict.fromkeys(_commands_of(HardwareActions), lambda world: world.hardware),
+}
 METHODS = [*_commands_of(ScenarioRunner), *_ACTIONS, *_commands_of(ScenarioOutput)]
 
 

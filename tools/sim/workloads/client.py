@@ -15,10 +15,11 @@ from raftnow.raft.message import (
     Message,
 )
 from raftnow.raft.wire import DST_AT, FRAME_MAX, TYPE_AT
+from raftnow.tools.sim.actions.action import action
 from raftnow.tools.sim.environment import codec_of
 from raftnow.tools.sim.observer import Proposal
 from raftnow.tools.sim.workloads.writes import Workload
-from raftnow.tools.sim.world import World, action
+from raftnow.tools.sim.world import World
 
 _OWN_VALUES = 12  # low bits for a per-client counter, so that values are unique across clients
 _POLL_US = 20_000  # a client does its work this often
@@ -114,7 +115,7 @@ class SimulatedClient:
         """Send the command `data` to a node, or to any. Raises ValueError if one is in flight."""
         if self._proposal is not None:
             raise ValueError("the last write has no result yet: put 'until answered' first")
-        self._proposal = self.world.begin_proposal(self.me, data)
+        self._proposal = self.world.history.begin_proposal(self.me, data)
         self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
         command = Command(self._new_request(), node_id, self._now_ms, "", data)
         command.result_timeout_ms, command.any_node = self._result_timeout_ms, node_id is None
@@ -151,6 +152,6 @@ class SimulatedClient:
                 code = INDETERMINATE
             proposal, self._proposal = self._proposal, None
             assert proposal is not None
-            self.world.end_proposal(
+            self.world.history.end_proposal(
                 proposal, code, command.log_index, command.log_term, command.output
             )

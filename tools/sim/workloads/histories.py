@@ -43,12 +43,12 @@ def recorded(world: World, node: SimulatedNode) -> Replica:
         return replica
 
     def propose(command: bytes, answer: Answer, *fence: bytes) -> PendingCommand | None:
-        proposal = world.begin_proposal(node.id, command)
-        record = partial(world.end_proposal, proposal)
+        proposal = world.history.begin_proposal(node.id, command)
+        record = partial(world.history.end_proposal, proposal)
         return replica.propose(command, _both(record, answer), *fence)
 
     def read(done: Callable[[int], object], level: int = LINEARIZABLE) -> None:
-        replica.read(_both(world.begin_read(node, level), done), level)
+        replica.read(_both(world.history.begin_read(node, level), done), level)
 
     return cast(Replica, _Proxy(replica, propose=propose, read=read))
 
@@ -57,8 +57,8 @@ def history_of(world: World) -> OperationHistory:
     """Return the OperationHistory of all writes and reads in `world` so far."""
     return OperationHistory(
         list(world.checks.applied),
-        [_write(proposal) for proposal in world.proposals],
-        [_read(reading) for reading in world.readings if reading.code == COMMITTED],
+        [_write(proposal) for proposal in world.history.proposals],
+        [_read(reading) for reading in world.history.readings if reading.code == COMMITTED],
         world.nodes[1].config.new_state_machine().bytes_max,
     )
 

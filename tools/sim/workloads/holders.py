@@ -13,10 +13,11 @@ from raftnow.firmware.services.leases import CHECK_MS, MARGIN_MS, Leases, LockCl
 from raftnow.firmware.store.encoding import LOCK
 from raftnow.firmware.store.kvstore import delete_command, set_command, while_held
 from raftnow.raft.message import LEADER, id_of
+from raftnow.tools.sim.actions.action import action
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.histories import recorded
-from raftnow.tools.sim.world import World, action
+from raftnow.tools.sim.world import World
 
 MUTUAL_EXCLUSION = "mutual exclusion"  # the names of the properties
 LOCK_RETENTION = "lock retention"
@@ -147,7 +148,7 @@ class Holder:
             node.clock.begin_work(world.now_us)
             self._run(node.leases)
             if node.running.idle_ms() <= 0:
-                world.touch(node.id, lambda raft: None)
+                world.admin.touch(node.id, lambda raft: None)
         if repeats and self.keeps_running:
             world.after(1000 * CHECK_MS, self._poll, True)
 

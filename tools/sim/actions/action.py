@@ -1,0 +1,38 @@
+"""Actions: the changes to a world that are also scenario commands, and so can be replayed."""
+
+from collections.abc import Callable, Mapping
+from functools import wraps
+from typing import cast
+
+from raftnow.tools.sim.actions.forms import Command, form
+from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.node import SimulatedNode
+
+
+class Actions:
+    """A group of actions, which is a part of a World.
+
+    Args:
+        environment: That world.
+        nodes: The world's own table of nodes by id, which changes when a node is added.
+    """
+
+    def __init__(self, environment: Environment, nodes: Mapping[int, SimulatedNode]) -> None:
+        self.environment = environment
+        self.nodes = nodes
+
+
+def action(*forms: str) -> Callable[[Command], Command]:
+    """Mark a function of a World or of its Actions as a command, whose calls the observers see."""
+
+    def mark(function: Command) -> Command:
+        @wraps(function)
+        def observed(owner: Environment | Actions, *arguments: object) -> object:
+            environment = owner.environment if isinstance(owner, Actions) else owner
+            for observer in environment.observers:
+                observer.acted(forms, arguments)
+            return function(owner, *arguments)
+
+        return form(*forms)(cast(Command, observed))
+
+    return mark

@@ -1,0 +1,89 @@
+"""What the owner of a cluster does from a host. Here it reaches the nodes without the radio."""
+
+from collections.abc import Callable
+from hashlib import sha256
+
+from raftnow.firmware.apps.app_files import number_of
+from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
+from raftnow.firmware.node.admin import ADMIN_RUN
+from raftnow.firmware.services.time_of_day import FIRST_S
+from raftnow.raft import membership
+from raftnow.raft.core import Busy, Raft
+from raftnow.raft.message import FIRST_CLIENT_ID, Message
+from raftnow.tools.sim.actions.action import Actions, action
+from raftnow.tools.sim.node import leader_of, running
+
+# The retry interval of the admin request that activates a push. With a multiple of the heartbeat
+# period, each retry could find the leader busy.
+_AGAIN_US = 97_000
+_REQUEST_TIMEOUT_US = 5_000_000  # timeout of that request
+
+
+class AdminActions(Actions):
+    """The actions of `World.admin`."""
+
+    def touch(self, node_id: int, change: Callable[[Raft], object]) -> None:
+        """Call `change(core)` on node `node_id`, then let the node run."""
+        node = self.nodes[node_id]
+        node.running.replica.wake()
+        node.raft.set_time(node.clock.local_ms(self.environment.now_us))
+        change(node.raft)
+        node.wake()
+
+    def set_time(self, unix_s: int) -> None:
+        """Set the time of day of all running nodes, as a host that reaches each of them would."""
+        self.environment.unix_offset_us = 1_000_000 * unix_s - self.environment.now_us
+        for node in running(self.nodes):
+            node.call(lambda _, node=node: node.time_of_day.set(FIRST_CLIENT_ID, unix_s - FIRST_S))
+
+    @action("admin transfer A")
+    def transfer(self, target: int) -> bool:
+        """Ask the leader to transfer leadership to A. Prints `rejected` if it cannot."""
+        return self._on_leader(lambda raft: raft.transfer(target))
+
+    @action("admin ROLE A")
+    def change(self, role: int, member: int) -> bool:
+        """Ask the leader to `remove`, `promote` or `demote` A."""
+        return self._on_leader(lambda raft: membership.change_role(raft, member, role))
+
+    @action("app N")
+    def app(self, number: int) -> None:
+        """Deploy app N to all nodes."""
+        self.push(b"app 500\n" + b"%500d" % number)
+
+    def push(self, bundle: bytes, operation: int = ADMIN_RUN) -> None:
+        """Deploy `bundle` (see tools.app.packing) as `raftnow app push` does.
+
+        Send it to all running nodes, then ask the leader to activate it. Retry for a few seconds.
+        The `operation` for a bundle of settings is ADMIN_CONFIGURE.
+        """
+        message = Message()
+        message.type, message.src = APP_CHUNK, FIRST_CLIENT_ID
+        message.digest, message.total = number_of(sha256(bundle).digest()), len(bundle)
+        for node in running(self.nodes):
+            for message.offset in range(0, len(bundle), APP_CHUNK_MAX):
+                message.data = bundle[message.offset : message.offset + APP_CHUNK_MAX]
+                node.receive_app_chunk(message)
+            node.wake()
+        until_us = self.environment.now_us + _REQUEST_TIMEOUT_US
+
+        def activate(raft: Raft) -> None:
+            operations = self.nodes[raft.id].running.replica.operations
+            operations[operation](FIRST_CLIENT_ID, message.digest)
+
+        def request() -> None:
+            if not self._on_leader(activate) and self.environment.now_us < until_us:
+                self.environment.after(_AGAIN_US, request)
+
+        request()
+
+    def _on_leader(self, give: Callable[[Raft], object]) -> bool:
+        leader = leader_of(self.nodes)
+        if leader is not None and self.nodes[leader].busy_until_us > self.environment.now_us:
+            return False  # the leader is stalled
+        try:
+            if leader is not None:
+                self.touch(leader, give)
+        except (ValueError, membership.ChangePending, Busy):
+            return False
+        return leader is not None

@@ -1,0 +1,128 @@
+"""Faults of the radio links between the nodes of a world, and what an attacker can do to frames."""
+
+from itertools import permutations
+
+from raftnow.tools.sim.actions.action import Actions, action
+from raftnow.tools.sim.node import mac_of
+
+
+class LinkActions(Actions):
+    """The actions of `World.links`."""
+
+    def deliver(self, node_id: int, frame: bytes) -> None:
+        """Deliver `frame` to node `node_id` now, if it is running."""
+        node = self.nodes[node_id]
+        if node.alive:
+            self.environment.receive(frame, [(node.mac, -70)])
+
+    @action("cut A -> B")
+    def cut(self, a: int, b: int) -> None:
+        """Cut the link in one direction: no frame from A reaches B."""
+        self.environment.air.cut(self.nodes[a].mac, self.nodes[b].mac)
+        self.environment.note_links("%d is not heard by %d" % (a, b))
+
+    @action("mend A -> B")
+    def mend(self, a: int, b: int) -> None:
+        """Restore the link from A to B."""
+        self.environment.air.heal(self.nodes[a].mac, self.nodes[b].mac)
+        self.environment.note_links("%d is heard by %d again" % (a, b))
+
+    @action("heal")
+    def heal(self) -> None:
+        """Undo every cut and partition."""
+        self.environment.air.heal()
+        self.environment.note_links("the radio is whole")
+
+    @action("partition GROUPS")
+    def partition(self, groups: list[list[int]]) -> None:
+        """Partition the network, as in `1 2 | 3 4 5`. A node may be in several groups."""
+        self.environment.air.partition(
+            [[self.nodes[node_id].mac for node_id in group] for group in groups]
+        )
+        self.environment.note_links(
+            "the radio is split: " + " | ".join(str(list(g))[1:-1] for g in groups)
+        )
+
+    @action("row", "row N")
+    def row(self, reach: int = 1) -> None:
+        """Put the nodes in a row, in the order of their ids: each is in range only of the next N on
+        either side (1 by default). This restores all other links between them.
+        """
+        if reach < 1:
+            raise ValueError("a node in a row reaches at least 1 node on either side")
+        macs = [self.nodes[node_id].mac for node_id in sorted(self.nodes)]
+        for (at, src), (to, dst) in permutations(enumerate(macs), 2):
+            (self.environment.air.cut if abs(at - to) > reach else self.environment.air.heal)(
+                src, dst
+            )
+        self.environment.note_links(
+            "the nodes are in a row, and each reaches %d on either side" % reach
+        )
+
+    @action("cut A - B")
+    def cut_link(self, a: int, b: int) -> None:
+        """Cut the link in both directions: A and B are out of each other's range."""
+        self.environment.air.cut(self.nodes[a].mac, self.nodes[b].mac)
+        self.environment.air.cut(self.nodes[b].mac, self.nodes[a].mac)
+        self.environment.note_links("%d and %d are out of each other's range" % (a, b))
+
+    @action("lose SHARE")
+    def lose(self, share: float) -> None:
+        """Set the probability that a frame is lost."""
+        self.environment.air.set_loss(share)
+
+    @action("duplicate SHARE")
+    def duplicate(self, share: float) -> None:
+        """Set the probability that a frame is delivered twice."""
+        self.environment.air.set_duplicate(share)
+
+    @action("delay TIME")
+    def delay(self, ms: float) -> None:
+        """Delay each frame by a random time up to this limit, which can reorder frames."""
+        self.environment.air.set_delay(0, ms)
+
+    @action("radio")
+    def radio(self) -> None:
+        """Switch to the 802.11 radio model, with backoff and collisions (see air.py)."""
+        self.environment.air.use("radio")
+
+    @action("place A X Y")
+    def place(self, node_id: int, x: float, y: float) -> None:
+        """Move the node to this position, in metres."""
+        self.environment.air.place(self.nodes[node_id].mac, (x, y))
+
+    @action("jam TIME")
+    def jam(self, ms: float) -> None:
+        """Jam the channel for this time: nodes must wait before they send."""
+        self.environment.air.jam(
+            self.environment.now_us, self.environment.now_us + round(ms * 1000)
+        )
+        self.environment.note_links("the radio is jammed for %d ms" % ms)
+
+    @action("hear A HEX")
+    def disturb(self, node_id: int, frame: bytes) -> None:
+        """Deliver these bytes to the node as a frame that no node sent."""
+        self.deliver(node_id, frame)
+
+    @action("play back frame N -> A")
+    def play_back(self, number: int, node_id: int) -> None:
+        """Replay the N-th frame sent so far to the node. N wraps around after the last frame."""
+        if self.environment.sent:
+            self.deliver(node_id, self.environment.sent[number % len(self.environment.sent)])
+
+    @action("hold back A TIME")
+    def hold_back(self, node_id: int, ms: float) -> None:
+        """Let an attacker intercept all frames for the node during this time."""
+        self.environment.held[mac_of(node_id)] = self.environment.now_us + round(ms * 1000), []
+
+    @action("give back A")
+    def give_back(self, node_id: int) -> None:
+        """Deliver the frames that `hold back` intercepted."""
+        for frame in self.environment.held.pop(mac_of(node_id), (0, ()))[1]:
+            self.deliver(node_id, frame)
+
+    def repair(self) -> None:
+        """Undo all faults of the radio. Intercepted frames are lost."""
+        self.environment.held.clear()
+        self.environment.calm_air()
+        self.heal()

@@ -1,0 +1,74 @@
+"""The calls and results of all writes and reads in a world, which must be linearizable."""
+
+from collections.abc import Callable
+from struct import pack
+
+from raftnow.host_ui.client.store_text import contents
+from raftnow.raft.message import COMMITTED, STALE
+from raftnow.tools.sim.environment import Environment
+from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Proposal, SimulatedRead
+
+
+class History:
+    """Records each write and read, and tells the observers of `environment` about it.
+
+    Attributes:
+        proposals: All writes, in the order of their calls.
+        readings: All reads, in the order of their calls.
+    """
+
+    def __init__(self, environment: Environment) -> None:
+        self.environment = environment
+        self.proposals: list[Proposal] = []
+        self.readings: list[SimulatedRead] = []
+        self._known_index = 0  # the newest entry that any client knows to be committed
+
+    def begin_read(self, node: SimulatedNode, level: int) -> Callable[[int], None]:
+        """Record the call of a read, and return the function that records its result code."""
+        reading = SimulatedRead(
+            node.id, node.boots, level, self.environment.now_us, self._known_index
+        )
+        self.readings.append(reading)
+        for observer in self.environment.observers:
+            observer.read_begun()
+
+        def answer(code: int) -> None:
+            reading.code = code
+            reading.answered_us = self.environment.now_us
+            if code == COMMITTED:
+                reading.index = node.raft.applied_index
+                reading.values = contents(node.running.state_machine)
+                if level != STALE:
+                    self._known_index = max(self._known_index, reading.index)
+                    for observer in self.environment.observers:
+                        observer.read_confirmed(reading)
+
+        return answer
+
+    def begin_proposal(self, who: int, command: bytes) -> Proposal:
+        """Record that `who`, the id of a node or client, proposes `command`."""
+        proposal = Proposal(who, command, self.environment.now_us)
+        self.proposals.append(proposal)
+        self.environment.add_to_hash(b"asked", who, command)
+        for observer in self.environment.observers:
+            observer.proposed(proposal)
+        return proposal
+
+    def end_proposal(
+        self, proposal: Proposal, code: int, index: int, term: int, output: int
+    ) -> None:
+        """Record the result that the proposer received."""
+        proposal.code, proposal.index, proposal.term = code, index, term
+        proposal.answered_us = self.environment.now_us
+        if code == COMMITTED:
+            proposal.output = output
+            self._known_index = max(self._known_index, index)
+        self.environment.add_to_hash(b"told", proposal.node, pack("<BII", code, index, term))
+        for observer in self.environment.observers:
+            observer.answered(proposal)
+
+    def forget_results(self) -> None:
+        """Make all writes so far indeterminate, and forget the reads: a recovery loses entries."""
+        self.proposals = [Proposal(each.node, each.command, each.at_us) for each in self.proposals]
+        self.readings, self._known_index = [], 0
