@@ -208,7 +208,8 @@ class Batch:
         """Finish the datagram, and return it as a memoryview that is valid until the next `add`."""
         self._sequence = self._sequence + 1 & 0x3FFFFFFF
         pack_into("<I", self._buf, HEAD_SIZE, self._sequence)
-        end, self._end = self._end, FRAMES_HEAD_SIZE
+        end = self._end
+        self._end = FRAMES_HEAD_SIZE
         return self._view[:end]
 
 

@@ -10,7 +10,8 @@ import asyncio
 
 from machine import PWM, Pin
 
-BUTTON, BUZZER = 0, 4
+BUTTON = 0
+BUZZER = 4
 
 
 async def poll_button(cluster):

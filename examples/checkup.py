@@ -10,11 +10,13 @@ import time
 
 from machine import Pin
 
-LED, BUTTON = 2, 0
+LED = 2
+BUTTON = 0
 
 
 async def main(cluster):
-    led, button = Pin(LED, Pin.OUT, value=0), Pin(BUTTON, Pin.IN, Pin.PULL_UP)
+    led = Pin(LED, Pin.OUT, value=0)
+    button = Pin(BUTTON, Pin.IN, Pin.PULL_UP)
     hangs = False
     async with cluster.lock("led"):
         try:

@@ -9,7 +9,9 @@ import asyncio
 import framebuf
 from machine import I2C, Pin
 
-ADDRESS, COMMANDS, DATA = 0x3C, 0x00, 0x40
+ADDRESS = 0x3C
+COMMANDS = 0x00
+DATA = 0x40
 # Horizontal addressing of all pixels, upright, charge pump on, display on.
 SETUP = b"\x20\x00\x21\x00\x7f\x22\x00\x07\xa1\xc8\x8d\x14\xaf"
 

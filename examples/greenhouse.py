@@ -9,7 +9,8 @@ import asyncio
 from dht import DHT22
 from machine import Pin
 
-FAN, SENSOR = 2, 4
+FAN = 2
+SENSOR = 4
 DEFAULT_LIMIT = 28.0  # degrees
 
 

@@ -17,7 +17,8 @@ WATER_S = 60
 
 async def main(cluster):
     valve = Pin(VALVE, Pin.OUT, value=0)
-    has_warned, tried = False, None
+    has_warned = False
+    tried = None
     while True:
         await asyncio.sleep(5)
         now = cluster.localtime()

@@ -6,7 +6,8 @@ from machine import Pin
 
 
 async def main(cluster):
-    lamp, button = Pin(2, Pin.OUT), Pin(0, Pin.IN, Pin.PULL_UP)
+    lamp = Pin(2, Pin.OUT)
+    button = Pin(0, Pin.IN, Pin.PULL_UP)
     try:
         while True:
             is_pressed = not button.value()

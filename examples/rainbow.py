@@ -8,7 +8,8 @@ import asyncio
 from machine import Pin
 from neopixel import NeoPixel
 
-LIGHTS, PIN = 8, 5
+LIGHTS = 8
+PIN = 5
 STEP_MS = 100
 BRIGHT = 60  # out of 255, so that a USB port can power eight LEDs
 COLOURS = ((1, 0, 0), (1, 1, 0), (0, 1, 0), (0, 1, 1), (0, 0, 1), (1, 0, 1))

@@ -15,7 +15,8 @@ import raftnow
 
 HEATER, SENSOR, KNOB = 2, 4, 34  # GPIOs; only some ADC pins work while Wi-Fi is on
 COLDEST, WARMEST = 10, 30  # degrees at the two ends of the knob
-MEASURES_S, REPORTS_S = 1, 5
+MEASURES_S = 1
+REPORTS_S = 5
 
 
 async def report(cluster, measure):
@@ -40,7 +41,8 @@ async def main(cluster):
     def knob_degrees():
         return COLDEST + round(knob.read_u16() * (WARMEST - COLDEST) / 65535)
 
-    before, degrees = knob_degrees(), 0
+    before = knob_degrees()
+    degrees = 0
     asyncio.create_task(report(cluster, lambda: round(degrees, 1)))
     try:
         while True:

@@ -9,7 +9,8 @@ from machine import Pin
 
 import raftnow
 
-LAMP, BUTTON = 2, 0
+LAMP = 2
+BUTTON = 0
 
 
 async def poll_button(button, lamp, pressed):
@@ -24,7 +25,8 @@ async def poll_button(button, lamp, pressed):
 
 
 async def main(cluster):
-    lamp, pressed = Pin(LAMP, Pin.OUT), asyncio.Event()
+    lamp = Pin(LAMP, Pin.OUT)
+    pressed = asyncio.Event()
     asyncio.create_task(poll_button(Pin(BUTTON, Pin.IN, Pin.PULL_UP), lamp, pressed))
     try:
         while True:

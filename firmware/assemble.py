@@ -56,7 +56,9 @@ def assemble(
     Raises:
         firmware.flash.records.JournalDamaged: The journal belongs to a different state machine.
     """
-    settings, identity, radio = config.settings, hardware.identity, hardware.radio
+    settings = config.settings
+    identity = hardware.identity
+    radio = hardware.radio
     journal = new_journal(hardware.open_storage())
     if state_machine is None:
         state_machine = config.new_state_machine()

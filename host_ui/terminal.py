@@ -114,17 +114,19 @@ class Terminal(App):
             if not self._filter.matches(event.text, event.field):
                 continue
             at_s = (event.at_ms - self._watching.started_ms) / 1000
-            text = Text("%8.3f  " % at_s, "dim")
+            text = Text(f"{at_s:8.3f}  ", "dim")
             words = event_text(self._watching.live.model, event)
             self._event_log.write(text.append(printable(words), COLOURS.get(event.kind, "")))
 
     def _show(self) -> None:
         if self._paused:
             return
-        model, link = self._watching.live.model, self._watching.link
+        model = self._watching.live.model
+        link = self._watching.link
         self._state.update(printable(_state(self._watching.live, link)))
-        nodes, keys = model.node_ids(), model.keys()
-        names = ["[%s]" % shortened(printable(str(key)), LETTERS_MAX) for key in keys]
+        nodes = model.node_ids()
+        keys = model.keys()
+        names = [f"[{shortened(printable(str(key)), LETTERS_MAX)}]" for key in keys]
         widths = [
             max([VALUE_WIDTH, len(name) + 1, *(len(_value(model, n, key)) + 2 for n in nodes)])
             for name, key in zip(names, keys, strict=True)
@@ -242,11 +244,12 @@ class Terminal(App):
 
 
 def _state(live: Live, link: Link) -> str:
-    model, diagnosis = live.model, link.diagnosis() or live.warning
+    model = live.model
+    diagnosis = link.diagnosis() or live.warning
     if diagnosis or not model.nodes:
         return diagnosis or "looking for the nodes …"
     leader = model.leader()
-    state = "no leader, term %s" % model.term
+    state = f"no leader, term {model.term}"
     if leader is not None:
         state = "♛ %s leads term %d" % (model.label(leader), model.term)
     online = sum(not node.silent or node.is_distant for node in model.nodes.values())
@@ -256,11 +259,11 @@ def _state(live: Live, link: Link) -> str:
         else "%d of %d nodes online" % (online, len(model.nodes))
     )
     if failed := [node_id for node_id, node in model.nodes.items() if _has_app_error(node)]:
-        state += "  ·  %s on %s" % (APP_ERROR, node_names(failed, online, link.client.names))
+        state += f"  ·  {APP_ERROR} on {node_names(failed, online, link.client.names)}"
     if model.commit_index is not None:
         state += "  ·  commit %d" % model.commit_index
     for lock, holder in model.lock_holders().items():
-        state += "  ·  %s holds %s" % (model.label(holder), lock)
+        state += f"  ·  {model.label(holder)} holds {lock}"
     return state + ("  ·  ⚠ %d alarms" % model.alarms if model.alarms else "")
 
 
@@ -291,12 +294,15 @@ def _row(model: Model, node_id: int, keys: list[Key], parts: list[dict] | None) 
         role = "off"
         sign = "✕"
     elif is_asleep(parts):
-        role, sign = ASLEEP, ROLE_SIGNS[None]
+        role = ASLEEP
+        sign = ROLE_SIGNS[None]
     elif node.is_distant:
-        role, sign = "far", ROLE_SIGNS[None]
+        role = "far"
+        sign = ROLE_SIGNS[None]
     style = "dim" if node.silent else "bold" if node_id == model.leader() else ""
     if _has_app_error(node):
-        sign, style = "⚠", style + " red"
+        sign = "⚠"
+        style = style + " red"
     vote = "–" if node.vote == NOBODY else node.vote
     short = "pre-cand." if role == "pre-candidate" else role
     facts = [_heading(sign, node), short, node.term, vote, node.last_index, node.durable_index]

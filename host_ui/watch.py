@@ -79,7 +79,7 @@ def invariant_report(history: History) -> Iterator[str]:
     for name, invariant in PROPERTIES.items():
         yield "%s %-21s %s" % ("✘" if name in checker.broken else "✔", name, invariant)
     for alarm in checker.alarms:
-        yield "✘ %s: %s" % (alarm.property, alarm.text)
+        yield f"✘ {alarm.property}: {alarm.text}"
         for claim in (alarm.one, alarm.other):
             at_s = (claim.source.at_ms - history.first_ms) / 1000
             yield "    node %d, %.3f s, %s: %s" % (claim.node, at_s, claim.frame, claim.text)

@@ -45,7 +45,8 @@ class AckState:
         self.quiet_until_ms = 0  # until then, a gap is reported only on request
         self.leader_commit = 0  # the highest commit index that the leader has sent
         # Epoch and sequence number of the newest AppendEntries. Our next ack echoes them.
-        self.epoch = self.seq = 0
+        self.epoch = 0
+        self.seq = 0
         self.grants_lease = False  # whether we granted the lease that this frame requests
         self.cancel_reply()
 

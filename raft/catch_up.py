@@ -67,7 +67,9 @@ def on_catch_up(raft: "Raft", message: "Message") -> None:
         answer = raft.outbox.add(ACK, message.src, raft.term)
         # This reply refers to no AppendEntries, so it cannot count as an ack if its receiver
         # becomes leader.
-        answer.dst_epoch = answer.acked_seq = answer.flags = 0
+        answer.dst_epoch = 0
+        answer.acked_seq = 0
+        answer.flags = 0
         answer.index = agreed
         answer.entry_term = agreed_term
 

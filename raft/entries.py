@@ -71,7 +71,8 @@ def read(payload: memoryview, term: int, entries: "list[Entry]") -> str | None:
         "body" for any other malformed entry.
     """
     entries.clear()
-    at, end = 0, len(payload)
+    at = 0
+    end = len(payload)
     while at < end:
         if at + _HEAD > end:
             return "body"
@@ -89,7 +90,7 @@ def read(payload: memoryview, term: int, entries: "list[Entry]") -> str | None:
             return "body"
         kind = head & 0x7F
         data = bytes(payload[at : at + size])
-        if kind > METADATA or kind == CONFIGURATION and not is_configuration(data):
+        if kind > METADATA or (kind == CONFIGURATION and not is_configuration(data)):
             return "body"
         entries.append((term, kind, data))
         at += size

@@ -38,7 +38,8 @@ class Progress:
     """
 
     # No new snapshot is packed for it before that time. Class-level defaults use no memory.
-    _snapshot_at_ms = _snapshot_pause_ms = 0
+    _snapshot_at_ms = 0
+    _snapshot_pause_ms = 0
 
     def __init__(self, now_ms: int) -> None:
         self.match_index = 0  # its log is durable and matches ours up to this index
@@ -85,7 +86,8 @@ class Progress:
     def note_installed(self, index: int) -> None:
         """Record that the follower has installed the snapshot that ends at `index`."""
         self.match_index = max(self.match_index, index)
-        self._snapshot_at_ms = self._snapshot_pause_ms = 0
+        self._snapshot_at_ms = 0
+        self._snapshot_pause_ms = 0
 
     def request_ack(self, now_ms: int) -> None:
         """Record that the AppendEntries being sent now requests an ack from this follower."""
@@ -151,7 +153,8 @@ class AckSchedule:
         Returns:
             The frame's ack mask.
         """
-        now_ms, heartbeat_ms = raft.now_ms, raft.settings.heartbeat_ms
+        now_ms = raft.now_ms
+        heartbeat_ms = raft.settings.heartbeat_ms
         # The request or the ack of these followers appears to be lost.
         overdue = self._pending_before(now_ms - raft.settings.response_ms - self.lag_ms)
         mask = 0
@@ -203,7 +206,7 @@ class AckSchedule:
         turn = self.beat
         for bit, _ in self.members:
             period = _BEATS if bit & self.voter_mask else 2 * _BEATS
-            if turn % period == 0 or bit & overdue and raft.configuration.is_learners_turn(turn):
+            if turn % period == 0 or (bit & overdue and raft.configuration.is_learners_turn(turn)):
                 mask |= bit
             turn -= 1
         return mask

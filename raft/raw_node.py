@@ -205,7 +205,8 @@ class RawNode:
             now_ms: As for `tick`.
         """
         self._set_time(now_ms)
-        raft, message = self._raft, Message()
+        raft = self._raft
+        message = Message()
         if self._codec.decode(frame, len(frame), message) is not None or message.src == raft.id:
             return
         raft.step(message, raft.now_ms)
@@ -326,7 +327,8 @@ class RawNode:
         changes = raft.ready()
         if changes is None and self._hard_state() == self._saved_hard_state:
             return None
-        snapshot, first_index = None, raft.log.durable_index + 1
+        snapshot = None
+        first_index = raft.log.durable_index + 1
         if changes is not None and changes.snapshot is not None:
             packed = changes.snapshot
             snapshot = packed.index, packed.term, bytes(packed.read(0, packed.size))
@@ -456,7 +458,9 @@ def _replay(
             raise ValueError("these records belong to node %d, not to node %d" % (owner, node_id))
         if new_snapshot is not None:
             index, term, data = new_snapshot
-            snapshot, first_index, log = Snapshot(index, term, [data]), index + 1, []
+            snapshot = Snapshot(index, term, [data])
+            first_index = index + 1
+            log = []
         for index, term, kind, data in entries:
             if not first_index <= index <= first_index + len(log):
                 raise ValueError("a record before log index %d is missing or out of order" % index)

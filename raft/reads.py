@@ -59,10 +59,12 @@ class _Read:
         self.term = 0  # the term in which a leader recorded the index
         # On the leader: the unconfirmed read index, and the sequence number after which a majority
         # must ack an AppendEntries.
-        self.noted_index = self.after_seq = 0
+        self.noted_index = 0
+        self.after_seq = 0
         # On a follower: the leader that was asked, the request number, and when to retry.
         self.leader = codes.NOBODY
-        self.request = self.resend_at_ms = 0
+        self.request = 0
+        self.resend_at_ms = 0
 
 
 class ReadQueue:

@@ -298,7 +298,8 @@ class Sessions:
 
 def _find_sessions(table: "Readable") -> dict[int, tuple[int, int]]:
     """Return {id: (offset, size)} of the sessions in `table`. Raises ValueError if invalid."""
-    places, at = {}, _METADATA_SIZE
+    places = {}
+    at = _METADATA_SIZE
     while at < table.size:
         head = table.read(at, 1 + _RESULTS_AT)
         size = _RESULTS_AT + head[0] * _RESULT

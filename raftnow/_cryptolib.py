@@ -8,7 +8,8 @@ results are cached too, which saves about 5 % where five nodes of one process op
 from collections.abc import Callable
 from functools import lru_cache
 
-_ECB, _CBC = 1, 2
+_ECB = 1
+_CBC = 2
 _BLOCK = 16
 _Buffer = bytes | bytearray | memoryview
 

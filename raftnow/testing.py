@@ -77,7 +77,7 @@ class SimulationNode:
         self._node = node
 
     def __repr__(self) -> str:
-        return "<node %s>" % self.name
+        return f"<node {self.name}>"
 
     @property
     def alive(self) -> bool:
@@ -125,7 +125,8 @@ class SimulationNode:
 
     def displays(self, text: str) -> bool:
         """Return True if `text` is anywhere on the display, as `framebuf` draws it on black."""
-        rows, columns = self.display(), text_columns(text)
+        rows = self.display()
+        columns = text_columns(text)
         wanted = ["".join(" #"[column >> bit & 1] for column in columns) for bit in range(8)]
         return any(
             all(rows[y + dy].startswith(part, x) for dy, part in enumerate(wanted))
@@ -170,7 +171,7 @@ class SimulationNode:
         """
         circuit = self._node.circuit
         controls = {control["name"]: at for at, control in circuit.controls.items()}
-        if isinstance(pin, str) and pin not in controls or pin in circuit.drivers:
+        if (isinstance(pin, str) and pin not in controls) or pin in circuit.drivers:
             text = "%s has no input %r that a test can set. Its own controls are: %s"
             raise ValueError(text % (self.name, pin, ", ".join(map(repr, controls)) or "none"))
         self._node.set_input(controls[pin] if isinstance(pin, str) else pin, value)
@@ -212,30 +213,30 @@ class _Watcher(Observer[AppNode]):
         for condition in self.conditions:
             try:
                 if not condition():
-                    self.record("%s is not always true" % _describe(condition))
+                    self.record(f"{_describe(condition)} is not always true")
             except Exception as error:
-                self.record("%s raised %r" % (_describe(condition), error), error)
+                self.record(f"{_describe(condition)} raised {error!r}", error)
 
     def app_failed(self, node: AppNode, error: BaseException) -> None:
         if isinstance(error, Violation):
             self.record(_bug_report(error), error)
         elif not isinstance(error, self._allow):
-            what = "raised %r" % error
+            what = f"raised {error!r}"
             if isinstance(error, Blocked):
                 what = BLOCKED + ": use `await asyncio.sleep(0)` in long loops"
             elif isinstance(error, Reset):
-                what = "had to be ended by force: %s" % error
-            self.record("the app on %s %s" % (self._simulation.node(node.id).name, what), error)
+                what = f"had to be ended by force: {error}"
+            self.record(f"the app on {self._simulation.node(node.id).name} {what}", error)
 
     def printed(self, node: AppNode, text: str) -> None:
         printer = self._simulation.node(node.id)
         for line in text.split("\n"):
             printer.output.append(line)
-            self._console.append("%.3f s %s: %s" % (self._simulation.now, printer.name, line))
+            self._console.append(f"{self._simulation.now:.3f} s {printer.name}: {line}")
 
     def hardware_failed(self, node: AppNode, error: Exception) -> None:
         name = self._simulation.node(node.id).name
-        self.record("the hardware of %s raised %r" % (name, error), error)
+        self.record(f"the hardware of {name} raised {error!r}", error)
 
     def output_changed(self, node: AppNode) -> None:
         self.check_conditions()
@@ -376,7 +377,7 @@ class Simulation:
             if which in (node, node.id, node.name):
                 return node
         names = ", ".join(node.name for node in self.nodes)
-        raise ValueError("there is no node %r: use an id from 1, or one of %s" % (which, names))
+        raise ValueError(f"there is no node {which!r}: use an id from 1, or one of {names}")
 
     # The store
 
@@ -405,7 +406,8 @@ class Simulation:
         self._write(delete_command(key), timeout)
 
     def _write(self, command: bytes, timeout: float) -> None:
-        world, end = self._world, self.now + timeout
+        world = self._world
+        end = self.now + timeout
         while self._run(world.leader, end - self.now) and self.now < end:
             leader = world.nodes[world.leader() or 0]
             proposal = self._do(world.propose, leader.id, command)
@@ -417,7 +419,7 @@ class Simulation:
                 raise self._watcher.fail("the write was " + RESULT_TEXTS[FULL])
             self.run(0.05)
         raise self._watcher.fail(
-            "the write was not committed within %g s: is there a quorum?" % timeout
+            f"the write was not committed within {timeout:g} s: is there a quorum?"
         )
 
     # Time
@@ -435,11 +437,11 @@ class Simulation:
         Raises:
             ValueError: It is malformed, or not in the years 2025 to 2058.
         """
-        text = '%r is not a time from 2025 to 2058, like "2026-06-01 05:59" or "05:59"' % (when,)
+        text = f'{when!r} is not a time from 2025 to 2058, like "2026-06-01 05:59" or "05:59"'
         try:
             if isinstance(when, str):
                 has_date = "-" in when[:5]
-                when = datetime.fromisoformat(when if has_date else "%s %s" % (self._date, when))
+                when = datetime.fromisoformat(when if has_date else f"{self._date} {when}")
             if isinstance(when, datetime):
                 when = int(when.replace(tzinfo=when.tzinfo or self._zone).timestamp())
             check_unix_time(when)
@@ -471,9 +473,7 @@ class Simulation:
         """
         _check_callable(condition)
         if not self._run(condition, timeout):
-            raise self._watcher.fail(
-                "%s is still false after %g s" % (_describe(condition), timeout)
-            )
+            raise self._watcher.fail(f"{_describe(condition)} is still false after {timeout:g} s")
 
     def chaos(self, seconds: float) -> None:
         """Run for `seconds` under random faults, then heal all links and restart all dead nodes.
@@ -581,7 +581,7 @@ class Simulation:
 def _settings_of(what: str, nodes: int | Sequence[str], **settings: object) -> list[dict]:
     """Return the settings of each of `nodes`, which is the argument `what`."""
     if isinstance(nodes, str):
-        raise ValueError("%s must be a number or a list of names, like [%r]" % (what, nodes))
+        raise ValueError(f"{what} must be a number or a list of names, like [{nodes!r}]")
     return [settings] * nodes if isinstance(nodes, int) else [settings | {"name": n} for n in nodes]
 
 
@@ -594,7 +594,7 @@ def _report_heap(footprint: Footprint) -> None:
 
 
 def _bug_report(violation: Violation) -> str:
-    return "a bug in raftnow, please report it: %s: %s" % (violation.property, violation.facts)
+    return f"a bug in raftnow, please report it: {violation.property}: {violation.facts}"
 
 
 def _check_callable(condition: object) -> None:

@@ -21,7 +21,8 @@ def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str]
     Returns:
         The JSON report. `failed` has the command that repeats each failure.
     """
-    seeds, commands = list(seeds), []
+    seeds = list(seeds)
+    commands = []
     for seed in seeds:
         failed = _failures(seed, *_ON_ALL_CORES, "--shuffle", *paths)
         on_progress("seed %d: %d failed" % (seed, len(failed)))

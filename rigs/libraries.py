@@ -60,7 +60,7 @@ def cached(name: str) -> Path:
 
 def _fetch(name: str, folder: Path) -> None:
     """Let pip download and verify an archive. It unpacks a driver, and then fails to build it."""
-    (folder / "pin.txt").write_text("%s --hash=sha256:%s\n" % PINS[name])
+    (folder / "pin.txt").write_text("{} --hash=sha256:{}\n".format(*PINS[name]))
     download = [sys.executable, "-m", "pip", "download", "--no-deps", "--no-clean"]
     download += ["--require-hashes", "--requirement", "pin.txt"]
     options = {"cwd": folder, "env": os.environ | {"TMPDIR": str(folder)}, "text": True}
@@ -70,7 +70,7 @@ def _fetch(name: str, folder: Path) -> None:
             archive.extractall(folder)
     found = next(folder.rglob(name), None)
     if found is None:
-        raise SystemExit("%s%s could not be fetched" % (done.stderr, PINS[name][0]))
+        raise SystemExit(f"{done.stderr}{PINS[name][0]} could not be fetched")
     cached(name).parent.mkdir(parents=True, exist_ok=True)
     found.rename(cached(name))
 

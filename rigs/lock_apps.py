@@ -38,7 +38,7 @@ async with lock:
     finally:
 %s"""
 _SLEEPS = "while True: time.sleep(5)"
-_CHILD_SLEEPS = "async def work():\n    %s\nchild = asyncio.create_task(work())\n" % _SLEEPS
+_CHILD_SLEEPS = f"async def work():\n    {_SLEEPS}\nchild = asyncio.create_task(work())\n"
 
 
 def _inside(work: str, cleanup: str = "pump.off()") -> str:
@@ -46,7 +46,7 @@ def _inside(work: str, cleanup: str = "pump.off()") -> str:
 
 
 def _retries(work: str) -> str:
-    return "while True:\n    try:\n        %s\n    except:\n        pass" % work
+    return f"while True:\n    try:\n        {work}\n    except:\n        pass"
 
 
 # {name: the body of `hold`}
@@ -58,8 +58,9 @@ BODIES = {
     "blocking finally": _inside("await forever()", BLOCK + "\npump.off()"),
     "bare except": _inside(_retries("await asyncio.sleep(1)")),
     "bare except in a child": _inside(
-        "async def child():\n%s\nawait asyncio.create_task(child())"
-        % indent(_retries("await forever()"), 4 * " ")
+        "async def child():\n{}\nawait asyncio.create_task(child())".format(
+            indent(_retries("await forever()"), 4 * " ")
+        )
     ),
     "busy when cancelled": _inside("try:\n    await forever()\nexcept:\n    while True: pass"),
     "sleeps": _inside(_SLEEPS, "time.sleep(0.1)\npump.off()"),

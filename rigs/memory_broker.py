@@ -23,7 +23,8 @@ def is_legal_topic(topic: str) -> bool:
 
 def _matches(topic_filter: str, topic: str) -> bool:
     """Return True if `topic` matches a filter whose only wildcard is "+"."""
-    wanted, levels = topic_filter.split("/"), topic.split("/")
+    wanted = topic_filter.split("/")
+    levels = topic.split("/")
     return len(wanted) == len(levels) and all(
         [wanted[at] in ("+", level) for at, level in enumerate(levels)]
     )
@@ -155,7 +156,8 @@ class MemoryBroker(MemoryNetwork):
             self._unacked = [message for message in self._unacked if message[0] != number]
         elif kind & 0xF0 == 0x30:
             size = unpack_from(">H", body)[0]
-            topic, text = str(body[2 : 2 + size], "utf-8"), str(body[3 + size :], "utf-8")
+            topic = str(body[2 : 2 + size], "utf-8")
+            text = str(body[3 + size :], "utf-8")
             if not is_legal_topic(topic):
                 self.disconnect(_MALFORMED)
                 return
@@ -169,7 +171,8 @@ class MemoryBroker(MemoryNetwork):
 
     def _subscribe(self, stream: "_Stream", body: bytes) -> None:
         """Answer a SUBSCRIBE without properties, and resend the retained messages that match."""
-        filters, at = {}, 3
+        filters = {}
+        at = 3
         while at < len(body):
             end = at + 2 + unpack_from(">H", body, at)[0]
             filters[str(body[at + 2 : end], "utf-8")] = body[end]
@@ -185,7 +188,9 @@ class MemoryBroker(MemoryNetwork):
 class _Stream:
     def __init__(self, broker):
         self._broker = broker
-        self.sent_ms = self.keep_alive_s = self.session_expiry_s = 0
+        self.sent_ms = 0
+        self.keep_alive_s = 0
+        self.session_expiry_s = 0
         self.is_stalled = False  # the broker reads nothing, and the socket's buffer is full
         self._to_node = b""
         self._to_broker = b""
@@ -215,7 +220,8 @@ class _Stream:
     def read(self):
         """Return the next bytes of the stream, regardless of packet boundaries."""
         self._broker.check_keep_alive(self)
-        data, self._to_node = self._to_node[:507], self._to_node[507:]
+        data = self._to_node[:507]
+        self._to_node = self._to_node[507:]
         return data
 
     def write(self, data):
@@ -228,7 +234,8 @@ class _Stream:
             size, begin = read_length(self._to_broker, 1)
             if not begin or len(self._to_broker) < begin + size:
                 return len(data[:500])
-            kind, body = self._to_broker[0], self._to_broker[begin : begin + size]
+            kind = self._to_broker[0]
+            body = self._to_broker[begin : begin + size]
             self._to_broker = self._to_broker[begin + size :]
             if kind == 0xC0:
                 self._unpinged = len(self._to_broker)

@@ -100,10 +100,10 @@ class JournalUser:
         try:
             self.known = self._journal.recover()
         except JournalDamaged as error:
-            raise DataLost("damaged: %s" % error)
+            raise DataLost(f"damaged: {error}")
         text = summarize(self.known)
         if text not in states:
-            raise DataLost("%s, not %s" % (text, " or ".join(states)))
+            raise DataLost("{}, not {}".format(text, " or ".join(states)))
         report(_STATE, text)
         report(_SYNCED, "")
 
@@ -194,7 +194,8 @@ class JournalUser:
 
     def _take_snapshot(self):
         """Replace some of the entries by a snapshot, if there are any."""
-        known, rng = self.known, self._rng
+        known = self.known
+        rng = self._rng
         if known.entries:
             index = known.snapshot.index if known.snapshot else 0
             for _ in range(max(1, len(known.entries) - rng.below(4))):
@@ -213,7 +214,8 @@ class JournalUser:
 
     def _transfer(self):
         """Begin, continue or complete a snapshot in transit. Other operations come in between."""
-        rng, spool = self._rng, self._spool
+        rng = self._rng
+        spool = self._spool
         if not spool.size or rng.one_in(8):
             self._in_transit = (rng.bytes(7) * 700)[: rng.pick((100, 1500, 4900))]
             spool.reset(len(self._in_transit))
@@ -352,12 +354,12 @@ class PowerCutChecker:
             try:
                 text = summarize(journal.recover())
                 if text not in good:
-                    raise DataLost("%s: %s, not %s" % (what, text, good[0]))
+                    raise DataLost(f"{what}: {text}, not {good[0]}")
             except JournalDamaged:
                 journal.reset(3, 9, 77)
                 journal = Journal(self._make(chip))
                 if journal.recover().identity != (3, 9, 77):
-                    raise DataLost("%s, and then no new node can start on this flash" % what)
+                    raise DataLost(f"{what}, and then no new node can start on this flash")
 
     def _restart(self, states, weak, again):
         """Boot a node from the flash image `_trial`, continue its workload, and cut its power

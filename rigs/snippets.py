@@ -37,7 +37,7 @@ class Difference(NamedTuple):
 
     @property
     def snippet(self) -> str:
-        return "print(%s)" % self.expression
+        return f"print({self.expression})"
 
 
 DIFFERENCES = [
@@ -101,7 +101,7 @@ def module(snippets: Iterable[str]) -> str:
     """Return a module whose `main` runs `snippets`, and prints the class of each exception."""
     functions = {"snippet_%d" % number: text for number, text in enumerate(snippets)}
     texts = [
-        "async def %s():\n%s\n" % (n, textwrap.indent(t, "    ")) for n, t in functions.items()
+        "async def {}():\n{}\n".format(n, textwrap.indent(t, "    ")) for n, t in functions.items()
     ]
     return _IMPORTS + "".join(texts) + _RUNNER % (", ".join(functions), _END)
 

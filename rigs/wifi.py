@@ -24,7 +24,8 @@ class Wifi(Observer[SimulatedNode]):
         self._nodes: dict[int, SimulatedNode] = {}
 
     def added(self, node: SimulatedNode) -> None:
-        self._world, self._nodes[node.id] = node.world, node
+        self._world = node.world
+        self._nodes[node.id] = node
         node.world.network = self.broker
 
     def set_router(self, channel: int) -> None:

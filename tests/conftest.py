@@ -50,7 +50,7 @@ def _fail_if_skipped_in_ci(report):
     """CI has everything installed, so a skip there is a test that no longer runs."""
     if report.skipped and os.environ.get("CI") and not hasattr(report, "wasxfail"):
         report.outcome = "failed"
-        report.longrepr = "no test may be skipped in CI. %s" % report.longrepr[2]
+        report.longrepr = f"no test may be skipped in CI. {report.longrepr[2]}"
     return report
 
 
@@ -79,7 +79,7 @@ def own_demo(request, tmp_path_factory, monkeypatch):
     if marks.runs_like_a_fast_test(request.node):  # child processes of others use the real file
         file = tmp_path_factory.getbasetemp() / "demo" / "cluster.toml"
         for module in ("demo.running_demo", "cli.common", "connect"):
-            monkeypatch.setattr("raftnow.tools.%s.CLUSTER_FILE" % module, file)
+            monkeypatch.setattr(f"raftnow.tools.{module}.CLUSTER_FILE", file)
 
 
 @pytest.fixture(autouse=True)

@@ -96,7 +96,8 @@ def _inlined(sources: tuple[tuple[str, bytes], ...]) -> dict[str, bytes]:
             if isinstance(node, ast.ImportFrom):
                 package = "/" + str(node.module).replace(".", "/")
                 for alias in node.names:
-                    name, module = alias.asname or alias.name, "%s/%s.py" % (package, alias.name)
+                    name = alias.asname or alias.name
+                    module = f"{package}/{alias.name}.py"
                     if module in trees:
                         found[name] = SimpleNamespace(**constants(module))
                     elif alias.name in constants(package + ".py"):
@@ -119,7 +120,7 @@ def _docstrings(path: str, tree: ast.Module) -> Iterator[ast.stmt]:
     """Yield the docstrings of the classes, and of the module unless it is a package or a script."""
     is_plain = path not in start_files() and not path.endswith("/__init__.py")
     for node in ast.walk(tree):
-        if isinstance(node, ast.ClassDef) or isinstance(node, ast.Module) and is_plain:
+        if isinstance(node, ast.ClassDef) or (isinstance(node, ast.Module) and is_plain):
             yield from node.body[: ast.get_docstring(node) is not None]
 
 
@@ -144,7 +145,7 @@ def _bindings(scope: ast.AST) -> Iterator[tuple[str, int]]:
             case ast.Name(ctx=ast.Store() | ast.Del()):
                 yield node.id, node.lineno
             case ast.Attribute(value=ast.Name(id=module), ctx=ast.Store() | ast.Del()):
-                yield "%s.%s" % (module, node.attr), node.lineno
+                yield f"{module}.{node.attr}", node.lineno
             case ast.arg():
                 yield node.arg, node.lineno
             case ast.alias():
@@ -195,7 +196,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> byte
                     getattr(constants.get(name), attribute, None) if attribute.isupper() else None
                 )
         if isinstance(value, _LITERALS):
-            edits.append((node, "(%r)" % (value,)))
+            edits.append((node, f"({value!r})"))
         else:
             for child in ast.iter_child_nodes(node):
                 visit(child)
@@ -211,7 +212,7 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> byte
             public[name] = node
     has_table = len(public) >= _TABLE_MIN
     for name, node in public.items():
-        edits.append((node, "" if has_table else "%s = %r" % (name, constants[name])))
+        edits.append((node, "" if has_table else f"{name} = {constants[name]!r}"))
     unused = constants.keys() - used
     for node in tree.body:
         if isinstance(node, ast.ImportFrom):
@@ -219,7 +220,8 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> byte
             edits.append((node, ast.unparse(ast.ImportFrom(node.module, names, 0)) * bool(names)))
     lines = source.splitlines(keepends=True)
     for node, text in sorted(edits, key=lambda edit: (-edit[0].lineno, -edit[0].col_offset)):
-        first, last = node.lineno - 1, node.end_lineno - 1
+        first = node.lineno - 1
+        last = node.end_lineno - 1
         edited = (
             lines[first][: node.col_offset] + text.encode() + lines[last][node.end_col_offset :]
         )
@@ -244,7 +246,8 @@ def compiled(name: str, source: bytes, level: str = _LEVEL) -> bytes:
     import mpy_cross
 
     with tempfile.TemporaryDirectory() as folder:
-        path, out = pathlib.Path(folder, "module.py"), pathlib.Path(folder, "module.mpy")
+        path = pathlib.Path(folder, "module.py")
+        out = pathlib.Path(folder, "module.mpy")
         path.write_bytes(source)
         command = [mpy_cross.mpy_cross, level, "-s", name, "-o", out, path]
         done = subprocess.run(command, capture_output=True, text=True)

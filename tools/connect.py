@@ -28,8 +28,8 @@ def _chosen_file(cluster_file: str | os.PathLike | None, demo: bool) -> Path:
         return CLUSTER_FILE
     if not cluster_file and not nearest_cluster_file().exists():
         raise Unavailable(
-            "there is no %s in this folder or above: run 'raftnow flash', name the file,"
-            " or use connect(demo=True) for the demo" % PATH
+            f"there is no {PATH} in this folder or above: run 'raftnow flash', name the file,"
+            " or use connect(demo=True) for the demo"
         )
     return Path(cluster_file or nearest_cluster_file())
 

@@ -19,8 +19,13 @@ import raftnow
 
 CODE = "1234"
 FIRE_CELSIUS = 50
-LED, HORN, SCL, SDA, REED = 2, 4, 22, 21, 33
-RETRY_MS, REPORT_MS = 5_000, 3_600_000
+LED = 2
+HORN = 4
+SCL = 22
+SDA = 21
+REED = 33
+RETRY_MS = 5_000
+REPORT_MS = 3_600_000
 DISARMED, ARMED, INTRUDER = "disarmed", "armed", "intruder"  # the values of the key "state"
 
 

@@ -4,7 +4,8 @@ import asyncio
 
 from machine import Pin
 
-ROWS, COLUMNS = (13, 14, 16, 17), (25, 26, 27, 32)
+ROWS = (13, 14, 16, 17)
+COLUMNS = (25, 26, 27, 32)
 KEYS = ("123A", "456B", "789C", "*0#D")
 DEBOUNCE_MS = 20
 

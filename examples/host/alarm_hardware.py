@@ -2,7 +2,9 @@
 
 from weather_hardware import ADDRESS, BME280
 
-ROWS, COLUMNS, REED = (13, 14, 16, 17), (25, 26, 27, 32), 33
+ROWS = (13, 14, 16, 17)
+COLUMNS = (25, 26, 27, 32)
+REED = 33
 KEYS = ("123A", "456B", "789C", "*0#D")
 
 

@@ -20,7 +20,8 @@ class FiveIntegers:
 
     def apply(self, command):
         position, value = struct.unpack("<Bi", command)
-        previous, self.values[position] = self.values[position], value
+        previous = self.values[position]
+        self.values[position] = value
         return previous
 
     def snapshot(self):
@@ -55,7 +56,8 @@ stored = [pickle.loads(row[0]) for row in file.execute("SELECT record FROM log O
 integers = FiveIntegers()
 node = RawNode(node_id, list(addresses), integers, restored=stored)
 
-receiver, sender = socket.socket(type=socket.SOCK_DGRAM), socket.socket(type=socket.SOCK_DGRAM)
+receiver = socket.socket(type=socket.SOCK_DGRAM)
+sender = socket.socket(type=socket.SOCK_DGRAM)
 receiver.bind(addresses.pop(node_id))
 inbox = queue.Queue()  # of lines and frames, because only one thread may call the node
 for source in (sys.stdin, iter(lambda: receiver.recv(250), None)):

@@ -13,7 +13,9 @@ class BME280:
     """
 
     def __init__(self, celsius, percent, hpa):
-        self.celsius, self.percent, self.hpa = celsius, percent, hpa
+        self.celsius = celsius
+        self.percent = percent
+        self.hpa = hpa
         self._register = 0
 
     def write(self, data: bytes) -> None:

@@ -11,7 +11,8 @@ from bme280 import BME280  # type: ignore[the user installs it]
 from machine import I2C, Pin
 from ssd1306 import SSD1306_I2C  # type: ignore[the user installs it]
 
-SCL, SDA = 22, 21
+SCL = 22
+SDA = 21
 SENSOR, DISPLAY = 0x76, 0x3C  # I2C addresses
 PERIOD_S = 10
 

@@ -107,4 +107,5 @@ def reset_sleep() -> None:
 
 def forget_last_error() -> None:
     """Drop asyncio's references to the last task that has failed, and to its exception."""
-    _core._exc_context["exception"] = _core._exc_context["future"] = None
+    _core._exc_context["exception"] = None
+    _core._exc_context["future"] = None

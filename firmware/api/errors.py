@@ -41,7 +41,8 @@ def raise_unless_committed(code: int) -> None:
         return
     # An earlier copy may have been applied before the session expired.
     if code < codes.REJECTED or code == codes.NO_SESSION:
-        kind, code = Indeterminate, codes.INDETERMINATE
+        kind = Indeterminate
+        code = codes.INDETERMINATE
     elif code == codes.NO_LEADER or code == codes.BUSY:
         kind = Unavailable
     elif code == NOT_HELD:

@@ -124,7 +124,9 @@ class LockState:
         except BaseException:
             self._release()
             raise
-        self.token, self._leave_ms, self.is_cancelled = claim.token, None, False
+        self.token = claim.token
+        self._leave_ms = None
+        self.is_cancelled = False
         self.task = task
         if hasattr(task, "uncancel"):
             self._cancelling = task.cancelling()
@@ -132,7 +134,8 @@ class LockState:
 
     def leave(self, kind: type | None) -> None:
         """Release the lock, whose body has ended with an exception of `kind`, or with None."""
-        task, is_ours = self.task, kind is _Lost
+        task = self.task
+        is_ours = kind is _Lost
         self._release()
         if self.is_cancelled and hasattr(task, "uncancel"):  # as in asyncio.timeout
             task.uncancel()
@@ -145,7 +148,8 @@ class LockState:
         assert self._claim is not None
         self._leases.release(self._claim)
         self._backend.locks.remove(self)
-        self._claim = self.task = None
+        self._claim = None
+        self.task = None
 
     def _has_timed_out(self) -> bool:
         """Return True if the wait for the lock must end."""

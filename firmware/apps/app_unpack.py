@@ -131,7 +131,8 @@ def _chunks(app: "app_files.AppFile", at: int, size: int) -> "Iterator[bytes]":
     while size:
         data = app.read(at)[:size]
         yield data
-        at, size = at + len(data), size - len(data)
+        at = at + len(data)
+        size = size - len(data)
 
 
 def _replace(

@@ -128,12 +128,14 @@ class Deployment:
             return True
         if self._wanted == number:
             self._want(0)
-        self._prefetch_end_ms = self._free_kb = 0
+        self._prefetch_end_ms = 0
+        self._free_kb = 0
         return False
 
     def on_app_chunk(self, message: "Message") -> None:
         """Handle an APP_CHUNK."""
-        number, now_ms = message.digest, self._raft.now_ms
+        number = message.digest
+        now_ms = self._raft.now_ms
         if number != self._wanted:
             # While one client is pushing an app, ignore other clients.
             is_busy = self._download is not None and now_ms - self._pushed_ms < _PUSH_MS
@@ -262,7 +264,8 @@ class Deployment:
 
     def on_chunk_request(self, message: "Message") -> None:
         """Answer a CHUNK_REQUEST, unless one was just answered: all nodes receive each chunk."""
-        number, now_ms = message.digest, self._replica.now_ms()
+        number = message.digest
+        now_ms = self._replica.now_ms()
         self._asked_ms = now_ms
         if number not in self._complete or now_ms < self._served_ms + _PAUSE_MS:
             return

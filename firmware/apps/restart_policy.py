@@ -160,12 +160,14 @@ class RestartPolicy:
 
     def on_boot(self) -> int:
         """If the app has caused this boot, report that. Return the delay until it starts (ms)."""
-        action, backoff_s = _RETRY, self._crashes.take_app_reset()
+        action = _RETRY
+        backoff_s = self._crashes.take_app_reset()
         text = "%s has called machine.reset" % self.file
         memory = self._platform.rtc_memory()
         if memory.startswith(_NOTE):
             self._platform.rtc_memory(b"")
-            action, backoff_s = memory[len(_NOTE)], memory[len(_NOTE) + 1]
+            action = memory[len(_NOTE)]
+            backoff_s = memory[len(_NOTE) + 1]
             text = str(memory[len(_NOTE) + 2 :], "utf8")
             self._platform.log_line("was restarted by force: " + text)
         if action == _LOG:

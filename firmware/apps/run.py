@@ -188,7 +188,8 @@ class Run:
         if isinstance(error, MemoryError):
             violation = OUT_OF_MEMORY
         if self.error is None:
-            self.error, self.violation = error, violation
+            self.error = error
+            self.violation = violation
         if violation is not None and self.interrupt is None:
             self.interrupt = error
         if violation == OUT_OF_MEMORY:
@@ -232,7 +233,8 @@ class Run:
         As there, a task is cancelled only once, so that its `finally` blocks can sleep too.
         """
         self.cancel_if_late(now_ms)
-        sleeper, lost = asyncio.current_task(), self.backend.lost_locks(now_ms)
+        sleeper = asyncio.current_task()
+        lost = self.backend.lost_locks(now_ms)
         own = [lock for lock in lost if awaits(lock.task, sleeper)]
         is_leaving = self._deadline_ms is not None or any([lock.is_cancelled for lock in own])
         if is_leaving or not (must_stop or lost):

@@ -116,7 +116,8 @@ class Runner:
         self._sleep: DeepSleep | None = None  # in BEFORE_SLEEP
         self._free_bytes = 0  # for the app, when its current run began
         self._warned_ms: int | None = None  # of blocking; None if that was long ago
-        self._has_files, problem = False, None
+        self._has_files = False
+        problem = None
         try:
             policy.modules, self._has_files = platform.load(self._number)
         except MemoryError as error:
@@ -201,7 +202,8 @@ class Runner:
             self._enter(_UNPACKED)
 
     def _begin_sleep(self) -> None:
-        sleep, self._sleep = self._sleep, None
+        sleep = self._sleep
+        self._sleep = None
         self._enter(_ENDED)
         problem = sleep.begin(self._platform, self._crashes)
         if problem is not None:
@@ -308,7 +310,8 @@ class Runner:
 
     def finish(self) -> None:
         """Unload the app, report why it terminated, and decide whether to restart it."""
-        error, violation = self.run.error, self.run.violation
+        error = self.run.error
+        violation = self.run.violation
         self.run.close()
         self.run = None
         self._enter(_ENDED)

@@ -81,7 +81,8 @@ class SettingsManager:
         try:
             return now_ms + next(self._rollout)
         except StopIteration as end:
-            self._rollout, self._settled = None, end.value
+            self._rollout = None
+            self._settled = end.value
             return now_ms + IDLE_MS
 
     def is_outdated(self) -> bool:
@@ -95,7 +96,8 @@ class SettingsManager:
 
     def status(self) -> bytes:
         """Return the answer to a POLL for SETTINGS_STATUS."""
-        metadata, trial = self._replica.metadata(), self._numbers.get(nvs.TRIAL)
+        metadata = self._replica.metadata()
+        trial = self._numbers.get(nvs.TRIAL)
         turn = metadata[TURN] & 0xFF
         return pack(STATUS, self._number, metadata[SETTINGS], trial, turn, *self._stamp)
 

@@ -80,7 +80,9 @@ def load_pushed(
         log("the pushed settings cannot be read, so they are fetched again: %s" % error)
         numbers.set(nvs.PREVIOUS_SETTINGS, 0)
         numbers.set(nvs.SETTINGS, 0)
-        number, values, config = 0, flashed, new_config(flashed, 0)
+        number = 0
+        values = flashed
+        config = new_config(flashed, 0)
     trial = numbers.get(nvs.TRIAL)
     if trial > 0 and trial != number:
         try:
@@ -106,7 +108,8 @@ def give_up(files: "Files", numbers: "Integers") -> bool:
     Confirmed settings can fail too: a node may become the gateway long after its trial. It then
     boots with the flashed ones, because nobody can reach a board in safe mode by radio.
     """
-    trial, number = numbers.get(nvs.TRIAL), numbers.get(nvs.SETTINGS)
+    trial = numbers.get(nvs.TRIAL)
+    number = numbers.get(nvs.SETTINGS)
     if trial > 0 and trial != number:
         return numbers.set(nvs.TRIAL, -trial)
     try:
@@ -200,7 +203,8 @@ def seal(secret: bytes, text: bytes) -> bytes:
 
 def unseal(secret: bytes, sealed: bytes) -> "Any":
     """Decode the JSON that `seal` was given. Raises ValueError if it was not sealed so."""
-    iv, data = sealed[:_BLOCK], bytearray(sealed[_BLOCK:])
+    iv = sealed[:_BLOCK]
+    data = bytearray(sealed[_BLOCK:])
     if data:
         _cipher(secret, iv).decrypt(data, data)
     if tag(secret, data) != iv:

@@ -103,7 +103,8 @@ class Rollout:
         The only voter reads without its radio, so that proves nothing. A client's frames are
         accepted only after it has answered a challenge, so it has received this node.
         """
-        replica, raft = self._replica, self._raft
+        replica = self._replica
+        raft = self._raft
         status = replica.status_encoders[admin.SETTINGS_STATUS]
         is_heard = False
 
@@ -124,8 +125,10 @@ class Rollout:
 
     def _advance(self, metadata: tuple) -> "Generator[int, None, bool]":
         """Take the next step towards `metadata`. Return True if there is none."""
-        raft, now_ms = self._raft, self._replica.now_ms()
-        wanted, holder = metadata[SETTINGS], metadata[TURN] & 0xFF
+        raft = self._raft
+        now_ms = self._replica.now_ms()
+        wanted = metadata[SETTINGS]
+        holder = metadata[TURN] & 0xFF
         waited_ms = now_ms - self._turn_ms
         has_failed = 0 < wanted == self._failed != self._number
         is_settled = (has_failed and not self._may_retry) or wanted == self._number
@@ -153,7 +156,9 @@ class Rollout:
 
     def _switch(self, metadata: tuple) -> "Iterator[int]":
         """Restart with the settings of `metadata`, unless the turn or the settings change first."""
-        replica, numbers, wanted = self._replica, self._numbers, metadata[SETTINGS]
+        replica = self._replica
+        numbers = self._numbers
+        wanted = metadata[SETTINGS]
         if self._raft.role == LEADER and self._raft.configuration.majority > 1:
             end_ms = replica.now_ms() + _TRANSFER_MS
             while self._raft.role == LEADER and replica.now_ms() < end_ms:
@@ -175,7 +180,8 @@ class Rollout:
         if is_saved:
             yield from self._reboot("the cluster's settings have changed")
         print("raftnow: the settings cannot be changed, because NVS is full")
-        self._failed, self._may_retry = wanted, False
+        self._failed = wanted
+        self._may_retry = False
 
     def _catch_up(self, end_ms: int) -> "Generator[int, None, bool]":
         """Return True once a linearizable read succeeds, or False at `end_ms`."""

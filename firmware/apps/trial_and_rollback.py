@@ -145,7 +145,8 @@ class AppManager:
         """Switch apps, download and report as needed. Return the next deadline (ms)."""
         raft = self._replica.raft
         metadata = self._replica.metadata()
-        app, previous = metadata[APP], metadata[PREVIOUS_APP] % ON_TRIAL
+        app = metadata[APP]
+        previous = metadata[PREVIOUS_APP] % ON_TRIAL
         due_ms = min(self._watch_trials(now_ms), self._report_failure(now_ms))
         missing = 0
         if app != self.running_app and raft.is_current():
@@ -195,9 +196,11 @@ class AppManager:
         # `app` equals `before` only after the leader has rolled back a newer app.
         self.rollback_error = self._error if app == before else b""
         self._error = b""
-        self._previous_app, self.running_app = self.running_app, app
+        self._previous_app = self.running_app
+        self.running_app = app
         self._since_ms = now_ms
-        self._report_ms, self._suited_ms = None, 0
+        self._report_ms = None
+        self._suited_ms = 0
         self.write_files(self.deployment().remove_old())
 
     def _on_restart(self, sender: int, argument: int) -> None:
@@ -236,7 +239,8 @@ class AppManager:
             (0, b"", 0) if deployment is None else deployment.progress()
         )
         metadata = self._replica.metadata()
-        app, before = metadata[APP], metadata[PREVIOUS_APP] % ON_TRIAL
+        app = metadata[APP]
+        before = metadata[PREVIOUS_APP] % ON_TRIAL
         since_s = (self._replica.now_ms() - self._since_ms) // 1000
         head = pack(
             HEAD, self.running_app, app, before, incoming_app, since_s, free_kb, len(missing)
@@ -268,7 +272,8 @@ class AppManager:
         A leader then asks the next voter to take over. Only one whose own app does not block
         accepts, so the leadership never bounces back.
         """
-        raft, now_ms = self._replica.raft, self._replica.now_ms()
+        raft = self._replica.raft
+        now_ms = self._replica.now_ms()
         is_repeated = now_ms < self._suited_ms
         self._suited_ms = now_ms + (_BLOCKED_AGAIN_MS if is_repeated else _BLOCKED_ONCE_MS)
         others = [peer for peer in raft.configuration.voters if peer != raft.identity]
@@ -278,7 +283,8 @@ class AppManager:
         return is_repeated
 
     def _on_relieve(self, sender: int, argument: int) -> None:
-        replica, raft = self._replica, self._replica.raft
+        replica = self._replica
+        raft = self._replica.raft
         is_gateway = replica.metadata()[GATEWAY] & 0xFF == raft.id  # it lacks the heap to lead
         if replica.now_ms() >= self._suited_ms and not is_gateway and raft.role != codes.LEADER:
             replica.send_admin(raft.leader, admin.ADMIN_TRANSFER, raft.id)
@@ -326,12 +332,14 @@ class AppManager:
             Busy: The rollback cannot be proposed now.
         """
         replica = self._replica
-        metadata, configuration = replica.metadata(), replica.raft.configuration
+        metadata = replica.metadata()
+        configuration = replica.raft.configuration
         field = APP if number == metadata[APP] else SETTINGS
         if number != metadata[field] or not metadata[field + 1] & ON_TRIAL:
             return
         if field == APP:
-            voters, learners = configuration.voters, configuration.learners
+            voters = configuration.voters
+            learners = configuration.learners
             failed = [one for one in voters + learners if one == peer or one in self._failed_nodes]
             self._failed_nodes = failed
             # A silent learner does not count: it may sleep through the whole trial.
@@ -348,13 +356,16 @@ class AppManager:
 
         The time begins again in each term, because no failure can be reported without a leader.
         """
-        raft, metadata = self._replica.raft, self._replica.metadata()
+        raft = self._replica.raft
+        metadata = self._replica.metadata()
         if raft.role != codes.LEADER or max(metadata[APP + 1], metadata[SETTINGS + 1]) < ON_TRIAL:
             self._trial = None
             return now_ms + _RARELY_MS
         trial = raft.term, metadata[APP], metadata[SETTINGS], metadata[TURN]
         if trial != self._trial:
-            self._trial, self._trial_ms, self._failed_nodes = trial, now_ms, []
+            self._trial = trial
+            self._trial_ms = now_ms
+            self._failed_nodes = []
         is_stable = self._numbers.get(nvs.GOOD_APP) == metadata[APP]
         app_ms = _APP_TRIAL_MS if is_stable else _APP_TRIAL_MAX_MS
         for field, trial_ms in (APP, app_ms), (SETTINGS, _SETTINGS_TRIAL_MS):

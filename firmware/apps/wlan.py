@@ -136,7 +136,8 @@ class GuardedWlan:
             return self._wlan.status(*name)
         ms = 0
         if station is not None and not station.is_connected():
-            now_ms, polled_ms = station.replica.now_ms(), self._polled_ms
+            now_ms = station.replica.now_ms()
+            polled_ms = self._polled_ms
             self._polled_ms = now_ms
             ms = SERVING_MS if now_ms - polled_ms <= 1 else 0
         self._sleep_ms(ms)
@@ -158,7 +159,7 @@ class GuardedWlan:
         channel = station.channels.home if station else self._wlan.config("channel")
         if values.pop("channel", channel) != channel:
             raise OSError("the radio must stay on the cluster's channel, %d" % channel)
-        if "protocol" in values or "mac" in values and self is not self._ap:
+        if "protocol" in values or ("mac" in values and self is not self._ap):
             raise OSError("the cluster needs this node's `mac` and `protocol` as they are")
         for name in _SET_BY_THE_NODE:
             values.pop(name, None)

@@ -124,7 +124,8 @@ class BoardPlatform:
                 self._run_loop(run, watch)
         except BaseException as error:
             micropython.kbd_intr(-1)  # a second Ctrl-C would cut a `finally` block short
-            self._is_halting, self._ending = True, None
+            self._is_halting = True
+            self._ending = None
             self._runner.halt(error if isinstance(error, Exception) else None)
             self._run_loop(run, watch)
             raise
@@ -186,7 +187,8 @@ class BoardPlatform:
     def _run_node(self, pause_ms: int) -> None:
         """Step the node until the app may have work: a turn of asyncio costs as much as a frame."""
         raft = self._raft
-        applied_index, leader = raft.applied_index, raft.leader
+        applied_index = raft.applied_index
+        leader = raft.leader
         end = time.ticks_add(time.ticks_ms(), pause_ms)
         wait_ms = _until_next_task_ms(end)
         while True:
@@ -227,7 +229,9 @@ class BoardPlatform:
 
         A step can wait a tick longer than it was told, so the last tick is left to the caller.
         """
-        run, folder, left_ms = self._runner.run, os.getcwd(), 0
+        run = self._runner.run
+        folder = os.getcwd()
+        left_ms = 0
         assert run is not None
         try:
             while True:
@@ -454,7 +458,8 @@ def _restore_networking() -> None:
         sys.modules.pop(name, None)
     sys.modules["espnow"] = espnow
     sys.modules["socket"] = app_socket.original
-    app_socket.backend = app_socket.loaded = None
+    app_socket.backend = None
+    app_socket.loaded = None
     del asyncio.start_server  # asyncio loads its own on first use
 
 

@@ -86,7 +86,8 @@ class RadioCheck:
         if radio.is_silent:
             return "its radio has stopped sending"
         if radio.received != self._received or has_leader:
-            self._received, self._received_ms = radio.received, now_ms
+            self._received = radio.received
+            self._received_ms = now_ms
         elif self._received and now_ms - self._received_ms >= _DEAF_MS:
             self._received_ms = now_ms
             radio.restart_espnow()
@@ -133,7 +134,7 @@ class IdleGc:
 
     def collect_if_quiet(self, frames: int, is_quiet: "Callable[[], bool]") -> bool:
         """Collect if that is due after `frames` since boot and `is_quiet()`; return True if so."""
-        if frames < self._due or frames < self._measure_at + _OVERDUE_FRAMES and not is_quiet():
+        if frames < self._due or (frames < self._measure_at + _OVERDUE_FRAMES and not is_quiet()):
             return False
         if frames >= self._measure_at:
             self.measure(frames)
@@ -145,7 +146,8 @@ class IdleGc:
     def measure(self, frames: int) -> int:
         """Collect now, after `frames` since boot. Return the bytes that are free for the app."""
         self._collect()
-        self._due, self._measure_at = frames + _GARBAGE_FRAMES, frames + _MEASURE_FRAMES
+        self._due = frames + _GARBAGE_FRAMES
+        self._measure_at = frames + _MEASURE_FRAMES
         free_bytes = self._measure() + self.lent_bytes
         self._free = free_bytes, min(free_bytes, self._free[1]) if self._free else free_bytes
         return free_bytes

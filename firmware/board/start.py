@@ -172,7 +172,8 @@ def start_node(config: "Config") -> "MainLoop":
     node = MainLoop(driver, board.radio, watchdog, board.garbage, led)
     driver.start()
     print("raftnow: node %d, up" % config.id)
-    bytes_max, lost = driver.persistence.journal.bytes_max, driver.persistence.lost
+    bytes_max = driver.persistence.journal.bytes_max
+    lost = driver.persistence.lost
     if bytes_max != config.bytes_max:
         print("raftnow: bytes_max cannot be changed, and stays", bytes_max)
     if lost:

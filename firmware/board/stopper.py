@@ -134,8 +134,10 @@ class Stopper:
         why = self._why
         if why is not None:
             self._earlier_why = why
-            self._why = self._rescue = None
-            self._interrupts = self._waits = 0
+            self._why = None
+            self._rescue = None
+            self._interrupts = 0
+            self._waits = 0
         elif self._earlier_why is None and self.is_heap_full():
             self._runner.run.check_memory()
         return why
@@ -147,7 +149,8 @@ class Stopper:
         then never be returned to Wi-Fi. Garbage alone leaves the reserve, or else as much as the
         collector's threshold (`garbage_max`).
         """
-        now, asked = time.ticks_ms(), self._asked
+        now = time.ticks_ms()
+        asked = self._asked
         self._asked = now
         if time.ticks_diff(now, asked) < _FILLS_MS and time.ticks_diff(now, self._look) < 0:
             return False

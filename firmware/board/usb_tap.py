@@ -247,7 +247,8 @@ def _read(stdin: "Any") -> bytes:
     # An app's second console may claim to have input that a read would then wait for.
     second_console = os.dupterm(None)
     try:
-        data = byte = b""
+        data = b""
+        byte = b""
         while len(data) < CONSOLE_BYTES and any(stdin.ipoll(0)):
             if not data:  # Most calls find no input, and allocate nothing.
                 data = bytearray()

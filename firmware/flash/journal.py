@@ -67,7 +67,8 @@ class Journal:
     def __init__(self, storage: "JournalStorage") -> None:
         self.storage = storage
         self.generation = 1
-        self.bytes_max = self.lease_grant_ms = 0
+        self.bytes_max = 0
+        self.lease_grant_ms = 0
         self.keep_alive: Callable[[], None] | None = None
         self._sequence = 0
         self._identity = None
@@ -77,7 +78,9 @@ class Journal:
         # `_buf` may hold an open record of entries that ends at `_end` (0 if there is none). The
         # other three fields describe the entry that can be added to it.
         self._end = 0
-        self._next = self._term = self._kind = 0
+        self._next = 0
+        self._term = 0
+        self._kind = 0
 
     def recover(self) -> "Recovered":
         """Read the entire journal. Call this once, before any other method.
@@ -99,7 +102,8 @@ class Journal:
             # Keep the generation even if the journal is damaged.
             self.generation = recovery.generation
         self._sequence = recovery.sequence
-        self._identity, self._epoch = recovered.identity, recovered.epoch
+        self._identity = recovered.identity
+        self._epoch = recovered.epoch
         self.bytes_max, self.lease_grant_ms = recovery.settings
         return recovered
 
@@ -148,7 +152,8 @@ class Journal:
                 "<IIBI", self._buf, HEAD, _counter(index), _counter(term), kind, applied_index
             )
             self._end = HEAD + ENTRIES_HEAD
-            self._term, self._kind = term, kind
+            self._term = term
+            self._kind = kind
         end = self._end
         self._buf[end] = len(data)
         self._buf[end + 1 : end + size] = data
@@ -209,7 +214,8 @@ class Journal:
 
     def _begin(self) -> None:
         self.storage.begin()
-        self._sequence = self._end = 0
+        self._sequence = 0
+        self._end = 0
 
     def _chunk(self, snapshot: "Snapshot", offset: int) -> None:
         self._close()

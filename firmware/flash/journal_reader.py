@@ -182,7 +182,8 @@ class Recovery:
                     "the snapshot at %s replaces no entries" % self.storage.location(at)
                 )
             if offset == 0:
-                self._partial_index, self._partial_size = index, 0
+                self._partial_index = index
+                self._partial_size = 0
                 self._partial_snapshot = bytearray(total)  # growing it would fragment the heap
             partial = self._partial_snapshot
             if partial is None or self._partial_index != index or offset != self._partial_size:

@@ -563,7 +563,8 @@ class Spool:
             number, at = divmod(offset, SECTOR - _RECORDS)
             size = min(len(rest), SECTOR - _RECORDS - at)
             operation(self._sectors[number], rest[:size], _RECORDS + at)
-            rest, offset = rest[size:], offset + size
+            rest = rest[size:]
+            offset = offset + size
 
 
 def _is_good(head: "Buffer", begin: int, end: int) -> bool:

@@ -44,8 +44,10 @@ class CorruptionCheck:
         digest: The digest of the store at that index.
     """
 
-    due_ms = wakes_on = 0
-    index = digest = 0
+    due_ms = 0
+    wakes_on = 0
+    index = 0
+    digest = 0
     _applied_index = 0  # at the last tick
     _repair_ms = 0  # when a requested repair may begin; 0 if none is requested
 
@@ -96,7 +98,8 @@ class CorruptionCheck:
                 self._notify_outliers()
 
     def _notify_outliers(self) -> None:
-        raft, digests = self._raft, self._digests
+        raft = self._raft
+        digests = self._digests
         witnesses = list(raft.configuration.voters)
         if len(witnesses) < 3:  # too few to tell which of them is wrong
             for peer in raft.configuration.learners:

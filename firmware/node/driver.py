@@ -59,7 +59,8 @@ class Driver:
 
     def start(self) -> None:
         """Start the node. From now on, the caller must call `step`."""
-        raft, lease_grant_ms = self.raft, self.persistence.journal.lease_grant_ms
+        raft = self.raft
+        lease_grant_ms = self.persistence.journal.lease_grant_ms
         # Apps must not see values that this node had already replaced before it restarted.
         raft.apply(self._after_entry)
         now_ms = self.replica.started_ms = self._clock_ms()
@@ -145,8 +146,10 @@ class Driver:
 
     def _handle_ready(self) -> None:
         """Persist, then send, then apply: no entry is acked before it is durable (Figure 2)."""
-        raft, persistence = self.raft, self.persistence
-        has_saved, snapshot = raft.unsaved, raft.snapshot
+        raft = self.raft
+        persistence = self.persistence
+        has_saved = raft.unsaved
+        snapshot = raft.snapshot
         if has_saved:
             persistence.save()
         if raft.outbox.waiting:
@@ -158,7 +161,7 @@ class Driver:
             raft.send(self.transport.send)
         if raft.outgoing.waiting:
             raft.send_chunks(self.transport.send)
-        if raft.snapshot is not snapshot or has_saved and persistence.journal.needs_compaction():
+        if raft.snapshot is not snapshot or (has_saved and persistence.journal.needs_compaction()):
             persistence.compact(self._keep_alive)
 
     def _apply(self) -> None:
@@ -226,7 +229,7 @@ class Driver:
 
     def idle_ms(self) -> int:
         """Return how long `step` has nothing to do unless a frame arrives; 0 or less if it has."""
-        if self.replica.is_dirty or self._storage.dirty and self.is_quiet():
+        if self.replica.is_dirty or (self._storage.dirty and self.is_quiet()):
             return 0
         return min(self._due_ms, self.replica.due_ms) - self._clock_ms()
 

@@ -74,7 +74,8 @@ class Joining:
         state: int,
         chip: int,
     ) -> None:
-        settings, bytes_max = raft.settings, persistence.journal.bytes_max
+        settings = raft.settings
+        bytes_max = persistence.journal.bytes_max
         self._settings = bytes_max, settings.election_min_ms, settings.drift_percent
         self._replica = replica
         self._names = replica.names
@@ -126,7 +127,8 @@ class Joining:
             return True
         if message.state == frame_types.LOST:
             return False
-        voters, name = raft.configuration.voters, name_in(message)
+        voters = raft.configuration.voters
+        name = name_in(message)
         return (
             0 < len(raft.configuration.members) <= VOTERS_MAX
             or (message.sender in voters and raft.identity in voters)
@@ -283,9 +285,8 @@ class Joining:
         member = message.src
         incarnation, role, chip = raft.configuration.find(member)
         try:
-            if (
-                message.state == frame_types.LOST
-                or message.state == frame_types.JOINED
+            if message.state == frame_types.LOST or (
+                message.state == frame_types.JOINED
                 and (
                     message.incarnation < incarnation or raft.configuration.may_have_dropped(member)
                 )
@@ -338,7 +339,8 @@ class Joining:
             message.state = frame_types.READY
         message.chip = self.chip
         message.bytes_max, message.election_min_ms, message.drift_percent = self._settings
-        message.time_ms, message.base_term = self._clock.at(now_ms), self._clock.base_term
+        message.time_ms = self._clock.at(now_ms)
+        message.base_term = self._clock.base_term
         self._peers.fill(message, now_ms)
         if self._names[raft.id]:
             message.data += b"\xff" + self._names[raft.id].encode()

@@ -29,7 +29,8 @@ class Pacing:
         next_ms: The earliest time for this follower's next Forward or Read.
     """
 
-    due_ms = wakes_on = 0
+    due_ms = 0
+    wakes_on = 0
 
     def __init__(self, replica: "Replica", raft: "Raft") -> None:
         self.next_ms = 0
@@ -39,7 +40,8 @@ class Pacing:
         self._demanded_ms = 0
         self._late = 0  # requests that have waited too long in this period
         # As a follower.
-        self._gap_ms = self._until_ms = 0
+        self._gap_ms = 0
+        self._until_ms = 0
         replica.on_admin(ADMIN_PACE, self._on_pace)
 
     def note_late_request(self, now_ms: int, is_dropped: bool) -> None:
@@ -55,7 +57,8 @@ class Pacing:
             gap_ms = min(max(_GAP_MIN_MS, self._demanded_ms * 3 // 2), _GAP_MAX_MS)
         if gap_ms < _GAP_MIN_MS or self._raft.role != LEADER:
             gap_ms = 0
-        self._late, self._demanded_ms = 0, gap_ms
+        self._late = 0
+        self._demanded_ms = gap_ms
         self._raft.expect_late_acks(gap_ms)
         if not gap_ms:
             return now_ms + IDLE_MS
@@ -65,7 +68,8 @@ class Pacing:
     def _on_pace(self, sender: int, gap_ms: int) -> None:
         raft = self._raft
         if id_of(sender) == raft.leader:
-            self._gap_ms, self._until_ms = min(gap_ms, _GAP_MAX_MS), raft.now_ms + _VALID_MS
+            self._gap_ms = min(gap_ms, _GAP_MAX_MS)
+            self._until_ms = raft.now_ms + _VALID_MS
 
     def note_request(self, now_ms: int) -> None:
         """Record that this follower has sent a Forward or a Read."""

@@ -343,7 +343,8 @@ class Peers:
             if only_src >= codes.FIRST_CLIENT_ID or self.codec.src >= codes.FIRST_CLIENT_ID:
                 hello.dst = only_src  # other nodes can skip it
         self._sent_seq = self.codec.clock(now_ms)
-        self._is_hello_forced = self._is_exempt = False
+        self._is_hello_forced = False
+        self._is_exempt = False
         self._offered = 0
         self.due_ms = None
         self._next_ms = now_ms + _PAUSE_MS

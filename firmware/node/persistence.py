@@ -25,7 +25,8 @@ class Persistence:
         lost: The reason why the node has no identity, or None if it has one.
     """
 
-    due_ms = wakes_on = 0
+    due_ms = 0
+    wakes_on = 0
 
     def __init__(
         self,
@@ -45,7 +46,8 @@ class Persistence:
 
     def save(self) -> None:
         """Make the core's changes durable (Figure 2)."""
-        raft, journal = self._raft, self.journal
+        raft = self._raft
+        journal = self.journal
         began_ms = self._replica.now_ms()
         ready = raft.ready()
         if ready.has_hard_state:
@@ -65,7 +67,8 @@ class Persistence:
         Both take longer than a heartbeat interval if the store is full. But they only restate what
         is already durable, so nothing has to wait for them, and `keep_alive` may send heartbeats.
         """
-        raft, journal = self._raft, self.journal
+        raft = self._raft
+        journal = self.journal
         journal.keep_alive = keep_alive
         if journal.needs_compaction():
             began_ms = self._replica.now_ms()
@@ -117,7 +120,8 @@ class Persistence:
 
     def save_identity(self, incarnation: int) -> None:
         """Make `incarnation` this node's identity, durably. A lost node gets a new journal."""
-        raft, journal = self._raft, self.journal
+        raft = self._raft
+        journal = self.journal
         if self.lost is None:
             journal.identity(raft.id, incarnation, self._identity.chip)
             journal.sync()

@@ -65,7 +65,8 @@ class Probe:
 
     def _ask(self, now_ms: int) -> None:
         """Send a HELLO to that generation, as a node without an identity."""
-        codec, hello = self._codec, self._message
+        codec = self._codec
+        hello = self._message
         if codec.clock(now_ms) >= EPOCH_MS:
             codec.begin_epoch(now_ms)
         hello.type = frame_types.HELLO

@@ -74,7 +74,8 @@ class Replica:
     """
 
     is_diverged = False
-    in_sync_until_ms = logs_polled_ms = 0
+    in_sync_until_ms = 0
+    logs_polled_ms = 0
     # This node has committed all that its leader had appended by `_committed_ms`, and waits for the
     # commit of `_awaited_index`, which was the leader's last index at `_awaited_ms`.
     _committed_ms = _awaited_ms = _NEVER_MS
@@ -119,7 +120,9 @@ class Replica:
         self._yields: dict[str, tuple[int, int]] = {}  # reason -> (end of the pause, attempts)
         # What `notice_events` has last seen.
         self._metadata = raft.sessions.metadata
-        self._applied_index = self._applied_term = self._term = 0
+        self._applied_index = 0
+        self._applied_term = 0
+        self._term = 0
         self._leader = self._unknown_peer = NOBODY
 
     # Timers.
@@ -181,7 +184,8 @@ class Replica:
         if raft.applied_index != self._applied_index:
             events = self._notice_applied()
         if raft.leader != self._leader or raft.term != self._term:
-            self._leader, self._term = raft.leader, raft.term
+            self._leader = raft.leader
+            self._term = raft.term
             events |= LEADER_CHANGE
         if raft.unknown_peer != self._unknown_peer:
             self._unknown_peer = raft.unknown_peer
@@ -248,7 +252,9 @@ class Replica:
                 pass
         elif dst != NOBODY:
             message = self.send(frame_types.ADMIN_REQUEST, dst)
-            message.request, message.operation, message.argument = 0, operation, argument
+            message.request = 0
+            message.operation = operation
+            message.argument = argument
 
     # Reading the local state.
 
@@ -273,7 +279,8 @@ class Replica:
         Whatever relies on the local store without a linearizable read must ask this. While it is
         True, the store lacks no write that was committed over 4 s ago (freshness rule).
         """
-        raft, now_ms = self._core, self.now_ms()
+        raft = self._core
+        now_ms = self.now_ms()
         settings = raft.settings
         if self.is_diverged or raft.leader == NOBODY:
             return False
@@ -300,7 +307,8 @@ class Replica:
             self._committed_ms = self._awaited_ms
         else:
             return
-        self._awaited_index, self._awaited_ms = last_index, now_ms
+        self._awaited_index = last_index
+        self._awaited_ms = now_ms
 
     def is_online(self, node_id: int) -> bool:
         """Return True if this is our own id, or that of a member that answers the leader."""

@@ -118,7 +118,10 @@ class Requests:
     def _on_poll(self, message: "Message") -> None:
         """Answer a POLL as soon as the state machine is recent enough for its read level."""
         replica = self._replica
-        dst, request, offset, part = message.src, message.request, message.offset, message.part
+        dst = message.src
+        request = message.request
+        offset = message.offset
+        part = message.part
         query = bytes(message.data)
         if message.level == codes.STALE:
             self._send_status(dst, request, part, offset, query)
@@ -137,10 +140,12 @@ class Requests:
         replica.reads.begin(done, level, requester)
 
     def _send_status(self, dst: int, request: int, part: int, offset: int, query: bytes) -> None:
-        store, now_ms = self._replica.state_machine, self._raft.now_ms
+        store = self._replica.state_machine
+        now_ms = self._raft.now_ms
         if part == admin.STORE and isinstance(store, KeyValueStore):
             reply = pages.reply(store, query)
-            data, offset = b"".join(reply), 0
+            data = b"".join(reply)
+            offset = 0
             for page in reply:
                 self._status.send(dst, request, part, data, offset, now_ms, len(page))
                 offset += len(page)

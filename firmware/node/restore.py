@@ -28,8 +28,11 @@ def restore(
     Raises:
         JournalDamaged: The journal belongs to a different state machine.
     """
-    identity, settings, spool = hardware.identity, config.settings, journal.storage.spool
-    stored, is_left_behind = None, False
+    identity = hardware.identity
+    settings = config.settings
+    spool = journal.storage.spool
+    stored = None
+    is_left_behind = False
     try:
         stored = journal.recover()
         is_left_behind = _is_left_behind(config, stored, journal.generation)

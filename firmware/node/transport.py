@@ -81,7 +81,8 @@ class Transport:
         on_accepted: None, or a function that sees each authentic, fresh message, for a checker.
     """
 
-    due_ms = wakes_on = 0
+    due_ms = 0
+    wakes_on = 0
     on_accepted: "Callable[[Message], None] | None" = None
 
     def __init__(
@@ -109,7 +110,8 @@ class Transport:
         self.airtime = airtime
         self.pacing = pacing
         self.drops = {reason: 0 for reason in counts.TRANSPORT_DROP_REASONS}
-        self.polled_ms = self.awake_until_ms = 0
+        self.polled_ms = 0
+        self.awake_until_ms = 0
         self._replica = replica
         self._raft = raft
         self._joining = joining
@@ -167,7 +169,8 @@ class Transport:
 
     def can_skip(self, length: int, now_ms: int) -> bool:
         """Return True if the frame can be dropped without verifying its tag, the slowest step."""
-        frame, raft = self.radio.frame, self._raft
+        frame = self.radio.frame
+        raft = self._raft
         if length < HEADER_SIZE:
             return False
         kind = frame[TYPE_AT]
@@ -213,7 +216,9 @@ class Transport:
     def _receive(self, length: int, now_ms: int) -> bool:
         """Decode, check and dispatch the radio's frame. Return True if a handler was called."""
         message = self._message
-        if now_ms >= self.relay.alert_ms or length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY:
+        if now_ms >= self.relay.alert_ms or (
+            length > TYPE_AT and self.radio.frame[TYPE_AT] >= COPY
+        ):
             if not self.relay.inspect(length, now_ms):
                 return False
         if length > TYPE_AT and self.radio.frame[TYPE_AT] == codes.FORWARD:
@@ -368,7 +373,8 @@ class Transport:
 
         Encryption needs a unique number for each frame. A leader transfers leadership first.
         """
-        raft, codec = self._raft, self.codec
+        raft = self._raft
+        codec = self.codec
         if codec.clock(now_ms) < EPOCH_MS:
             return now_ms + min(IDLE_MS, EPOCH_MS - codec.clock(now_ms))
         self._replica.wake()

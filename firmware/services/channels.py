@@ -77,7 +77,8 @@ class Channels:
         radio: "NodeRadio",
         keep: "Callable[[int], object]",
     ) -> None:
-        raft, now_ms = replica.raft, replica.now_ms()
+        raft = replica.raft
+        now_ms = replica.now_ms()
         self._replica = replica
         self._raft = raft
         self._radio = radio
@@ -155,7 +156,9 @@ class Channels:
 
     def _change_home(self, channel: int, now_ms: int) -> None:
         self.home = channel
-        self._next = self._requested_channel = self._visits = 0
+        self._next = 0
+        self._requested_channel = 0
+        self._visits = 0
         self._moved_ms = self._leader_seen_ms = now_ms
         self._visit_ms = now_ms + _LOST_MS
         if self._recall is not None:

@@ -81,9 +81,11 @@ class Expiry:
 
     def tick(self, now_ms: int) -> int:
         """Do what is due, and return the next deadline (ms)."""
-        store, raft = self._replica.state_machine, self._replica.raft
+        store = self._replica.state_machine
+        raft = self._replica.raft
         if store.deadlines is not self._deadlines:
-            self._deadlines, self._restarted_ms = store.deadlines, now_ms
+            self._deadlines = store.deadlines
+            self._restarted_ms = now_ms
         due_ms = now_ms + IDLE_MS
         for _ in range(_STARTS_MAX):
             if 0 not in store.deadlines:
@@ -104,7 +106,8 @@ class Expiry:
 
     def _lead(self, now_ms: int) -> int:
         """Propose the next expiry or checkpoint if one is due, and return when it is."""
-        deadlines, term = self._deadlines, self._replica.raft.term
+        deadlines = self._deadlines
+        term = self._replica.raft.term
         if term != self._term:
             self._term, self._unvisited = term, len(deadlines)
         first = min(filter(None, deadlines), default=0)
@@ -134,7 +137,7 @@ class Expiry:
         start = deadline - self._wait(timer)
         elapsed = (now_ms // _UNIT_MS - start) * 200 // (200 + replica.raft.settings.drift_percent)
         was_restarted = deadline and start * _UNIT_MS < self._restarted_ms + _RESTART_MS
-        if 0 < deadline <= now_ms // _UNIT_MS or was_restarted and elapsed >= UNITS_PER_S:
+        if 0 < deadline <= now_ms // _UNIT_MS or (was_restarted and elapsed >= UNITS_PER_S):
             left = ttl_of(timer) - elapsed
             shorter = timer[:_STAMP_SIZE] + pack(">I", left) if left > 0 else None
             # Not `append`: lock renewals wait for such entries. The stamp makes any delay harmless.

@@ -61,7 +61,9 @@ class FaultyRadio:
         self._sleep_ms = hardware.sleep_ms
         self._restart = hardware.restart
         self._pause_max_ms = pause_max_ms
-        self.frame, self.rate, self.tune = radio.frame, radio.rate, radio.tune
+        self.frame = radio.frame
+        self.rate = radio.rate
+        self.tune = radio.tune
         self._mute = (0, 0)  # (percent, until ms)
         self._deaf = {}  # {id (NOBODY: all): (percent, until ms)}
         self._next = None  # a pause or restart, deferred until the reply has been sent
@@ -114,7 +116,8 @@ class FaultyRadio:
         """Receive like `Radio.receive`, but skip the frames that a fault drops."""
         if self._answered:
             self._answered = False
-            act, self._next = self._next, None
+            act = self._next
+            self._next = None
             if act is not None:
                 act()
         while True:
@@ -123,7 +126,8 @@ class FaultyRadio:
                 return length
 
     def _is_received(self) -> bool:
-        kind, src = self.frame[TYPE_AT], self.frame[SRC_AT]
+        kind = self.frame[TYPE_AT]
+        src = self.frame[SRC_AT]
         if src >= codes.FIRST_CLIENT_ID and kind in (frame_types.FAULT, frame_types.HELLO):
             return True
         for member in (src, codes.NOBODY):
@@ -133,7 +137,8 @@ class FaultyRadio:
 
     def send(self, frame: "memoryview | bytearray") -> object:
         """Send like `Radio.send`. A dropped frame is reported as sent."""
-        kind, dst = frame[TYPE_AT], frame[DST_AT]
+        kind = frame[TYPE_AT]
+        dst = frame[DST_AT]
         if codes.FIRST_CLIENT_ID <= dst < codes.EVERYONE and kind in (
             frame_types.HELLO,
             codes.RESULT,

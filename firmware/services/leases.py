@@ -113,7 +113,9 @@ class Leases:
         term = raft.term if raft.role == codes.LEADER else 0
         if term != self._term:
             # A new leader does not know which reads the old one has granted: all TTLs restart.
-            self._term, self._expiry_index, self._next_ms = term, 0, 0
+            self._term = term
+            self._expiry_index = 0
+            self._next_ms = 0
             self._contact_ms.clear()
         if self._store.revision != self._revision:
             self._follow_store()
@@ -163,7 +165,8 @@ class Leases:
 
         A lock of an earlier incarnation must expire, because another board may still be inside.
         """
-        owner, raft = owner_of(lease), self._raft
+        owner = owner_of(lease)
+        raft = self._raft
         if key[0] == OWNER_OF[0] and codes.id_of(owner) == raft.id:
             return owner <= raft.identity
         return owner == raft.identity
@@ -258,13 +261,15 @@ class Leases:
         if claim.try_ms is None:
             claim.try_ms = now_ms + self._raft.random_below(_SPREAD_MS)
         if now_ms >= claim.try_ms and not self._is_proposing:
-            claim.lease, claim.index = self._new_lease(claim.ttl_ms), 0
+            claim.lease = self._new_lease(claim.ttl_ms)
+            claim.index = 0
             self._propose(kvstore.swap_command(claim.key, None, claim.lease), claim)
         return claim.try_ms
 
     def _propose(self, command: bytes, claim: LockClaim | None = None) -> None:
         if not self._is_proposing:
-            self._is_proposing, self._acquiring = True, claim
+            self._is_proposing = True
+            self._acquiring = claim
             self.replica.propose(command, self._on_result)
 
     def _on_result(self, code: int, index: int, term: int, output: int) -> None:
@@ -277,12 +282,15 @@ class Leases:
         """Begin a read, which renews all leases of this node."""
         if not self._is_reading:
             # A lease counts from the beginning of the read: the response may be late.
-            self._is_reading, self._read_code, self._read_ms = True, 0, now_ms
+            self._is_reading = True
+            self._read_code = 0
+            self._read_ms = now_ms
             self.replica.read(self.on_renewed, codes.RENEWAL)
 
     def on_renewed(self, code: int) -> None:
         """Handle the result `code` of the read that renews this node's leases."""
-        self._is_reading, self._read_code = code == codes.COMMITTED, code
+        self._is_reading = code == codes.COMMITTED
+        self._read_code = code
         self._count_renewal()
 
     def _count_renewal(self) -> None:
@@ -290,11 +298,14 @@ class Leases:
         # Until an entry of this term is committed, a deposed leader's expiry can be (Figure 8).
         is_current = raft.log.term_at(raft.applied_index) == raft.term
         if self._read_code == codes.COMMITTED and is_current:
-            self._is_reading, self._read_code, self._renewed_ms = False, 0, self._read_ms
+            self._is_reading = False
+            self._read_code = 0
+            self._renewed_ms = self._read_ms
             self._follow_store()
             for claim in self.claims:
                 if self.held.get(claim.key) == claim.lease:
-                    claim.renewed_ms, claim.index = self._read_ms, raft.applied_index
+                    claim.renewed_ms = self._read_ms
+                    claim.index = raft.applied_index
                     if not claim.token:
                         claim.wake()
 

@@ -25,7 +25,8 @@ class Restarts:
         restart: `restart(reason)` resets the chip.
     """
 
-    due_ms = wakes_on = 0
+    due_ms = 0
+    wakes_on = 0
 
     def __init__(
         self, replica: "Replica", numbers: "Integers", restart: "Callable[[str], object]"

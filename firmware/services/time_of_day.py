@@ -70,7 +70,8 @@ class TimeOfDay:
         set_rtc: `set_rtc(ms)` sets the board's real-time clock.
     """
 
-    due_ms = wakes_on = 0
+    due_ms = 0
+    wakes_on = 0
 
     def __init__(
         self,
@@ -104,7 +105,8 @@ class TimeOfDay:
     def localtime(self, unix_s: int) -> tuple[int, int, int, int, int, int, int, int]:
         """Convert a valid Unix time to the tuple of MicroPython's time.localtime."""
         seconds = unix_s - FIRST_S
-        quarters, offset = seconds // QUARTER_S, 0
+        quarters = seconds // QUARTER_S
+        offset = 0
         for at in range(0, len(self._zone), _PERIOD_SIZE):
             length, offset = unpack_from(PERIOD, self._zone, at)
             quarters -= length
@@ -118,7 +120,8 @@ class TimeOfDay:
         for length in 31, 28 if year % 4 else 29, 31, 30, 31, 30, 31, 31, 30, 31, 30:
             if day <= length:
                 break
-            month, day = month + 1, day - length
+            month = month + 1
+            day = day - length
         return (
             year,
             month,
@@ -193,14 +196,15 @@ class TimeOfDay:
                 wins = self._setting.startswith(_FALLBACK) or latest_ms > self._set_at_ms
             if wins:
                 self._adopt(setting, latest_ms)
-        if raft.role == codes.LEADER or setting != self._setting and message.src == raft.leader:
+        if raft.role == codes.LEADER or (setting != self._setting and message.src == raft.leader):
             self._send_ms = min(self._send_ms, raft.now_ms + _SOON_MS)
         elif setting == self._setting:
             self._send_ms = raft.now_ms + _SILENCE_MS + raft.random_below(_STAGGER_MS)
         self._replica.schedule(self, self._send_ms)
 
     def _adopt(self, setting: bytes, at_ms: int) -> None:
-        self._setting, self._set_at_ms = setting, at_ms
+        self._setting = setting
+        self._set_at_ms = at_ms
         unix_ms = self.unix_ms()
         if unix_ms is not None:
             self._set_rtc(unix_ms - 1000 * BOARD_EPOCH_S)

@@ -36,7 +36,8 @@ class ChangeLog:
 
     def add(self, key: bytes) -> None:
         """Record that the encoded `key` has changed."""
-        keys, revisions = self._keys, self._revisions
+        keys = self._keys
+        revisions = self._revisions
         entry = key + _SEPARATOR
         at = keys.find(_SEPARATOR + entry)
         if at >= 0:
@@ -57,13 +58,16 @@ class ChangeLog:
         """
         if not self._complete_from <= revision <= self.revision:
             return None
-        keys, revisions = self._keys, self._revisions
+        keys = self._keys
+        revisions = self._revisions
         found = []
-        end, position = len(keys) - 1, len(revisions) - 1
+        end = len(keys) - 1
+        position = len(revisions) - 1
         while position >= 0 and revisions[position] > revision:
             at = keys.rfind(_SEPARATOR, 0, end)
             found.append((revisions[position], bytes(keys[at + 1 : end])))
-            end, position = at, position - 1
+            end = at
+            position = position - 1
         found.reverse()
         return found
 

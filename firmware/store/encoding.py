@@ -35,7 +35,8 @@ if TYPE_CHECKING:
 KEY_MAX_BYTES = const(32)
 VALUE_MAX_BYTES = const(128)
 LEASE_SIZE = const(12)
-RESERVED = TTL_OF = b"\xf7"
+RESERVED = b"\xf7"
+TTL_OF = b"\xf7"
 LOCK = b"\xf8"
 OWNER_OF = b"\xf9"
 ABSENT = b"\xff"
@@ -99,9 +100,11 @@ def encode_value(value: "Value | None") -> bytes:
             raise ValueError("a float must be finite and within +-3.4e38, not %r" % value)
         return data
     if type(value) is str:
-        tag, data = b"", _encode_text(value)
+        tag = b""
+        data = _encode_text(value)
     elif type(value) is bytes:
-        tag, data = pack("B", _BYTES), value
+        tag = pack("B", _BYTES)
+        data = value
     else:
         text = "a value must be an int, float, bool, str or bytes, not %s: convert it with %s()"
         convert = "bytes" if isinstance(value, (bytearray, memoryview)) else "json.dumps"
@@ -211,7 +214,8 @@ def record_sizes(parts: "Iterable[Bytes]", size_max: int) -> bytearray | None:
         if size_max < 0:
             return None
         data = rest + part
-        at, size = 0, len(data)
+        at = 0
+        size = len(data)
         while at < size:
             end = at + 2 + data[at]
             if end > size:

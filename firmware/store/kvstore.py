@@ -152,7 +152,8 @@ def update_command(
         ValueError: A key or a value is out of range, both dicts are empty, or the command exceeds
             `raft.wire.COMMAND_MAX` bytes.
     """
-    new, expected = _by_key(changes), _by_key({} if expect is None else expect)
+    new = _by_key(changes)
+    expected = _by_key({} if expect is None else expect)
     command = b""
     for key in sorted(set(new) | set(expected)):
         if key in expected:
@@ -187,12 +188,16 @@ def _checked(command: bytes) -> bytes:
 def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
     """Split a command into (operation, encoded key, encoded value); None if it is malformed."""
     clauses = []
-    at, size, op, key = 0, len(command), 0, b""
+    at = 0
+    size = len(command)
+    op = 0
+    key = b""
     try:
         if AS_OWNER <= command[0] <= WITH_TTL:
             at = 1 + LEASE_SIZE
         while at < size:
-            previous_op, op = op, command[at]
+            previous_op = op
+            op = command[at]
             if previous_op == EXPECT and op == SET and command[at + 1] == 0:
                 middle = at + 2
             else:
@@ -209,7 +214,7 @@ def parse(command: bytes) -> "list[tuple[int, bytes, bytes]] | None":
                 return None
             if key >= RESERVED and op != EXPECT:
                 is_swap = len(clauses) == 1 and clauses[0][1] == key and at == size
-                if not is_swap or value != ABSENT and not is_lease(value):
+                if not is_swap or (value != ABSENT and not is_lease(value)):
                     return None
             clauses.append((op, key, value))
     except (IndexError, ValueError):
@@ -297,7 +302,8 @@ class KeyValueStore:
         Returns:
             The records, and the key to continue with, which is `end` if none was left out.
         """
-        buffer, sizes = self.buffer, self._sizes
+        buffer = self.buffer
+        sizes = self._sizes
         position, begin = self._find(first)
         _, stop = self._find(end)
         at = begin
@@ -375,7 +381,8 @@ class KeyValueStore:
                 return NOT_OWNER
         clauses.reverse()  # a lock's clause is the last, and NOT_HELD has priority over MISMATCH
         writes = []
-        size, count = len(self.buffer), len(self._sizes)
+        size = len(self.buffer)
+        count = len(self._sizes)
         for op, key, value in clauses:
             position, at, present = self._look_up(key)
             if op == EXPECT:
@@ -422,7 +429,8 @@ class KeyValueStore:
         if not size or not record:
             return True
         skip = 1 + record[0]
-        old, new = self.buffer[at + skip : at + size], record[skip:]
+        old = self.buffer[at + skip : at + size]
+        new = record[skip:]
         if is_string(old):
             return not is_string(new)
         return type(decode_value(new)) is not type(decode_value(old))
@@ -455,8 +463,10 @@ class KeyValueStore:
 
     def _find(self, key: bytes) -> tuple[int, int]:
         """Return the position and the offset of the first record whose key is not below `key`."""
-        buffer, sizes = self.buffer, self._sizes
-        low, high = 0, (len(sizes) - 1) // _GROUP
+        buffer = self.buffer
+        sizes = self._sizes
+        low = 0
+        high = (len(sizes) - 1) // _GROUP
         while low < high:  # find the last group that begins below `key`
             middle = (low + high + 1) >> 1
             at = self._starts[middle] + 1
@@ -464,7 +474,8 @@ class KeyValueStore:
                 low = middle
             else:
                 high = middle - 1
-        position, at = low * _GROUP, self._starts[low]
+        position = low * _GROUP
+        at = self._starts[low]
         while at < len(buffer) and buffer[at + 1 : at + 1 + buffer[at]] < key:
             at += sizes[position]
             position += 1
@@ -485,7 +496,8 @@ class KeyValueStore:
         growth = len(record) - size
         if not growth:
             return
-        sizes, starts = self._sizes, self._starts
+        sizes = self._sizes
+        starts = self._starts
         sizes[position : position + (size > 0)] = pack("B", len(record)) if record else b""
         for group in range(position // _GROUP + 1, len(sizes) // _GROUP + 1):
             if not record:  # a record has moved into the previous group

@@ -45,20 +45,26 @@ def reply(store: "KeyValueStore", query: bytes) -> list[bytes]:
         query[at : at + end_size],
         query[at + end_size :],
     )
-    changes, flags = store.change_log.since(revision), 0
+    changes = store.change_log.since(revision)
+    flags = 0
     if changes is None:
-        changes, flags, cursor = [], RESTART, first
+        changes = []
+        flags = RESTART
+        cursor = first
     changes = [change for change in changes if first <= change[1] < cursor]
     pages: list[bytes] = []
     while len(pages) < PAGES_MAX and not flags & COMPLETE:
-        records, free = b"", STATUS_DATA_MAX - PAGE_HEAD_SIZE
+        records = b""
+        free = STATUS_DATA_MAX - PAGE_HEAD_SIZE
         while changes:
             changed_at, key = changes[0]
             record = store.records(key, key + b"\0", STATUS_DATA_MAX)[0]
             record = record or pack("B", len(key)) + key + ABSENT
             if len(record) > free:
                 break
-            records, free, revision = records + record, free - len(record), changed_at
+            records = records + record
+            free = free - len(record)
+            revision = changed_at
             changes.pop(0)
         if not changes:
             revision = store.revision

@@ -187,10 +187,12 @@ class BrokerConnection:
         A key that the settings name has an entity before it exists. If that entity is a sensor, it
         is unavailable, like that of an ephemeral key that is gone.
         """
-        store, entry = self._replica.state_machine, entry_of(key, self._entities)
-        value, component = store.get(key), entry.get("component", "")
+        store = self._replica.state_machine
+        entry = entry_of(key, self._entities)
+        value = store.get(key)
+        component = entry.get("component", "")
         is_named = component and key in self._entities and key[-1] != "*"
-        if "exclude" in entry or value is None and not is_named:
+        if "exclude" in entry or (value is None and not is_named):
             return None, None, None
         if component == "event":  # it must be available before its first event
             return _STORE, component, value
@@ -224,7 +226,8 @@ class BrokerConnection:
             if len(self._reshaped) < _RESHAPED_MAX:
                 self._reshaped[key] = self._entity(key)[0]
                 return
-        self._needs_resync, self._resync_ms = True, 0
+        self._needs_resync = True
+        self._resync_ms = 0
 
     def _key_behind(self, encoded_key: bytes) -> str | None:
         """Return the key that a record concerns, or None for a lock or an excluded key.
@@ -238,7 +241,8 @@ class BrokerConnection:
 
     def _publish_everything(self) -> None:
         """Resync: ask for the retained values, and begin a pass that also creates the entities."""
-        client, base = self._client, self._base
+        client = self._client
+        base = self._base
         client.subscribe({base + "+/+": STATE_OPTIONS})
         client.publish(base + "online", "online")
         self._describe("sensor", "leader", "leader", {"name": "leader", "ic": "mdi:crown"}, 0, {})
@@ -248,7 +252,10 @@ class BrokerConnection:
         if not self._revision and not client.has_session:
             client.publish(base + "result", "no gateway was connected: commands may be lost", False)
         self._revision = self._revision or self._replica.state_machine.revision
-        self._cursor, self._is_resync, self._needs_pass, self._health = "", True, False, {}
+        self._cursor = ""
+        self._is_resync = True
+        self._needs_pass = False
+        self._health = {}
 
     def _is_background_idle(self) -> bool:
         return self._cursor is None and not self._stale
@@ -258,10 +265,12 @@ class BrokerConnection:
         if not self._dirty:
             self._collect_changes()
         if self._needs_pass and self._cursor is None:
-            self._cursor, self._is_resync, self._needs_pass = "", False, False
+            self._cursor = ""
+            self._is_resync = False
+            self._needs_pass = False
         turn = self._turn = (self._turn + 1) % _TURNS
         is_idle = self._is_background_idle()
-        if self._dirty and (turn > 1 or is_idle and not self._reshaped):
+        if self._dirty and (turn > 1 or (is_idle and not self._reshaped)):
             self._publish_key(self._dirty.pop(0), False)
         elif self._reshaped and (turn % 2 or is_idle):
             self._publish_key(next(iter(self._reshaped)), True)
@@ -359,7 +368,8 @@ class BrokerConnection:
             words.remove(self._name(node))
         config["name"] = "key " + key if is_decimal(key) else "/".join(words) or None
         self._mark(key, component, part)
-        name, state = "store_" + identifier(key), part + "/" + level(key)
+        name = "store_" + identifier(key)
+        state = part + "/" + level(key)
         self._describe(component, name, state, config, node, entry_of(key, self._entities))
 
     def _withdraw(self, key: str, component: str) -> None:
@@ -372,7 +382,8 @@ class BrokerConnection:
 
     def _publish_health(self) -> None:
         """Publish the leader and the reachability of each node."""
-        replica, leader = self._replica, self._replica.raft.leader
+        replica = self._replica
+        leader = self._replica.raft.leader
         nodes = self._members()
         self._publish_state(0, "leader", replica.name_of(leader) or str(leader or "none"))
         for node in nodes:
@@ -381,7 +392,8 @@ class BrokerConnection:
             health: dict = {"reachable": replica.is_online(node)}
             if health["reachable"]:
                 health["role"] = "leader" if node == leader else "follower"
-            state, is_described = "node/%d" % node, node in self._health
+            state = "node/%d" % node
+            is_described = node in self._health
             self._publish_state(node, state, json.dumps(health))
             if not is_described:
                 config = {"dev_cla": "connectivity", "ent_cat": "diagnostic"}
@@ -451,7 +463,8 @@ class BrokerConnection:
         if len(levels) == 3 and levels[0] == "store" and levels[2] == "set":
             name = levels[1]
             if len(name) > _LEVEL_MAX:
-                name, text = name[:_ECHOED_MAX], None
+                name = name[:_ECHOED_MAX]
+                text = None
             self._commands.append((name, text, number, now_ms))
             return
         if number:
@@ -481,7 +494,8 @@ class BrokerConnection:
         if level(key) != levels[-1]:
             return None
         if len(levels) == 3 and levels[0] == "entity":
-            part, component = text, levels[1]
+            part = text
+            component = levels[1]
             if len(component) > KEY_MAX_BYTES or not component.replace("_", "").isalpha():
                 return None
             is_current = self._is_meant(part, key, component)
@@ -492,11 +506,13 @@ class BrokerConnection:
             is_gone = node < codes.FIRST_CLIENT_ID and node not in self._members()
             return ("node", node, None) if is_gone else None
         else:
-            part, component, entity = levels[0], None, self._entity(key)
+            part = levels[0]
+            component = None
+            entity = self._entity(key)
             is_ahead = self._cursor is not None and key > self._cursor  # the pass will publish it
             is_current = part == entity[0] and (is_ahead or text == _payload(entity[2]))
         # A reshaped key may change back before it is published, and would then leave this behind.
-        if part not in (_STORE, _EPHEMERAL) or is_current and key not in self._reshaped:
+        if part not in (_STORE, _EPHEMERAL) or (is_current and key not in self._reshaped):
             return None
         return part, key, component
 

@@ -232,7 +232,8 @@ class Gateway(Appointer):
         from raftnow.firmware.wifi.mqtt import BrokerRejected
 
         replica = self.replica
-        stream = connection = None
+        stream = None
+        connection = None
         appointment = self.writer.appointment = self.appointment()
         try:
             stream = self._station.router.connect(self._settings.broker, self._settings.port)

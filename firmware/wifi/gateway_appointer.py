@@ -70,7 +70,8 @@ class Appointer:
         nodes: The ids of the nodes that may be the gateway. If it is empty, any node may.
     """
 
-    due_ms = wakes_on = 0
+    due_ms = 0
+    wakes_on = 0
 
     def __init__(
         self,

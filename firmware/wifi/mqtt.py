@@ -195,7 +195,8 @@ class MqttClient:
             reason = body[kind == _CONNACK] if body else 0
             if reason or kind == _DISCONNECT:
                 raise BrokerRejected(reason)
-            self._is_connected, self.has_session = True, body[0] == 1
+            self._is_connected = True
+            self.has_session = body[0] == 1
             self._unanswered = 0
         elif kind == _SUBACK:
             reason = max(
@@ -220,7 +221,8 @@ class MqttClient:
         end = begin + size
         if not begin or len(self._in) < end:
             return None
-        kind, body = self._in[0], self._in[begin:end]
+        kind = self._in[0]
+        body = self._in[begin:end]
         self._in = self._in[end:]
         return kind, body
 
@@ -239,7 +241,8 @@ def read_length(data: bytes, at: int) -> tuple[int, int]:
 
     Return (value, end offset), or (0, 0) if it is incomplete.
     """
-    length = shift = 0
+    length = 0
+    shift = 0
     while at < len(data):
         if shift == 7 * _LENGTH_SIZE_MAX:
             raise ValueError("length too long")

@@ -27,7 +27,8 @@ def synchronise(
     replica: "Replica", router: "Router", server: str, random_bytes: "Callable[[int], bytes]"
 ) -> "Generator[None, None, None]":
     """Set the time of day from `server`, now and every hour. Yield while waiting, and never end."""
-    time_of_day, retry_ms = replica.find(TimeOfDay), _RETRY_MS
+    time_of_day = replica.find(TimeOfDay)
+    retry_ms = _RETRY_MS
     assert time_of_day is not None
     while True:
         try:
@@ -35,10 +36,12 @@ def synchronise(
             if not is_ip_address(server):
                 address = yield from resolve(replica, router, server, random_bytes(2))
             yield from _ask_time(replica, router, address, random_bytes(8), time_of_day)
-            wait_ms, retry_ms = _EVERY_MS, _RETRY_MS
+            wait_ms = _EVERY_MS
+            retry_ms = _RETRY_MS
         except Exception as error:  # a server may send anything, and must not stop the node
             print("raftnow: no time from %s: %s" % (server, error))
-            wait_ms, retry_ms = retry_ms, min(2 * retry_ms, _EVERY_MS)
+            wait_ms = retry_ms
+            retry_ms = min(2 * retry_ms, _EVERY_MS)
         end_ms = replica.now_ms() + wait_ms
         while replica.now_ms() < end_ms:
             yield

@@ -232,7 +232,7 @@ class Station:
             replica.postpone_election(replica.now_ms())
         if channel and self.failure in (LOST, NOT_FOUND):
             self.failure = 0
-        if channel == home or channel and now_ms - self._alone_ms >= _ALONE_MS:
+        if channel == home or (channel and now_ms - self._alone_ms >= _ALONE_MS):
             self.state = JOINING
             self._channel = channel
             self._misses = 0
@@ -299,7 +299,7 @@ class Station:
         raft = self.replica.raft
         report = self.state + STATES * self.failure
         is_due = raft.leader != self._leader or now_ms >= self._report_ms
-        if report != self._reported or is_due and self.state != IDLE:
+        if report != self._reported or (is_due and self.state != IDLE):
             pause_ms = _REPORT_MS + raft.random_below(_REPORT_MS)
             if self.state == SEARCHING and now_ms - self._found_ms >= FRESH_MS:
                 pause_ms *= SEARCH_FACTOR

@@ -33,7 +33,7 @@ def transfer(link: Link, target: int, timeout_s: float) -> None:
     link.run(lambda: command.state == STATE_REJECTED or link.leader() == target, timeout_s)
     link.client.finished()
     if link.leader() != target:
-        why = "%s did not become the leader within %g s" % (link.client.label(target), timeout_s)
+        why = f"{link.client.label(target)} did not become the leader within {timeout_s:g} s"
         raise LinkError(command.text if command.state == STATE_REJECTED else why)
 
 
@@ -83,11 +83,12 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     Raises:
         LinkError: If it does not answer, or is not back within `timeout_s`.
     """
-    nodes, label = link.client.nodes, link.client.label(node)
+    nodes = link.client.nodes
+    label = link.client.label(node)
     link.wait_node(timeout_s)
     reading = link.read(node, timeout_s, STALE, MEMBERS)
     if reading.boot is None:
-        raise LinkError("%s does not answer, and was not restarted: is it on?" % label)
+        raise LinkError(f"{label} does not answer, and was not restarted: is it on?")
     boot = reading.boot
     request = link.client.admin_request(node, ADMIN_RESTART, boot[1], link.now_ms())
     # The reply may be lost, but a new boot is proof enough.
@@ -95,7 +96,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     link.client.cancel(request, link.now_ms())
     link.client.finished()
     if nodes[node].boot == boot:
-        text = "%s has not come back within %g s: see 'raftnow status'" % (label, timeout_s)
+        text = f"{label} has not come back within {timeout_s:g} s: see 'raftnow status'"
         raise LinkError(text if request.state == DONE else request.text)
 
 
@@ -126,9 +127,8 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     while link.read(node, MEMBERS_S).state != DONE:  # which a diverged node rejects
         if link.passed_s() >= end_s:
             raise LinkError(
-                "%s is not repaired yet. It continues once the other voters have a"
+                f"{link.client.label(node)} is not repaired yet. It continues once the other voters have a"
                 " majority without it, and their leader has not diverged: see 'raftnow status'"
-                % link.client.label(node)
             )
         link.run(lambda: False, AGAIN_S)
 

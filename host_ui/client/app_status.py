@@ -19,7 +19,7 @@ def app_error_texts(app_errors: Mapping[int, str | None], names: Mapping[int, st
     for node, app_error in app_errors.items():
         if app_error:
             nodes.setdefault(app_error, []).append(node)
-    return ["%s: %s" % (node_names(nodes[text], len(app_errors), names), text) for text in nodes]
+    return [f"{node_names(nodes[text], len(app_errors), names)}: {text}" for text in nodes]
 
 
 def read_modules(app: AppFile) -> dict[str, bytes]:
@@ -28,9 +28,10 @@ def read_modules(app: AppFile) -> dict[str, bytes]:
     Raises:
         ValueError, IndexError: The file is damaged.
     """
-    folder, buffer = AppFileSystem(app), bytearray(app.total)
+    folder = AppFileSystem(app)
+    buffer = bytearray(app.total)
     return {
-        name: bytes(buffer[: folder.open("/%s.mpy" % name, "rb").readinto(buffer)])
+        name: bytes(buffer[: folder.open(f"/{name}.mpy", "rb").readinto(buffer)])
         for name in folder.names
     }
 
@@ -41,7 +42,8 @@ def split_app(app: Mapping[str, bytes]) -> tuple[dict[str, bytes], bytes]:
     Args:
         app: {name of a module, or absolute path of a file: its contents}.
     """
-    modules, files = {}, b""
+    modules = {}
+    files = b""
     for name, data in app.items():
         if name.startswith("/"):
             path = name[1:].encode()
@@ -76,7 +78,7 @@ class AppStatus:
             return self.error
         text = "the new app failed (%s), so the nodes went back to %s"
         text %= (self.failed, self.name or "none")
-        return "%s, which fails too (%s)" % (text, self.error) if self.error else text
+        return f"{text}, which fails too ({self.error})" if self.error else text
 
     def share(self, size: int) -> float | None:
         """Return the received fraction of an incoming `size`-byte app; None if complete."""

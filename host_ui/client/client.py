@@ -215,12 +215,14 @@ class Client:
 
     def outgoing(self) -> list[bytes]:
         """Drain the datagrams to send to the collector, oldest first."""
-        taken, self._outgoing = self._outgoing, []
+        taken = self._outgoing
+        self._outgoing = []
         return taken
 
     def received(self) -> list[ReceivedFrame]:
         """Drain the frames received or sent since the last call, oldest first."""
-        taken, self._received = self._received, []
+        taken = self._received
+        self._received = []
         return taken
 
     def finished(self) -> list[Command]:
@@ -321,7 +323,8 @@ class Client:
         node = max(seen, key=lambda node: seen[node])
         if self.leader and now_ms - seen[self.leader[1]] < LEADER_SPEAKS_MS:
             node = self.leader[1]
-        words, target = ADMIN_TEXTS[ADMIN_SET_TIME], round(1000 * (unix_s - FIRST_S))
+        words = ADMIN_TEXTS[ADMIN_SET_TIME]
+        target = round(1000 * (unix_s - FIRST_S))
         return self._start(node, now_ms, words, target=target, operation=ADMIN_SET_TIME)
 
     def send_app_chunk(self, app: int, bundle: bytes, offset: int, now_ms: int) -> int:
@@ -458,7 +461,8 @@ class Client:
         # A zero means that the collector does not know the value, as for a frame that it has sent.
         mac = mac if any(mac) else None
         received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi or None, mac)
-        message, reason = received.message, received.reason
+        message = received.message
+        reason = received.reason
         self._received.append(received)
         if message is None:
             if reason == "version" and frame[2] | frame[3] << 8 == self.codec.cluster:
@@ -488,7 +492,8 @@ class Client:
             # Only the leader of a term sends AppendEntries (§5.2), even if that frame was dropped.
             self._led_ms = now_ms
             if self.leader is None or message.term >= self.leader[0]:
-                before, self.leader = self.leader, (message.term, message.src)
+                before = self.leader
+                self.leader = (message.term, message.src)
                 if self.leader != before:
                     self._commands.lead(message.src, now_ms)
         if message.type == APPEND:

@@ -100,7 +100,7 @@ class Connection(StoreApi):
 
         def __getattr__(self, name: str) -> object:
             if name in APP_ONLY:
-                raise AttributeError("%s exists only in an app: %s" % (name, APP_ONLY[name]))
+                raise AttributeError(f"{name} exists only in an app: {APP_ONLY[name]}")
             return super().__getattribute__(name)
 
     async def set(
@@ -147,7 +147,8 @@ class Connection(StoreApi):
 
     async def open(self) -> None:
         """Wait for a frame from any node. Raises Unavailable, with a diagnosis, if none comes."""
-        link, client = self._link, self._client
+        link = self._link
+        client = self._client
         await self._wait(lambda: client.nodes or link.silence_reason(), self._timeout_ms)
         if not client.nodes:
             raise self._unavailable("no node answers")
@@ -228,7 +229,7 @@ class Connection(StoreApi):
             await self._wait(lambda: False, AGAIN_MS)
         whom = self._client.label(self._node) if self._node else "the cluster"
         if level == STALE:
-            raise self._unavailable("no answer from %s" % whom)
+            raise self._unavailable(f"no answer from {whom}")
         why = "no answer from %s, or no quorum (only a stale read works without one)"
         raise self._unavailable(why % whom)
 
@@ -245,7 +246,8 @@ class Connection(StoreApi):
 
     def _best_node(self, failed: dict[int, int]) -> int:
         """Choose a reachable node that has not failed lately: the leader, or the most current."""
-        leader, reachable = self._link.leader(), self._reachable()
+        leader = self._link.leader()
+        reachable = self._reachable()
         return min(
             reachable or self._client.nodes,
             key=lambda node: (failed.get(node, float("-inf")), node != leader, -self._index(node)),
@@ -264,7 +266,8 @@ class Connection(StoreApi):
         if self._follower is None:
             self._confirmed_ms = self._link.now_ms()
             self._follower = asyncio.create_task(self._keep_copy())
-        follower, began_ms = self._follower, self._warned_ms
+        follower = self._follower
+        began_ms = self._warned_ms
 
         def has_changed() -> bool:
             return self._copy_index >= 0 and self._copy.revision != revision
@@ -280,7 +283,7 @@ class Connection(StoreApi):
         if not has_changed():
             self._warned_ms = self._link.now_ms()
             why = self._unavailable("no quorum confirms them")
-            raise Unavailable("the watched values may be out of date: %s" % why)
+            raise Unavailable(f"the watched values may be out of date: {why}")
         return self._copy
 
     async def _keep_copy(self) -> None:
@@ -297,7 +300,8 @@ class Connection(StoreApi):
                 failed[node] = reading.started_ms
                 self._failures += 1
             elif level == LINEARIZABLE:
-                self._confirmed_ms, self._failures = reading.started_ms, 0
+                self._confirmed_ms = reading.started_ms
+                self._failures = 0
                 failed.clear()
             # After a failover, the next node may be behind. A watcher must never go back.
             if reading.state == DONE and reading.applied_index > self._copy_index:

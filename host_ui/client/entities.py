@@ -22,7 +22,7 @@ class EntityError(ConfigError):
 
     def __init__(self, problem: str, *path: str) -> None:
         where = " of ".join(map(repr, reversed(path)))
-        super().__init__("%s in [gateway.entities] %s" % (where, problem))
+        super().__init__(f"{where} in [gateway.entities] {problem}")
         self.path = path
 
 
@@ -187,7 +187,8 @@ def readable(entry: dict) -> dict:
 
 def state_class(given: dict[str, Any]) -> str | None:
     """Return the state class with which Home Assistant keeps statistics of a sensor, if it can."""
-    device_class, unit = given.get("device_class"), given.get("unit_of_measurement")
+    device_class = given.get("device_class")
+    unit = given.get("unit_of_measurement")
     found = _STATE_CLASSES.get(str(device_class), "measurement")
     is_allowed = found != "measurement_angle" or unit == "°"
     return found if (device_class or unit) and is_allowed else None
@@ -209,13 +210,14 @@ def _roles(given: dict[str, Any]) -> dict[str, Role]:
 def _entry(name: str, given: dict[str, Any]) -> dict:
     if given.get("exclude"):
         return {"exclude": True}
-    entry, roles = _pick(given, "component", "ttl"), _roles(given)
+    entry = _pick(given, "component", "ttl")
+    roles = _roles(given)
     options: dict[str, Any] = {}
     for option, role in roles.items():
         key = given[option]
         # A key moves between store/ and ephemeral/. But "+" would also match node/3.
-        options[role.state] = "~/%s/%s" % ("store" if is_decimal(key) else "+", level(key))
-        options |= dict.fromkeys(role.commands, "~/store/%s/set" % level(key)) | dict(role.options)
+        options[role.state] = "~/{}/{}".format("store" if is_decimal(key) else "+", level(key))
+        options |= dict.fromkeys(role.commands, f"~/store/{level(key)}/set") | dict(role.options)
     kept = ("stat_t", "cmd_t")  # the gateway's topics for the entry's own key
     if "component" in given:
         own = COMPONENTS[given["component"]].own
@@ -244,7 +246,7 @@ def _add_own_key(name: str, given: dict[str, Any], own: Role, entry: dict, optio
         words = payloads or given.get("options")
         entry["like"] = _like(words) if words else own.like
     if component == "event":
-        options["stat_t"] = "~/store/%s/event" % level(name)
+        options["stat_t"] = f"~/store/{level(name)}/event"
     elif not own.commands:
         entry["sensor"] = True
     if component == "sensor" and state_class(given):
@@ -271,7 +273,7 @@ def _share(entry: dict, wanted: dict, name: str, option: str) -> None:
         present = entry.setdefault(field, value)
         if present != value or isinstance(present, bool) != isinstance(value, bool):
             what = "type" if field == "like" else field
-            problem = "names a key to which an entity gives another %s: use another key" % what
+            problem = f"names a key to which an entity gives another {what}: use another key"
             raise EntityError(problem, name, option)
 
 
@@ -299,15 +301,16 @@ def _check_key(key: str, *path: str) -> None:
     try:
         encode_key(key)
     except ValueError as error:
-        raise EntityError("is not a key: %s" % error, *path) from None
+        raise EntityError(f"is not a key: {error}", *path) from None
 
 
 def _check_component(name: str, given: dict[str, Any], component: Component) -> None:
-    kind, roles = given["component"], _roles(given)
+    kind = given["component"]
+    roles = _roles(given)
     for option in component.required:
         if option not in given:
             example = '"a key"' if option in component.keys else '["a", "b"]'
-            raise EntityError("is a %s, which needs %s = %s" % (kind, option, example), name)
+            raise EntityError(f"is a {kind}, which needs {option} = {example}", name)
     if name.endswith("*") and (roles or kind == "event"):
         raise EntityError("uses particular keys, so it needs the full name, without *", name)
     for option in roles:
@@ -329,7 +332,7 @@ def _check_option(name: str, given: dict[str, Any], option: str) -> None:
         if option.endswith("_topic") or option == "qos":
             advice = "it is set by the gateway, so " + advice
         elif similar := difflib.get_close_matches(option, known, n=1):
-            advice = "did you mean %r?" % similar[0]
+            advice = f"did you mean {similar[0]!r}?"
         raise EntityError("is not an option: " + advice, name, option)
     is_strings = isinstance(value, list) and value and all(isinstance(one, str) for one in value)
     if option in ("options", "modes") and not is_strings:
@@ -343,4 +346,4 @@ def _check_option(name: str, given: dict[str, Any], option: str) -> None:
         try:
             with_ttl(b"", given["ttl"], b"")
         except (TypeError, ValueError) as error:
-            raise EntityError("is wrong: %s" % error, name, option) from None
+            raise EntityError(f"is wrong: {error}", name, option) from None

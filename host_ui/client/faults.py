@@ -92,11 +92,11 @@ class Fault:
             object.__setattr__(self, "lasts_s", LASTS_S)
         wrong = self._validation_error()
         if wrong:
-            raise FaultError("%s: %s" % (self.kind, wrong))
+            raise FaultError(f"{self.kind}: {wrong}")
 
     def _validation_error(self) -> str | None:
         if self.kind not in KINDS:
-            return "no such fault; choose one of %s" % ", ".join(KINDS)
+            return "no such fault; choose one of {}".format(", ".join(KINDS))
         nodes = self.nodes
         for node in nodes:
             if not 0 < node < FIRST_CLIENT_ID:
@@ -159,7 +159,7 @@ def _with_ids(text: str, names: Mapping[int, str]) -> str:
     name = "|".join([*map(re.escape, usable), DEFAULT_NAME])
     try:
         return re.sub(
-            r"(?<![^\s/|>])(%s)(?=[\s/|]|->|$)" % name, lambda m: str(read_node(m[1], names)), text
+            rf"(?<![^\s/|>])({name})(?=[\s/|]|->|$)", lambda m: str(read_node(m[1], names)), text
         )
     except ValueError as error:
         raise FaultError(str(error)) from None
@@ -169,7 +169,9 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     """Parse `text` into a Fault. `names` is {node id: name}. Raises FaultError if it is invalid."""
     kind, _, rest = text.strip().partition(" ")
     rest = _with_ids(rest, names or {})
-    groups, amount, lasts_s = [[]], None, None
+    groups = [[]]
+    amount = None
+    lasts_s = None
     at = 0
     rest = rest.rstrip()
     while at < len(rest):
@@ -189,7 +191,7 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
             lasts_s = int(lasts)
         elif number:
             if kind not in (LASTING if unit == "%" else TIMED):
-                raise FaultError("%s: leave out '%s %s'" % (kind, number, unit))
+                raise FaultError(f"{kind}: leave out '{number} {unit}'")
             amount = int(number)
         else:
             groups[-1].append(int(node))
@@ -246,7 +248,7 @@ class FaultInjector:
         if kind in POWER:
             if not self._power:
                 raise FaultError(
-                    "%s works on simulated nodes only: pull the plug of a real one" % kind
+                    f"{kind} works on simulated nodes only: pull the plug of a real one"
                 )
             lasts = () if fault.lasts_s is None else (fault.lasts_s,)
             for node in fault.nodes:
@@ -254,7 +256,7 @@ class FaultInjector:
             return []
         if kind in ADMIN_OPERATIONS:
             if self.client.leader is None:
-                raise FaultError("%s: this needs a leader, and there is none" % kind)
+                raise FaultError(f"{kind}: this needs a leader, and there is none")
             leader = self.client.leader[1]
             return [
                 self.client.admin_request(leader, ADMIN_OPERATIONS[kind], b, now_ms)

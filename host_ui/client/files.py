@@ -43,7 +43,7 @@ def save(folder: pathlib.Path, name: str, data: bytes) -> pathlib.Path:
     folder = folder.resolve()
     path = (folder / name.lstrip("/")).resolve()
     if folder not in path.parents:
-        raise ValueError("%r leads out of %s" % (name, folder))
+        raise ValueError(f"{name!r} leads out of {folder}")
     path.parent.mkdir(parents=True, exist_ok=True)
     with open_private(path) as file:
         file.write(data)

@@ -42,19 +42,19 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     known = {
         ACTIVE: (None, None),
         NO_ROUTER: (
-            "no node finds the Wi-Fi %(wifi)s" % details,
+            "no node finds the Wi-Fi {wifi}".format(**details),
             "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?"
             " If only the leader is near it, run 'raftnow cluster set-channel' with its channel",
         ),
         NO_BROKER: (
-            "the broker at %(broker)s does not answer" % details,
+            "the broker at {broker} does not answer".format(**details),
             "is it on? Is the address right in cluster.toml?",
         ),
         REJECTED: (
             "the broker rejects the nodes, with MQTT code %d" % number,
             "the log of the broker says why",
         ),
-        FAILED: ("%s cannot be the gateway" % label, "'raftnow logs' says why: report it"),
+        FAILED: (f"{label} cannot be the gateway", "'raftnow logs' says why: report it"),
         NO_NODE: (
             "no node that may be the gateway is reachable",
             "switch one on, or add to `nodes` under [gateway] and run 'raftnow config push'",
@@ -63,15 +63,18 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
     }
     what = known.get(kind, known[FAILED])
     if kind == NO_ROUTER and number in WRONG_PASSWORD:
-        what = "the router rejects the password of the Wi-Fi %(wifi)s" % details, _AGAIN
+        what = "the router rejects the password of the Wi-Fi {wifi}".format(**details), _AGAIN
     elif kind == NO_ROUTER and number == NO_ADDRESS:
         what = "the router gives the nodes no address", "is its DHCP server on, or is it full?"
     elif kind == NO_ROUTER and number not in (0, LOST, NOT_FOUND):
         what = "the router rejects the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
     if kind == REJECTED and number in _USER:
-        what = "the broker rejects the user '%(user)s' or the password" % details, _AGAIN
+        what = "the broker rejects the user '{user}' or the password".format(**details), _AGAIN
     if kind == REJECTED and number in NO_MQTT_5:
-        what = "%(broker)s is a broker without MQTT 5" % details, "update it: Mosquitto 1.6 has it"
+        what = (
+            "{broker} is a broker without MQTT 5".format(**details),
+            "update it: Mosquitto 1.6 has it",
+        )
     if kind == REJECTED and number == _TAKEN:
         what = "another cluster with the same name uses this broker", "switch that one off"
     return {

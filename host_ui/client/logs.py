@@ -48,7 +48,9 @@ class _Reader:
     """A position in one `log` of `node`. The next poll is due at `due_ms`."""
 
     def __init__(self, node: int, log: int, now_ms: int) -> None:
-        self.node, self.log, self.position = node, log, 0
+        self.node = node
+        self.log = log
+        self.position = 0
         self.due_ms = now_ms
         self.reading: Reading | None = None
         self.boot: tuple | None = None  # of the node, as in Reading
@@ -66,7 +68,10 @@ class _OutputReader(_Reader):
         self._at_ms: int | None = None  # of the last line
 
     def skip_to(self, position: int) -> None:
-        self.position, self.reading, self._text, self._mark = position, None, b"", ""
+        self.position = position
+        self.reading = None
+        self._text = b""
+        self._mark = ""
 
     def note_boot(self, boot: tuple, now_ms: int) -> Iterator[Line]:
         """Poll a node that has certainly restarted at once: it may be awake for a moment only."""
@@ -80,18 +85,23 @@ class _OutputReader(_Reader):
         yield from self._lines(len(self._text), now_ms)
         yield self._line(RESTARTED, now_ms)
         self.skip_to(0)
-        self.boot, self._node_s, self.due_ms = boot, 0, now_ms
+        self.boot = boot
+        self._node_s = 0
+        self.due_ms = now_ms
 
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
         if self.boot not in (None, boot) and not piece.now_s >= self._node_s >= _EPOCH_S:
             yield from self._start_over(boot, now_ms)  # the piece's position means nothing
             return
-        self.boot, self._node_s, self.due_ms = boot, piece.now_s, now_ms
+        self.boot = boot
+        self._node_s = piece.now_s
+        self.due_ms = now_ms
         lost = (piece.end - piece.left - self.position) & POSITION_MASK
         self.position = (self.position + lost + len(piece.data)) & POSITION_MASK
         if lost:
             yield from self._lines(len(self._text), now_ms)
-            self._text, self._mark = b"", EARLIER if self._left is None else GAP
+            self._text = b""
+            self._mark = EARLIER if self._left is None else GAP
         self._text += _CUT_TIME.sub(b"", piece.data) if lost else piece.data
         while time := _TIME.search(self._text):
             self._text = self._text[: time.start()] + self._text[time.end() :]
@@ -101,13 +111,13 @@ class _OutputReader(_Reader):
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
             self._text += b"\n"  # its own newline may never come
-        if is_at_end or self._left <= 0 and not self.is_complete:
+        if is_at_end or (self._left <= 0 and not self.is_complete):
             self.is_complete = True
             yield from self._lines(len(self._text), now_ms)
         # A node that prints more than can be read would otherwise be polled without a pause.
         if is_at_end and piece.now_s < _YOUNG_S:
             self.due_ms = now_ms + 2 * POLL_MS  # it may be waiting for a poll, to sleep again
-        elif is_at_end or lost and self._has_lost:
+        elif is_at_end or (lost and self._has_lost):
             self.due_ms = now_ms - now_ms % ROUND_MS + ROUND_MS  # all nodes at about the same time
         self._has_lost = lost > 0
 
@@ -116,7 +126,8 @@ class _OutputReader(_Reader):
         *lines, rest = self._text[:end].split(b"\n")
         self._text = rest + self._text[end:]
         for line in lines:
-            mark, self._mark = self._mark, ""
+            mark = self._mark
+            self._mark = ""
             if mark:
                 yield self._line(mark, at_ms)
             if text := line.rstrip(b"\r").decode(errors="replace"):
@@ -146,10 +157,13 @@ class _CrashLogReader(_Reader):
         if piece.data and self.position < piece.end:
             return
         if self.log == _OLD_CRASH_LOG:
-            self.log, self.position = _CRASH_LOG, 0
+            self.log = _CRASH_LOG
+            self.position = 0
             return
-        lines, self._text = self._text.decode(errors="replace").splitlines(), b""
-        self.boot, self.is_complete = boot, True
+        lines = self._text.decode(errors="replace").splitlines()
+        self._text = b""
+        self.boot = boot
+        self.is_complete = True
         yield from (Line(self.node, now_ms, CRASH + line, True) for line in lines if line)
 
 
@@ -186,7 +200,8 @@ class LogFollower:
         for reader in self._all_readers():
             reading = reader.reading
             if reading is not None and reading.finished:
-                reader.reading, reader.due_ms = None, now_ms + ROUND_MS
+                reader.reading = None
+                reader.due_ms = now_ms + ROUND_MS
                 if reading.state == DONE and (piece := reading.values_as(LogPiece)):
                     lines += reader.take(piece, reading.boot, now_ms)
         for node, (output, _) in self._readers.items():

@@ -50,7 +50,8 @@ class Mirror:
         """
         if len(page) < pages.PAGE_HEAD_SIZE:
             raise ValueError("a page has at least %d bytes" % pages.PAGE_HEAD_SIZE)
-        records, at = {}, pages.PAGE_HEAD_SIZE
+        records = {}
+        at = pages.PAGE_HEAD_SIZE
         while at < len(page):
             middle = key_end(page, at)
             end = value_end(page, middle)
@@ -58,7 +59,8 @@ class Mirror:
             at = end
         self._revision, flags = unpack_from(pages.PAGE_HEAD, page)
         if flags & pages.RESTART:
-            self._records, self.cursor = {}, self.keys[0]
+            self._records = {}
+            self.cursor = self.keys[0]
         for key, record in records.items():
             self.cursor = max(self.cursor, key + b"\0")
             if record:

@@ -25,7 +25,7 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
     if re.fullmatch("-?[0-9]{1,9}", digits):
         check_node(int(digits))
         return int(digits)
-    raise ValueError("node %r is unknown: use an id%s" % (text, or_one_of(names)))
+    raise ValueError(f"node {text!r} is unknown: use an id{or_one_of(names)}")
 
 
 def node_names(nodes: Iterable[int], count: int, names: Mapping[int, str]) -> str:

@@ -87,7 +87,8 @@ class Push:
         has_turn = not self._rounds
         self.holds = []
         for reading in self._readings:
-            node, running = reading.node, reading.values_as(AppStatus)
+            node = reading.node
+            running = reading.values_as(AppStatus)
             if running is None:
                 self._nodes.remove(node)
                 if node in self._learners:

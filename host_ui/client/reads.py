@@ -184,7 +184,8 @@ class ClientReads:
             message.data = reading.mirror.query()
             is_begun = reading.boot is not None
         else:
-            message.offset, message.data = len(reading.chunks.data), reading.query
+            message.offset = len(reading.chunks.data)
+            message.data = reading.query
             is_begun = message.offset > 0
         message.type = POLL
         message.dst = reading.node
@@ -210,7 +211,7 @@ class ClientReads:
         """Retransmit explicit reads, and end all reads that have not advanced for `timeout_ms`."""
         for reading in list(self._pending.values()):
             if now_ms - reading.advanced_ms >= timeout_ms:
-                reading.reason = "no answer from %s, nothing was read" % self._label(reading.node)
+                reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
                 if reading.boot and reading.copies < PROMPT_COPIES:
                     text = "the store changes faster than %s can send it: try again later"
                     reading.reason = text % self._label(reading.node)
@@ -234,7 +235,8 @@ class ClientReads:
         if not waiting:
             return
         urgency, _, node = min(waiting)
-        seen, part = self.nodes[node], STORE
+        seen = self.nodes[node]
+        part = STORE
         if urgency == 0:
             assert seen.poll is not None
             self._ask(seen.poll, now_ms)
@@ -292,14 +294,17 @@ class ClientReads:
             return
         whole = reading.chunks.take(message, is_fixed=reading.part == SETTINGS_VALUES)
         if whole is None:
-            reading.boot, reading.copies = (message.incarnation, message.epoch), 0
+            reading.boot = (message.incarnation, message.epoch)
+            reading.copies = 0
             self._ask(reading, now_ms)
         else:
             self._finish(reading, _READ[reading.part](whole), message)
 
     def _on_page(self, reading: Reading, message: Message, now_ms: int) -> bytes | None:
-        mirror, reply = reading.mirror, reading.chunks
-        boot, moment = (message.incarnation, message.epoch), (message.applied_index, message.digest)
+        mirror = reading.mirror
+        reply = reading.chunks
+        boot = (message.incarnation, message.epoch)
+        moment = (message.applied_index, message.digest)
         if mirror.boot not in (None, boot):
             self._start_over(reading, moment)
             self._ask(reading, now_ms)
@@ -308,10 +313,12 @@ class ClientReads:
         if message.offset == len(reply.data) and reply.moment in (None, moment):
             is_complete = mirror.take(bytes(message.data))
             reply.data += message.data
-            reply.moment, reading.copies = moment, 0
+            reply.moment = moment
+            reading.copies = 0
             mirror.boot = reading.boot = boot
             if mirror.cursor > reading.farthest:
-                reading.farthest, reading.advanced_ms = mirror.cursor, now_ms
+                reading.farthest = mirror.cursor
+                reading.advanced_ms = now_ms
             if is_complete:
                 return self._on_complete(reading, message)
             reading.due_ms = now_ms + RESEND_MS  # on a slow link, a second reply would delay this
@@ -320,8 +327,10 @@ class ClientReads:
         return None
 
     def _on_complete(self, reading: Reading, message: Message) -> bytes | None:
-        snapshot, moment = reading.mirror.snapshot(), (message.applied_index, message.digest)
-        store, is_whole = store_of(snapshot), reading.mirror.keys == ALL_KEYS
+        snapshot = reading.mirror.snapshot()
+        moment = (message.applied_index, message.digest)
+        store = store_of(snapshot)
+        is_whole = reading.mirror.keys == ALL_KEYS
         if is_whole and store.digest() != message.digest:
             self._start_over(reading, moment)  # corrupt: `tick` repeats the request
             return None
@@ -329,17 +338,20 @@ class ClientReads:
         if not is_whole:
             return None
         seen = self.nodes[reading.node]
-        seen.known, seen.store = moment, (message.applied_index, reading.values)
+        seen.known = moment
+        seen.store = (message.applied_index, reading.values)
         seen.mirror = reading.mirror
         return snapshot
 
     def _start_over(self, reading: Reading, moment: tuple[int, int]) -> None:
         """Discard what was read. The next poll has a new number, and the read's level again."""
-        reading.mirror, reading.boot = Mirror(reading.mirror.keys), None
+        reading.mirror = Mirror(reading.mirror.keys)
+        reading.boot = None
         reading.chunks.moment = moment
 
     def _finish(self, reading: Reading, values: object, message: Message) -> None:
-        reading.values, reading.applied_index = values, message.applied_index
+        reading.values = values
+        reading.applied_index = message.applied_index
         reading.boot = message.incarnation, message.epoch
         self._end(reading, DONE)
 

@@ -96,17 +96,17 @@ class Command:
         if self.node is None and self.state == SENT:
             return "waiting for a leader"
         if self.state == SENT and not self.is_admin_request and not self.session:
-            return "waiting for %s to open a session" % self.label
+            return f"waiting for {self.label} to open a session"
         if self.state == SENT:
-            return "sent to %s, waiting for its answer" % self.label
+            return f"sent to {self.label}, waiting for its answer"
         if self.state == IN_LOG:
             return "in the leader's log as entry %d of term %d" % (self.log_index, self.log_term)
         if self.fault is not None:
-            return "%s: %s" % (self.label, "done" if self.state == DONE else self.reason)
+            return "{}: {}".format(self.label, "done" if self.state == DONE else self.reason)
         if self.state == DONE and self.operation == ADMIN_SET_TIME:
-            return "%s has it, and passes it on" % self.label
+            return f"{self.label} has it, and passes it on"
         if self.state == DONE and self.operation:
-            return "%s begins to %s" % (self.label, ADMIN_TEXTS[self.operation])
+            return f"{self.label} begins to {ADMIN_TEXTS[self.operation]}"
         if self.state == DONE:
             return "committed as entry %d in %d ms" % (self.log_index, self.elapsed_ms)
         return self.reason

@@ -64,7 +64,7 @@ class Route:
     @property
     def is_searching(self) -> bool:
         """True if a collector board that answered now would be taken."""
-        return self.address is None or self.is_usb and not (self.usb and self.usb.node)
+        return self.address is None or (self.is_usb and not (self.usb and self.usb.node))
 
     def use_collector(self, address: Address | None) -> None:
         """Use the collector board at `address`. With None, search for one again."""

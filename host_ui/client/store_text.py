@@ -149,37 +149,40 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
     if clauses[-1][0] == SET and clauses[-1][1] >= RESERVED:
         return _lease_text(*clauses[-1][1:], names or {})
     is_one_key = len({key for _, key, _ in clauses}) == 1 and clauses[-1][0] == SET
-    changes, conditions = [], []
+    changes = []
+    conditions = []
     for op, encoded_key, encoded_value in clauses:
         if encoded_key >= RESERVED:
-            conditions.append("lock %s is held" % key_text(encoded_key[1:].decode()))
+            conditions.append(f"lock {key_text(encoded_key[1:].decode())} is held")
             continue
-        key, value = key_text(encoded_key.decode()), decode_value(encoded_value)
+        key = key_text(encoded_key.decode())
+        value = decode_value(encoded_value)
         if op == EXPECT:
             state = "missing" if value is None else value_text(value)
-            conditions.append("%s is %s" % ("it" if is_one_key else key, state))
+            conditions.append("{} is {}".format("it" if is_one_key else key, state))
         elif op == ADD:
-            changes.append("add %s to %s" % (value, key))
+            changes.append(f"add {value} to {key}")
         elif value is None:
-            changes.append("delete %s" % key)
+            changes.append(f"delete {key}")
         else:
-            changes.append("set %s to %s" % (key, value_text(value)))
+            changes.append(f"set {key} to {value_text(value)}")
     text = " and ".join(changes) or "change nothing"
     text += " (ephemeral)" if command[0] == AS_EPHEMERAL else ""
-    text += " for %s" % _ttl_text(command[1:]) if command[0] == WITH_TTL else ""
+    text += f" for {_ttl_text(command[1:])}" if command[0] == WITH_TTL else ""
     return text + (" if " + " and ".join(conditions) if conditions else "")
 
 
 def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
     """Describe the change of a lease or a timer to the encoded `value`."""
-    name, lease = key_text(key[1:].decode()), value[2:]
+    name = key_text(key[1:].decode())
+    lease = value[2:]
     if key[:1] == TTL_OF:
-        return "%s expires" % name + (" in %s" % _ttl_text(lease) if lease else "")
-    what = "%s %s" % ("lock" if key[:1] == LOCK else "ephemeral key", name)
+        return f"{name} expires" + (f" in {_ttl_text(lease)}" if lease else "")
+    what = "{} {}".format("lock" if key[:1] == LOCK else "ephemeral key", name)
     if not lease:
         return "release " + what
     owner = owner_of(lease) & 0xFF
-    return "%s acquires %s if it is free" % (node_label(owner, names.get(owner)), what)
+    return f"{node_label(owner, names.get(owner))} acquires {what} if it is free"
 
 
 def _ttl_text(timer: bytes) -> str:
@@ -225,20 +228,20 @@ def _read(what: str, present: Value, name: str, text: str, needs_string: bool) -
         with contextlib.suppress(ValueError):
             if type(parse_text(text)) is not bool and type(delta := parse_text(text, 0)) is int:
                 return delta
-        raise ValueError("%s must be an integer, not “%s”" % (name, text))
+        raise ValueError(f"{name} must be an integer, not “{text}”")
     if what == "cas" and text == _NOTHING and not isinstance(present, str):
         return None
     if present is None and needs_string:
         present = ""
     if present is None and re.fullmatch(r"0[0-9]+", text):
         advice = 'write %d for an integer, or "%s" with the quotes for a string' % (int(text), text)
-        raise ValueError("%s “%s” is ambiguous: %s" % (name, text, advice))
+        raise ValueError(f"{name} “{text}” is ambiguous: {advice}")
     if isinstance(present, str | None) and (string := _unquoted(text)) is not None:
         return string
     try:
         return parse_text(text, present)
     except ValueError as error:
-        raise ValueError("%s “%s” %s" % (name, text, error)) from None
+        raise ValueError(f"{name} “{text}” {error}") from None
 
 
 def _unquoted(text: str) -> str | None:
@@ -279,7 +282,7 @@ def change_text(key: Key, before: Value, after: Value) -> str:
     """Describe how a key's value has changed."""
     if is_same(before, after):
         return "the key had this value already"
-    return "%s: %s → %s" % (key_text(key), value_text(before), value_text(after))
+    return f"{key_text(key)}: {value_text(before)} → {value_text(after)}"
 
 
 def shortened(text: str, most: int = 18) -> str:

@@ -84,7 +84,7 @@ class Subscription:
         elif kind == protocol.REJECTED:
             reason = protocol.read_rejected(datagram)
             self.rejected += 1
-            self.rejection = protocol.REJECTION_TEXTS.get(reason, "rejected for reason %s" % reason)
+            self.rejection = protocol.REJECTION_TEXTS.get(reason, f"rejected for reason {reason}")
             if reason in (protocol.FULL, protocol.WRONG_SECRET):
                 self.denied = self.rejection
         elif kind == simulated.STATE:

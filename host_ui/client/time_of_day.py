@@ -105,7 +105,8 @@ def encode_zone(name: str) -> bytes:
         assert offset is not None
         return int(offset.total_seconds()) // QUARTER_S
 
-    encoded, began = b"", 0
+    encoded = b""
+    began = 0
     for change in _changes(offset_at):
         while began < change:
             length = min(change - began, _PERIOD_MAX)

@@ -52,7 +52,9 @@ def _test(word: str, names: Iterable[str]) -> _Test:
     match = _WORD.fullmatch(word)
     if match is None:
         return lambda line, field: word.lower() in line.lower()
-    name, operator, value = match[1].lower(), match[2], match[3].lower()
+    name = match[1].lower()
+    operator = match[2]
+    value = match[3].lower()
     if name not in names:
         raise FilterError(f"there is no field “{name}”, only {', '.join(names)}")
     if not value:

@@ -99,7 +99,8 @@ def kind_of(message: Message) -> str:
 
 def _details(message: Message) -> str:
     if message.type == APPEND:
-        first, last = message.prev_index + 1, message.prev_index + len(message.entries)
+        first = message.prev_index + 1
+        last = message.prev_index + len(message.entries)
         entries = " %d" % first + ("..%d" % last if last > first else "") if message.entries else ""
         before = (entries, message.prev_index, message.prev_term, message.commit_index)
         return "%s after %d of term %d, commit %d" % before

@@ -42,7 +42,8 @@ class Freshness:
             self._current_ms = now_ms
         self._goal = self._goal or self._newest_commit(model)
         if self._goal and newest.index >= self._goal[1]:
-            self._current_ms, self._goal = max(self._current_ms, self._goal[0]), None
+            self._current_ms = max(self._current_ms, self._goal[0])
+            self._goal = None
         if model.leader() is None:
             self._ask(link, model, now_ms)
         self.is_behind = now_ms - self._current_ms >= BEHIND_MS
@@ -58,7 +59,7 @@ class Freshness:
     def _ask(self, link: Link, model: Model, now_ms: int) -> None:
         """Start a linearizable read if one is due, through the node that has applied the most."""
         nodes = [node for node in model.nodes.values() if not node.silent]
-        if not nodes or self._reading is not None and now_ms < self._reading.started_ms + ASK_MS:
+        if not nodes or (self._reading is not None and now_ms < self._reading.started_ms + ASK_MS):
             return
         failed = 0
         if self._reading is not None and self._reading.state != DONE:

@@ -154,4 +154,4 @@ class Lesson:
             return "", step.text
         word, _, why = step.text.partition(". ")
         verdict = {word: "✓ Right.", None: ""}.get(self.guessed, "✗ Not quite.")
-        return verdict, " The answer is %s. %s" % (word.lower(), why)
+        return verdict, f" The answer is {word.lower()}. {why}"

@@ -16,7 +16,10 @@ from raftnow.raft.membership import decode
 from raftnow.raft.message import CONFIGURATION, LEARNER, VOTER
 
 LETTERS_MAX = 24  # in a cell; its tooltip has the whole entry
-APPENDED, COMMITTED, APPLIED, SUPERSEDED = "appended", "committed", "applied", "conflicts"
+APPENDED = "appended"
+COMMITTED = "committed"
+APPLIED = "applied"
+SUPERSEDED = "conflicts"
 _SIGNS = {APPLIED: "✓", SUPERSEDED: "✕"}
 _MEANINGS = {
     APPENDED: "appended, but not committed yet",
@@ -59,7 +62,8 @@ def log_table(
     logs = [node.log for node in model.nodes.values() if node.log]
     last = max((log.last for log in logs), default=0)
     first = max(1, min((_first(model, log) for log in logs), default=1), last - entries_max + 1)
-    indexes, made = range(first, last + 1), {}
+    indexes = range(first, last + 1)
+    made = {}
 
     def cell(node: NodeState, index: int) -> LogCell | None:
         entry = _observed(model, node, index)
@@ -92,7 +96,9 @@ def _observed(model: Model, node: NodeState, index: int) -> tuple[int, int, str]
 
 
 def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str]) -> LogCell:
-    entry, text, what = model.entry(index, term), "", "written before this host was listening"
+    entry = model.entry(index, term)
+    text = ""
+    what = "written before this host was listening"
     clauses = _clauses(*entry) if entry else []
     if entry:
         changes, what = list(_changes(clauses)), entry_text(*entry, model.names())
@@ -100,7 +106,8 @@ def _cell(model: Model, index: int, term: int, state: str, shows: Collection[str
         if "members" in shows and entry[0] == CONFIGURATION:
             text = _members(entry[1])
     if "terms" in shows:
-        text, note = f"term {term}", state
+        text = f"term {term}"
+        note = state
     elif shows:
         note = f"term {term}, " * ("members" not in shows) + state if text else str(term)
     elif text and state == APPLIED:  # a conditional write may have changed nothing
@@ -119,7 +126,7 @@ def _clauses(kind: int, data: bytes) -> list[tuple[int, bytes, bytes]]:
 def _changes(clauses: list[tuple[int, bytes, bytes]]) -> Iterator[str]:
     """Yield a few words for each change that a user has asked for in a log entry's `clauses`."""
     for op, key, encoded in clauses:
-        if op == EXPECT or key >= RESERVED and key[:1] != LOCK:
+        if op == EXPECT or (key >= RESERVED and key[:1] != LOCK):
             continue
         value = decode_value(encoded)
         if key[:1] == LOCK:
@@ -137,7 +144,8 @@ def _key_name(key: bytes) -> str:
 
 
 def _members(data: bytes) -> str:
-    members, words = decode(data).members, []
+    members = decode(data).members
+    words = []
     for word, wanted in (("voters", VOTER), ("learner", LEARNER)):
         if ids := [str(member) for member, _, role, _ in members if role == wanted]:
             words.append(" ".join([word, *ids]))

@@ -61,7 +61,8 @@ class ObservedLog:
 
     def with_segment(self, segment: "ObservedLog") -> "ObservedLog":
         """Return this log updated with the knowledge that it contains a leader's `segment`."""
-        runs, last = list(segment.runs), segment.last
+        runs = list(segment.runs)
+        last = segment.last
         start, term = runs[0]
         if start >= self.first and self.term_at(last) == runs[-1][1]:
             return self  # nothing new

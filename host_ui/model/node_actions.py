@@ -76,7 +76,8 @@ class NodeActions:
     def tick(self, now_ms: int) -> None:
         """Add a note for each fault that has taken effect, and if somebody else has ended them."""
         state = self._simulated.state if self._simulated else None
-        heals, self._heals = self._heals, state.heals if state else None
+        heals = self._heals
+        self._heals = state.heals if state else None
         is_healed = heals is not None and heals != self._heals
         for fault, commands in list(self._begun.items()):
             # A node that does not respond may have applied it too.

@@ -76,14 +76,15 @@ def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
     model.copies += received.is_copy
     for alarm in model.checker.take(received):
         model.alarms += 1
-        text = "%s: %s" % (alarm.property, alarm.text)
+        text = f"{alarm.property}: {alarm.text}"
         model.add_event(received.at_ms, ALARM, alarm.other.node, text)
     if message is None:
         if received.reason == "unverified":
             model.unverified_ms[received.frame[SRC_AT]] = received.at_ms
         return
     if message.type == APP_CHUNK:
-        model.app_size, model.app_ms = message.total, received.at_ms
+        model.app_size = message.total
+        model.app_ms = received.at_ms
     if received.ours or message.src >= FIRST_CLIENT_ID:
         model.has_client |= message.type == FORWARD
         _mark(model, received, message)
@@ -98,7 +99,7 @@ def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
         if message.bytes_max:
             node.settings = {name: getattr(message, name) for name in AGREED_SETTINGS}
     if node.epoch is None:
-        model.add_event(received.at_ms, BACK, node.node_id, "%s is online" % node.label, True)
+        model.add_event(received.at_ms, BACK, node.node_id, f"{node.label} is online", True)
     if not _in_order(model, node, message, received.at_ms):
         return
     _present(model, node, received)
@@ -117,7 +118,8 @@ def frame(model: Model, received: ReceivedFrame) -> None:  # noqa: C901
     elif message.type == RESULT:
         node.leader = message.leader
     if message.type == RELAY_REQUEST:
-        node.via, node.via_ms = message.via, received.at_ms
+        node.via = message.via
+        node.via_ms = received.at_ms
     elif received.at_ms - node.via_ms > VIA_MS or node.role == LEADER:
         node.via = None
     is_news = before != (node.durable_index, node.applied_index)
@@ -170,15 +172,19 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
         if message.incarnation < node.incarnation and not node.silent:
             return False
         if node.incarnation:  # 0 means that it was waiting to join
-            text = "%s is back with an erased flash" % node.label
+            text = f"{node.label} is back with an erased flash"
             model.add_event(now_ms, REBOOT, node.node_id, text)
         _reset_volatile(node)
-        node.term = node.vote = node.log = node.last_index = node.durable_index = None
+        node.term = None
+        node.vote = None
+        node.log = None
+        node.last_index = None
+        node.durable_index = None
     elif node.epoch is not None:
         if (message.epoch, message.seq) <= (node.epoch, node.seq):
             return False
         if message.epoch != node.epoch:
-            model.add_event(now_ms, REBOOT, node.node_id, "%s has restarted" % node.label)
+            model.add_event(now_ms, REBOOT, node.node_id, f"{node.label} has restarted")
             _reset_volatile(node)
         else:
             node.missed += (message.count - node.count - 1) % 256
@@ -191,8 +197,15 @@ def _in_order(model: Model, node: NodeState, message: Message, now_ms: int) -> b
 
 def _reset_volatile(node: NodeState) -> None:
     """Clear the volatile state, such as role and store, after a restart (Figure 2)."""
-    node.role = node.leader = node.commit_index = node.applied_index = None
-    node.store = node.uptime_s = node.wear = node.app = node.app_error = None
+    node.role = None
+    node.leader = None
+    node.commit_index = None
+    node.applied_index = None
+    node.store = None
+    node.uptime_s = None
+    node.wear = None
+    node.app = None
+    node.app_error = None
     if node.log is not None and node.durable_index is not None:
         node.log = node.log.up_to(node.durable_index)
 
@@ -200,9 +213,10 @@ def _reset_volatile(node: NodeState) -> None:
 def _present(model: Model, node: NodeState, received: ReceivedFrame) -> None:
     if node.silent:
         away_s = (received.at_ms - node.last_seen_ms) / 1000
-        text = "%s is back after %.1f s" % (node.label, away_s)
+        text = f"{node.label} is back after {away_s:.1f} s"
         model.add_event(received.at_ms, BACK, node.node_id, text)
-        node.silent = node.is_distant = False
+        node.silent = False
+        node.is_distant = False
     node.last_seen_ms = received.at_ms
     if model.silence_ms is None:
         model.silence_ms = received.at_ms + SILENT_MS
@@ -213,7 +227,9 @@ def _new_term(model: Model, node: NodeState, term: int) -> None:
     if node.term != term:
         node.term = term
         # Role, vote and leader are per term, so they are unknown again.
-        node.role = node.vote = node.leader = None
+        node.role = None
+        node.vote = None
+        node.leader = None
     if model.term is None or term > model.term:
         model.term = term
 
@@ -281,7 +297,8 @@ def _agrees(model: Model, node: NodeState, index: int, term: int) -> None:
 
 def _ends(model: Model, node: NodeState, message: Message) -> None:
     """Record the node's last entry. If the leader has it too, their logs match up to there."""
-    index, term = message.last_index, message.last_term
+    index = message.last_index
+    term = message.last_term
     node.last_index = index
     node_id = model.leader()
     leader = None if node_id is None else model.nodes[node_id]
@@ -296,7 +313,8 @@ def _committed(model: Model, index: int, now_ms: int) -> None:
     before = index if model.commit_index is None else model.commit_index
     model.commit_index = max(index, before)
     for at in range(max(before, index - COMMITS_MAX) + 1, index + 1):
-        term, text = model.committed_term(at), "entry %d is committed" % at
+        term = model.committed_term(at)
+        text = "entry %d is committed" % at
         entry = None if term is None else model.entry(at, term)
         if entry is not None:
             what = entry_text(*entry, model.names())
@@ -349,7 +367,8 @@ def _applied(
 
 def _has_store(node: NodeState, store: Store, now_ms: int) -> None:
     if node.store is not None:
-        old, new = node.store.values, store.values
+        old = node.store.values
+        new = store.values
         for key in node.changed_ms.keys() - old.keys():  # these were deleted earlier
             del node.changed_ms[key]
         for key in old.keys() | new.keys() if store is not node.store else ():
@@ -362,7 +381,7 @@ def _vote_request(model: Model, node: NodeState, message: Message, now_ms: int) 
     if message.flags & PRE_VOTE:
         # PreVote (thesis 9.6): the node has neither incremented its term nor voted yet.
         if node.role not in (PRE_CANDIDATE, CANDIDATE):
-            text = "%s has no leader, and asks for pre-votes" % node.label
+            text = f"{node.label} has no leader, and asks for pre-votes"
             model.add_event(now_ms, ELECTION, node.node_id, text, True)
         _role(model, node, PRE_CANDIDATE, now_ms)
         node.leader = NOBODY
@@ -401,7 +420,8 @@ def _members(model: Model, members: Iterable[tuple]) -> None:
 
 def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> None:
     """Find the silent nodes whose frames the leader has counted since its previous table."""
-    before, model.neighbours = model.neighbours, (leader.node_id, leader.epoch, now_ms, table)
+    before = model.neighbours
+    model.neighbours = (leader.node_id, leader.epoch, now_ms, table)
     if before is None or before[:2] != model.neighbours[:2]:
         return
     before_ms, old = before[2:]
@@ -413,18 +433,19 @@ def _find_distant(model: Model, leader: NodeState, table: dict, now_ms: int) -> 
         was_silent = node.silent and seen_ms + SILENT_MS <= before_ms
         is_distant = was_silent and table.get(node.node_id) != old.get(node.node_id)
         if is_distant and not node.is_distant:
-            text = "%s works, but is out of this host's range" % node.label
+            text = f"{node.label} works, but is out of this host's range"
             model.add_event(now_ms, NOTE, node.node_id, text)
         node.is_distant = is_distant
 
 
 def _running(model: Model, node: NodeState, running: AppStatus, now_ms: int) -> None:
-    node.app, app_error = running.name, running.app_error
+    node.app = running.name
+    app_error = running.app_error
     share = running.share(model.app_size) if now_ms - model.app_ms < PUSH_MS else None
     node.percent = None if share is None else int(100 * share)
     # If the same error occurs on several nodes, only the first one gets an event.
     if app_error and app_error not in [other.app_error for other in model.nodes.values()]:
-        text = "%s: %s" % (node.label, app_error)
+        text = f"{node.label}: {app_error}"
         model.add_event(now_ms, FAILURE, node.node_id, text)
     node.app_error = app_error
 

@@ -17,7 +17,7 @@ def with_time(text: str, at_ms: int, now_ms: int) -> str:
     now_s = time.time()
     then = time.localtime(now_s + (at_ms - now_ms) / 1000)
     form = "%H:%M:%S" if then[:3] == time.localtime(now_s)[:3] else "%Y-%m-%d %H:%M:%S"
-    return "%s  %s" % (time.strftime(form, then), text)
+    return f"{time.strftime(form, then)}  {text}"
 
 
 class NodeOutput:
@@ -30,7 +30,8 @@ class NodeOutput:
     """
 
     def __init__(self) -> None:
-        self.count = self.clears = 0
+        self.count = 0
+        self.clears = 0
         self.has_printed = False
         self._app_start: dict[int, int] | None = None  # that of the last SimulationState
         self._lines: deque[str] = deque(maxlen=LINES_MAX)
@@ -40,7 +41,8 @@ class NodeOutput:
     def follow(self, link: Link) -> None:
         """Ask the nodes for their new lines. Call this as often as `link` is polled."""
         self._follower = self._follower or LogFollower(link.client)
-        now_ms, state = link.now_ms(), link.client.subscription.state
+        now_ms = link.now_ms()
+        state = link.client.subscription.state
         if state is not None:
             if self._app_start not in (None, state.app_start):
                 self.clear(state.app_start)

@@ -59,7 +59,7 @@ class Player:
     def speed_text(self) -> str:
         if self.speed == 1:
             return "real time"
-        return "%g× faster" % self.speed if self.speed > 1 else "%g× slower" % (1 / self.speed)
+        return f"{self.speed:g}× faster" if self.speed > 1 else "%g× slower" % (1 / self.speed)
 
     def advance(self, clock_ms: int) -> None:
         """Advance playback to the host's time `clock_ms`."""

@@ -18,7 +18,8 @@ def write(
 
 def steps(command: requests.Command, model: Model) -> list[tuple[str, bool]]:
     """Return the stages in order, each as (label, whether `model` shows that it was reached)."""
-    index, term = command.log_index, command.log_term
+    index = command.log_index
+    term = command.log_term
     nodes = model.nodes.values()
     voters = sum(node.votes for node in nodes)
     holders = model.holders(index, term) if index else ()

@@ -38,7 +38,11 @@ HEADER_MAX = 1000  # bytes
 MS_MAX = 1 << 46  # 2,000 years: datetime cannot show much later times
 
 # Prefixes of special notes: an injected fault, what a lesson shows, and its three kinds of step.
-FAULT, SHOWS, STEP, QUESTION, ANSWER = "fault: ", "Shows: ", "Step: ", "Question: ", "Answer: "
+FAULT = "fault: "
+SHOWS = "Shows: "
+STEP = "Step: "
+QUESTION = "Question: "
+ANSWER = "Answer: "
 
 
 class RecordingError(UserError):
@@ -104,7 +108,7 @@ class Unpacker:
                 if types[name] is bytes:
                     values[name] = bytes.fromhex(value)
                 elif type(value) is not types[name]:
-                    raise ValueError("%s is not of type %s" % (name, types[name].__name__))
+                    raise ValueError(f"{name} is not of type {types[name].__name__}")
             if types is _NOTE:
                 item = Note(**{"node": None} | values)
             elif types is _REPORT:
@@ -157,10 +161,10 @@ class RecordingWriter:
         try:
             yield
         except FileExistsError:
-            raise RecordingError("%s exists already: choose another name" % self.path) from None
+            raise RecordingError(f"{self.path} exists already: choose another name") from None
         except OSError as error:
             why = error.strerror or error
-            raise RecordingError("cannot write %s: %s" % (self.path, why)) from error
+            raise RecordingError(f"cannot write {self.path}: {why}") from error
 
     def write(self, data: bytes) -> None:
         """Append `data`, and flush it. Raises RecordingError."""
@@ -195,16 +199,16 @@ class Recording:
             if not 0 <= self.wall_ms < MS_MAX:
                 raise ValueError("the time is out of range")
         except OSError as error:
-            raise RecordingError("cannot read %s: %s" % (path, error.strerror)) from error
+            raise RecordingError(f"cannot read {path}: {error.strerror}") from error
         except (KeyError, TypeError, ValueError, OverflowError) as error:
-            raise RecordingError("the first line of %s is damaged" % path) from error
+            raise RecordingError(f"the first line of {path} is damaged") from error
 
     def _header(self, line: bytes) -> dict:
         try:
             values = json.loads(line)
             version = values["raftnow"]
         except (KeyError, TypeError, ValueError, RecursionError):
-            text = "%s is not a recording of raftnow (%s)" % (self.path, SUFFIX)
+            text = f"{self.path} is not a recording of raftnow ({SUFFIX})"
             raise RecordingError(text) from None
         if version != VERSION:
             text = "%s is a %s, and this raftnow reads a %s: update the older one"
@@ -213,7 +217,8 @@ class Recording:
 
     def lines(self) -> Iterator[tuple[bytes, Item]]:
         """Yield (line, item), skipping lines that are corrupt or go back in time."""
-        unpacker, since_ms = Unpacker(self.cluster), 0
+        unpacker = Unpacker(self.cluster)
+        since_ms = 0
         with open(self.path, "rb") as file:
             file.readline(HEADER_MAX)
             for line in file:

@@ -29,7 +29,10 @@ REPLACED_MS = 300  # a replaced leader counts as silent after this long without 
 ELECTION = Settings()  # the nodes' default timeouts
 
 # How a node is drawn. Its sign and its word show the same without colour.
-LEADS, FOLLOWS, CAMPAIGNS, GONE = "leads", "follows", "campaigns", "gone"
+LEADS = "leads"
+FOLLOWS = "follows"
+CAMPAIGNS = "campaigns"
+GONE = "gone"
 _STYLES = {LEADER: LEADS, CANDIDATE: CAMPAIGNS, PRE_CANDIDATE: CAMPAIGNS}
 _COLOURS = {LEADS: "accent", FOLLOWS: "dim", CAMPAIGNS: "warn", GONE: "bad"}
 CROWD = 9  # with more nodes, each has only its sign and its name
@@ -155,10 +158,12 @@ def _ring(count: int) -> list[tuple[float, float]]:
     turns = [2 * math.pi * at / count for at in range(count)]
 
     def stretched(values: list[float]) -> list[float]:
-        low, span = min(values), max(values) - min(values)
+        low = min(values)
+        span = max(values) - min(values)
         return [round((value - low) / span, 3) if span > 0.01 else 0.5 for value in values]
 
-    across, down = [math.sin(turn) for turn in turns], [-math.cos(turn) for turn in turns]
+    across = [math.sin(turn) for turn in turns]
+    down = [-math.cos(turn) for turn in turns]
     return list(zip(stretched(across), stretched(down), strict=True)) if count else []
 
 
@@ -187,7 +192,8 @@ class SceneBuilder:
 
         For simulated nodes, `parts` is {node: its parts, or None if it is powered off}.
         """
-        self._now_ms, parts = now_ms, parts or {}
+        self._now_ms = now_ms
+        parts = parts or {}
         self._detect_faults(model, parts)
         nodes = {
             node_id: self._seen(model, model.nodes[node_id], parts, (number, *point))
@@ -281,27 +287,33 @@ class SceneBuilder:
     def _seen(
         self, model: Model, node: NodeState, simulated: dict, place: tuple[int, float, float]
     ) -> SceneNode:
-        node_id, parts = node.node_id, simulated.get(node.node_id) or []
-        style, sign = FOLLOWS, ROLE_SIGNS[None]
+        node_id = node.node_id
+        parts = simulated.get(node.node_id) or []
+        style = FOLLOWS
+        sign = ROLE_SIGNS[None]
         term = None  # only a node that this host receives shows its term
         if is_asleep(parts):
-            word, parts = ASLEEP, parts[:-1]
+            word = ASLEEP
+            parts = parts[:-1]
         elif self.is_gone(node):
-            style, sign = GONE, "✕"
+            style = GONE
+            sign = "✕"
             word = node.reported_state or self._why_gone(node_id)
         elif node.is_distant:
             word = DISTANT
         else:
-            style, sign = _STYLES.get(node.role, FOLLOWS), ROLE_SIGNS[node.role_name]
+            style = _STYLES.get(node.role, FOLLOWS)
+            sign = ROLE_SIGNS[node.role_name]
             word = node.role_name or ""
             term = node.term
             if len(route := model.route(node_id)) > 1:
-                word = "%s via %s" % (word, model.label(route[1]))
+                word = f"{word} via {model.label(route[1])}"
         title = f"{node.label} ({node_id})" if node.name else node.label
         lines = self._lines(model, node, word, term)
         is_on = simulated[node_id] is not None if node_id in simulated else None
         if len(model.nodes) > CROWD:
-            title, lines = node.label.removeprefix("node "), []
+            title = node.label.removeprefix("node ")
+            lines = []
         warning = APP_ERROR if node.app_error and style != GONE else ""
         texts = "bad" if warning else _COLOURS[style], sign, title, word, lines
         return SceneNode(node_id, style, *texts, parts, warning, is_on, self._timer(node), place)

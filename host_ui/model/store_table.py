@@ -35,7 +35,8 @@ class Line(NamedTuple):
 
 def node_heads(model: Model, is_narrow: bool = False) -> list[str]:
     """Return a table header for each node. With `is_narrow`, many nodes lose the word "node"."""
-    nodes, leader = model.node_ids(), model.leader()
+    nodes = model.node_ids()
+    leader = model.leader()
     if is_narrow and len(nodes) > WORDS_MAX:
         return [model.label(node).removeprefix("node ") for node in nodes]
     return [f"{'♛ ' if node == leader else ''}{model.label(node)}" for node in nodes]
@@ -49,16 +50,20 @@ def store_table(model: Model, now_ms: float) -> list[Line]:
 
     A value that differs from the most up-to-date store is marked by a symbol and a colour.
     """
-    newest, keys = model.newest_store(), model.keys()
+    newest = model.newest_store()
+    keys = model.keys()
     stores = [node.store for node in model.nodes.values() if node.store]
     locks = sorted({name for store in stores for name in store.lock_holders})
-    if newest is None or not keys and not locks:
+    if newest is None or (not keys and not locks):
         why = "The store is empty." if newest else "No node has sent its store yet."
         return [Line("no values", why, [Cell(UNKNOWN, why, "dim")] * len(model.nodes))]
-    lines, owners, ttls = [], newest.ephemeral_owners, newest.ttls
+    lines = []
+    owners = newest.ephemeral_owners
+    ttls = newest.ttls
     for key in keys:
         cells = [_held(model, model.nodes[node], key, newest, now_ms) for node in model.node_ids()]
-        name, tip = shortened(printable(str(key))), f"{key_text(key)}; click a value to change it"
+        name = shortened(printable(str(key)))
+        tip = f"{key_text(key)}; click a value to change it"
         if key in owners:
             owner = model.label(owners[key])
             name += f" (owner: {owner})"
@@ -78,14 +83,17 @@ def _holder(model: Model, node: NodeState, lock: str) -> Cell:
     if node.store is None:
         return _NO_STORE
     holder = node.store.lock_holders.get(lock)
-    text, tip = NOTHING, "free"
+    text = NOTHING
+    tip = "free"
     if holder is not None:
         tip = f"held by {model.label(holder)}"
         is_wide = len(model.nodes) <= WORDS_MAX
         text = shortened(model.label(holder), LETTERS_MAX) if is_wide else str(holder)
-    tip, ground = f"{tip}, after entry {node.store.index}", "field"
+    tip = f"{tip}, after entry {node.store.index}"
+    ground = "field"
     if not node.outdated and holder != model.lock_holders().get(lock):
-        text, ground = f"{text} (old)", "differs"
+        text = f"{text} (old)"
+        ground = "differs"
     return _cell(node, text, tip, ground)
 
 
@@ -99,7 +107,8 @@ def _held(model: Model, node: NodeState, key: Key, newest: Store, now_ms: float)
         text = shortened(text, LETTERS_MAX if len(model.nodes) <= WORDS_MAX else LETTERS_MAX // 2)
     ground = "fresh" if now_ms - node.changed_ms.get(key, -FRESH_MS) < FRESH_MS else "field"
     if model.differs(node.node_id, key, newest):
-        text, ground = f"{text} (old)", "differs"
+        text = f"{text} (old)"
+        ground = "differs"
         latest = value_text(newest.values.get(key))
         tip += f"; the newest store, after {newest.index}, has {latest}"
     return _cell(node, text, tip, ground)

@@ -197,7 +197,8 @@ class Live(History):
 
     def _add_absent(self, link: Link, now_ms: int) -> None:
         """Add the nodes that have been asleep or off from the start: no frame reveals them."""
-        nodes, state = self.model.nodes, link.client.subscription.state
+        nodes = self.model.nodes
+        state = link.client.subscription.state
         for node_id, parts in state.nodes.items() if state else ():
             if parts and is_asleep(parts) and node_id not in nodes:
                 nodes[node_id] = NodeState(node_id, now_ms, silent=True, name=parts[-1]["name"])
@@ -299,7 +300,8 @@ class Cursor:
 
     def _begin_at(self, checkpoint: Checkpoint) -> None:
         self.model = checkpoint.model.copy()
-        self.number, self.at_ms = checkpoint.number, checkpoint.at_ms
+        self.number = checkpoint.number
+        self.at_ms = checkpoint.at_ms
 
     def go(self, at_ms: float) -> None:
         """Seek to `at_ms`, clamped to the history's range."""

@@ -182,7 +182,8 @@ class TraceChecker:
     def _result(self, message: Message, source: Source) -> None:
         if message.code != COMMITTED or not message.entry_term or message.dst < FIRST_CLIENT_ID:
             return
-        index, term = message.index, message.entry_term
+        index = message.index
+        term = message.entry_term
         known = self.committed.get(index)
         if known is not None and known[0] != term:
             one = Claim(_commit_text(index, known[0]), known[2])
@@ -310,7 +311,8 @@ class TraceChecker:
                     self._lacks(index, self.committed[index], later, recorded[0], leader_source)
 
     def _applied(self, message: Message, source: Source) -> None:
-        index, digest = message.applied_index, message.digest
+        index = message.applied_index
+        digest = message.digest
 
         def text(digest: int) -> str:
             return "has store %08x after entry %d" % (digest, index)

@@ -50,10 +50,12 @@ class Watch:
         """Process received frames, and return the events since the last call, oldest first."""
         self.live.follow(self.link, self.link.now_ms())
         if self._with_output:
-            output, count = self.live.output, self.live.output.count
+            output = self.live.output
+            count = self.live.output.count
             output.follow(self.link)
             for text in output.after(count):
                 self.live.note(self.link.now_ms(), None, text)
         model = self.live.model
-        shown, self._shown = self._shown, model.event_count
+        shown = self._shown
+        self._shown = model.event_count
         return model.events_after(shown)

@@ -62,7 +62,8 @@ class AppDrop:
             self._show_text("the app was not deployed: there is no leader")
         if self._push is None or leader is None or not self._push.step(now_ms):
             return
-        push, self._push = self._push, None
+        push = self._push
+        self._push = None
         if push.problem:
             self._show_text(f"the app was not deployed: {push.problem}")
         else:

@@ -21,7 +21,8 @@ from raftnow.host_ui.viewer.preferences import Preferences
 from raftnow.host_ui.viewer.qt import not_null
 
 LAYOUT = 6  # version of the default layout: increment it when you change the layout
-BOTTOM, RIGHT = Qt.DockWidgetArea.BottomDockWidgetArea, Qt.DockWidgetArea.RightDockWidgetArea
+BOTTOM = Qt.DockWidgetArea.BottomDockWidgetArea
+RIGHT = Qt.DockWidgetArea.RightDockWidgetArea
 # The groups on the right, from the top. One panel of each is open at a time.
 GROUPS = (("store",), ("logs", "nodes"), ("events", "plot", "frames"))
 AT_FIRST = ("store", "logs", "events")
@@ -114,7 +115,9 @@ class Docks:
                 self._window.addDockWidget(RIGHT, other)
                 self._window.tabifyDockWidget(first, other)
             first.setVisible(group[0] in self._at_first)
-        self._fitted, self._heights, self._offered = set(), {}, {}
+        self._fitted = set()
+        self._heights = {}
+        self._offered = {}
 
     def restore(self) -> None:
         """Restore the saved layout, or the default one if none is usable."""

@@ -127,10 +127,13 @@ class FilteredList(QWidget):
 
     def show_rows(self, rows: list) -> None:
         """Show `rows`, preserving the selection. Follow the end, unless scrolled up."""
-        model, view, before = self.model, self.view, self.model.rows
+        model = self.model
+        view = self.view
+        before = self.model.rows
         if rows == before:
             return
-        bar, row = not_null(view.verticalScrollBar()), view.currentIndex().row()
+        bar = not_null(view.verticalScrollBar())
+        row = view.currentIndex().row()
         above = bar.value()
         top = before[above] if above < min(bar.maximum(), len(before)) else None
         current = before[row] if 0 <= row < len(before) else None

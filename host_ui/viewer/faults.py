@@ -102,7 +102,8 @@ class FaultBanner(Banner):
         if self._link is not None:
             self.links.setEnabled(self._is_allowed("cut"))
             self.hint.setVisible(not self._is_allowed("cut"))
-        model, node = self._model, self.node
+        model = self._model
+        node = self.node
         self.links.clear()
         for other in model.node_ids():
             if node not in (None, other):

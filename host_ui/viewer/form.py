@@ -30,7 +30,10 @@ COLOURS = {
     requests.STATE_REJECTED: "bad",
     requests.STATE_INDETERMINATE: "warn",
 }
-SET, ADD, CAS, DELETE = "set", "add", "set if", "delete"
+SET = "set"
+ADD = "add"
+CAS = "set if"
+DELETE = "delete"
 # Operation -> tooltip.
 WHAT = {
     SET: "Set the key to this value.",
@@ -113,7 +116,8 @@ class Form(QWidget):
 
     def clear(self) -> None:
         """Forget the most recent write."""
-        self.command = self._shown = None
+        self.command = None
+        self._shown = None
         for field in (self.key, self.expected, self.value):
             field.clear()
         self.result.setText("Any node accepts a write. The leader replicates it to all nodes.")

@@ -62,7 +62,8 @@ class Header(QFrame):
 
 def details_bar(menus: Iterable[QMenu], buttons: Iterable[QWidget]) -> QFrame:
     """Return a bar with `menus` on the left and `buttons` on the right."""
-    bar, menu_bar = QFrame(), QMenuBar()
+    bar = QFrame()
+    menu_bar = QMenuBar()
     for menu in menus:
         menu_bar.addMenu(menu)
     row = QHBoxLayout(bar)

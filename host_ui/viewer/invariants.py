@@ -63,7 +63,8 @@ class InvariantBanner(Banner):
 
     def table(self) -> str:
         """Return an HTML table of all invariants and whether each holds."""
-        checker, rows = self._player.model.checker, ""
+        checker = self._player.model.checker
+        rows = ""
         holds = "✔" if checker.frames else "–"
         for name, invariant in PROPERTIES.items():
             sign, text = (

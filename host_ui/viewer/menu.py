@@ -20,8 +20,9 @@ class Menu(QMenu):
             action.trigger()
 
     def _action_for(self, event: QKeyEvent) -> QAction | None:
-        key, held = Qt.Key(event.key()), event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
-        if key in MOVE or key == Qt.Key.Key_Space and self.activeAction():
+        key = Qt.Key(event.key())
+        held = event.modifiers() & ~Qt.KeyboardModifier.KeypadModifier
+        if key in MOVE or (key == Qt.Key.Key_Space and self.activeAction()):
             return None
         pressed = [QKeySequence(QKeyCombination(held, key))]
         # Many keyboard layouts need Shift for symbols such as "?".

@@ -11,7 +11,8 @@ class Output(QPlainTextEdit):
     def __init__(self, output: NodeOutput) -> None:
         super().__init__()
         self._output = output
-        self._shown = self._clears = 0
+        self._shown = 0
+        self._clears = 0
         self.setReadOnly(True)
         self.setMinimumHeight(40)  # tables get their height first
         self.setMaximumBlockCount(LINES_MAX)
@@ -23,6 +24,7 @@ class Output(QPlainTextEdit):
         if self._clears != self._output.clears:
             self._clears = self._output.clears
             self.clear()
-        lines, self._shown = self._output.after(self._shown), self._output.count
+        lines = self._output.after(self._shown)
+        self._shown = self._output.count
         for line in lines:
             self.appendPlainText(line)

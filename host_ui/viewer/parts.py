@@ -10,12 +10,14 @@ from raftnow.host_ui.client.store_text import shortened
 from raftnow.host_ui.model.scene import RANGES, SceneNode, caption_of, label_of, range_of
 from raftnow.host_ui.viewer.theme import look
 
-HIGH, GAP = 28, 12
+HIGH = 28
+GAP = 12
 LIGHT = 14  # px between adjacent LEDs of a strip
 LIGHTS_MAX = 12  # further LEDs are not drawn
 SLIDER = 64
 ROW_MAX = 8  # parts; more in one row would be too small to operate
-DISPLAY_WIDTH, BEZEL = 128, 3
+DISPLAY_WIDTH = 128
+BEZEL = 3
 TOUCHED = ("button", *RANGES)
 WORDS = {
     "lamp": "an output",
@@ -181,7 +183,8 @@ def _full_width(part: dict, measure: QFontMetricsF) -> float:
 
 def _rows(parts: list[dict]) -> list[list[dict]]:
     """Split `parts` into rows. If the user's own controls need several, they form a keypad."""
-    groups, own = [(parts, ROW_MAX)], [part for part in parts if part["pin"] < 0]
+    groups = [(parts, ROW_MAX)]
+    own = [part for part in parts if part["pin"] < 0]
     if len(own) > ROW_MAX:
         groups = [([part for part in parts if part not in own], ROW_MAX), (own, isqrt(len(own)))]
     return [group[at : at + size] for group, size in groups for at in range(0, len(group), size)]

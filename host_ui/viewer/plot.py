@@ -36,7 +36,8 @@ class Curve(TimeChart):
         self.update()
 
     def paint(self, painter: QPainter) -> None:
-        steps, high = self.steps(), self.fontMetrics().height()
+        steps = self.steps()
+        high = self.fontMetrics().height()
         if not steps:
             text = "No number to plot. Write one to the store."
             painter.drawText(self.rect(), Qt.AlignmentFlag.AlignCenter, text)
@@ -54,7 +55,8 @@ class Curve(TimeChart):
             painter.setPen(QColor(look.dim))
             box = QRectF(0, y - high / 2, self._left - theme.GAP, high)
             painter.drawText(box, Qt.AlignmentFlag.AlignRight, format_text(value))
-        path, before_ms = QPainterPath(), None
+        path = QPainterPath()
+        before_ms = None
         for start_ms, end_ms, value in steps:
             start = QPointF(self.x_of(start_ms), y_of(value))
             path.lineTo(start) if start_ms == before_ms else path.moveTo(start)

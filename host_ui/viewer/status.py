@@ -26,7 +26,8 @@ class StatusMonitor:
         """Sample the counters, once per second."""
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + 1000
-            nodes, client = model.nodes.values(), self._link.client
+            nodes = model.nodes.values()
+            client = self._link.client
             missed = sum(node.missed for node in nodes)
             sent = missed + sum(node.frames for node in nodes)
             subscription = client.subscription
@@ -40,7 +41,8 @@ class StatusMonitor:
 
     def diagnosis(self) -> str:
         """Return the current problem and its remedy, or "" if there is none."""
-        client, link_problem = self._link.client, self._link.diagnosis()
+        client = self._link.client
+        link_problem = self._link.diagnosis()
         if link_problem:
             return link_problem[0].upper() + link_problem[1:]
         if client.other_versions:
@@ -50,7 +52,8 @@ class StatusMonitor:
             return (
                 f"{', '.join(versions)} of the protocol, this host {VERSION}: update the older one."
             )
-        first, last = self._counts[0], self._counts[-1]
+        first = self._counts[0]
+        last = self._counts[-1]
         sent, missed, rejected, dropped, datagrams = (
             b - a for a, b in zip(first, last, strict=True)
         )

@@ -159,7 +159,8 @@ class _EntryPainter(QStyledItemDelegate):
     def paint(
         self, painter: QPainter | None, option: QStyleOptionViewItem, index: QModelIndex
     ) -> None:
-        entry, painter = self._table.cells[index.row()][index.column()], not_null(painter)
+        entry = self._table.cells[index.row()][index.column()]
+        painter = not_null(painter)
         if entry is None:
             return
         box = QRectF(option.rect).adjusted(2.5, 2.5, -2.5, -2.5)

@@ -49,7 +49,8 @@ class TimeChart(QWidget):
 
     def time_range(self) -> tuple[float, float]:
         """Return the visible time range (first, last) in ms."""
-        player, history = self.player, self.player.history
+        player = self.player
+        history = self.player.history
         kept_ms = max(1, history.last_ms - history.first_ms)
         span_ms = min(SPANS_S[self._span] * 1000, kept_ms)
         last_ms = min(max(player.at_ms + span_ms // 3, history.first_ms + span_ms), history.last_ms)
@@ -84,7 +85,8 @@ class TimeChart(QWidget):
     def paintEvent(self, _event: QPaintEvent) -> None:
         painter = QPainter(self)
         painter.setRenderHint(QPainter.RenderHint.Antialiasing)
-        bottom, letters = self.bottom_px(), self.fontMetrics()
+        bottom = self.bottom_px()
+        letters = self.fontMetrics()
         painter.setPen(QColor(look.dim))
         painter.drawLine(QPointF(self.left_px(), bottom), QPointF(self.width(), bottom))
         for x, text in self.ticks():

@@ -43,7 +43,8 @@ class Lanes(TimeChart):
 
     def segments(self, node: int) -> Iterator[tuple[float, float, int | None, int | None]]:
         """Yield (start ms, end ms, role, term) for each visible segment of a node's lane."""
-        lane, (first_ms, last_ms) = list(self._roles.lanes[node]), self.time_range()
+        lane = list(self._roles.lanes[node])
+        (first_ms, last_ms) = self.time_range()
         ends = [change[0] for change in lane[1:]] + [max(last_ms, lane[-1][0])]
         for (start_ms, role, term), end_ms in zip(lane, ends, strict=True):
             if end_ms >= first_ms and start_ms <= last_ms:
@@ -57,7 +58,8 @@ class Lanes(TimeChart):
     # Painting.
 
     def paint(self, painter: QPainter) -> None:
-        nodes, events = sorted(self._roles.lanes), self._events()
+        nodes = sorted(self._roles.lanes)
+        events = self._events()
         painter.setPen(QPen(QColor(look.line), 1))
         for event in events:
             if event.kind == COMMIT:
@@ -83,7 +85,8 @@ class Lanes(TimeChart):
             box = QRectF(0, middle - 20, self.left_px() - theme.GAP, 40)
             painter.drawText(box, right, "♛ " * leads + self.player.history.model.label(node))
         for start_ms, end_ms, role, term in self.segments(node):
-            left, wide = self.x_of(start_ms), max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
+            left = self.x_of(start_ms)
+            wide = max(2.0, self.x_of(end_ms) - self.x_of(start_ms))
             if role == LEADER and term is not None:
                 box = QRectF(left, top + 2, wide, high - 4)
                 painter.fillRect(box, theme.colour(term_colour(term) + "_ground"))
@@ -108,7 +111,8 @@ class Lanes(TimeChart):
 
     def describe(self, point: QPointF) -> str:
         """Return the tooltip for `point`."""
-        at_ms, lines = self.ms_at(point.x()), []
+        at_ms = self.ms_at(point.x())
+        lines = []
         for position, node in enumerate(sorted(self._roles.lanes)):
             top, high = self._lane(position)
             if top <= point.y() < top + high:
@@ -151,7 +155,8 @@ class Timeline(QWidget):
 
     def refresh(self) -> None:
         """Update the panel for the player's current time."""
-        player, history = self._player, self._player.history
+        player = self._player
+        history = self._player.history
         of_day = clock_time(player.at_ms + history.wall_ms)
         self.moment.setText(f"{of_day}, {player.speed_text}")
         self.lanes.update()

@@ -44,7 +44,8 @@ ZOOM_AT_PX = 560  # in a larger view, the cards are magnified
 STRETCH = 1.4  # the greatest ratio of a ring's width to its height
 SETTLES = 0.25  # fraction of the remaining distance that a node moves in each repaint
 AS_TEXT = "The Nodes and Events panels show the same information as text"
-LEFT, CENTRE = Qt.AlignmentFlag.AlignVCenter, Qt.AlignmentFlag.AlignCenter
+LEFT = Qt.AlignmentFlag.AlignVCenter
+CENTRE = Qt.AlignmentFlag.AlignCenter
 
 
 class TopologyView(QWidget):
@@ -129,7 +130,8 @@ class TopologyView(QWidget):
         """Return the size of a node's card. It does not shrink while the node is gone."""
         if seen.style == GONE and seen.node_id in self._sizes:
             return self._sizes[seen.node_id]
-        letters, bold = QFontMetricsF(self.font()), QFontMetricsF(self._font(1.15, True))
+        letters = QFontMetricsF(self.font())
+        bold = QFontMetricsF(self._font(1.15, True))
         parts, lines = size_of(seen.parts, letters), [*seen.lines, *filter(None, [seen.warning])]
         title = bold.horizontalAdvance(f"♛ {seen.title}")
         title += (SWITCH.width() + PAD) * (seen.is_on is not None)
@@ -142,7 +144,8 @@ class TopologyView(QWidget):
 
     def _arrange(self) -> None:
         """Move the cards towards their places, as large as they can be without touching."""
-        nodes, line = self.scene.nodes, self.fontMetrics().height()
+        nodes = self.scene.nodes
+        line = self.fontMetrics().height()
         self._sizes = {node: self._size(seen) for node, seen in nodes.items()}
         wide = max((size.width() for size in self._sizes.values()), default=1)
         high = max((size.height() for size in self._sizes.values()), default=1)
@@ -155,10 +158,12 @@ class TopologyView(QWidget):
         )
         for one, other in combinations((seen.place for seen in nodes.values()), 2):
             if one[0] == other[0]:
-                x, y = abs(one[1] - other[1]), abs(one[2] - other[2])
+                x = abs(one[1] - other[1])
+                y = abs(one[2] - other[2])
                 fits = x * across / (wide * (1 + x) + APART), y * down / (high * (1 + y) + APART)
                 zoom = min(zoom, max(fits))
-        self._zoom, boxes = zoom, {}
+        self._zoom = zoom
+        boxes = {}
         for node, seen in nodes.items():
             group, x, y = seen.place
             x = (group + 0.5) * column + (x - 0.5) * (across - zoom * wide)
@@ -295,7 +300,8 @@ class TopologyView(QWidget):
         painter.restore()
 
     def _paint_node(self, painter: QPainter, seen: SceneNode, card: QRectF) -> None:
-        is_gone, is_plain = seen.style == GONE, seen.style == FOLLOWS and not seen.warning
+        is_gone = seen.style == GONE
+        is_plain = seen.style == FOLLOWS and not seen.warning
         pen = QPen(colour("line" if is_plain else seen.colour), 1.2 if is_plain or is_gone else 2.2)
         pen.setStyle(Qt.PenStyle.DashLine if is_gone else Qt.PenStyle.SolidLine)
         painter.setPen(pen)
@@ -328,7 +334,8 @@ class TopologyView(QWidget):
 
     def _paint_switch(self, painter: QPainter, seen: SceneNode, box: QRectF) -> None:
         self.switches[seen.node_id] = painter.transform().mapRect(box.adjusted(-4, -4, 4, 4))
-        radius, side = box.height() / 2, QPointF(1 if seen.is_on else -1, 0)
+        radius = box.height() / 2
+        side = QPointF(1 if seen.is_on else -1, 0)
         painter.setPen(Qt.PenStyle.NoPen)
         painter.setBrush(colour("good" if seen.is_on else "dim"))
         painter.drawRoundedRect(box, radius, radius)
@@ -336,7 +343,8 @@ class TopologyView(QWidget):
         painter.drawEllipse(
             box.center() + side * (box.width() / 2 - radius), radius - 2, radius - 2
         )
-        word, font = "on" if seen.is_on else "off", self._font(1)
+        word = "on" if seen.is_on else "off"
+        font = self._font(1)
         font.setPixelSize(10)
         _text(painter, box.translated(side * -7), CENTRE, word, "panel", font)
 

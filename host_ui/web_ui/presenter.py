@@ -85,22 +85,28 @@ class Presenter:
         player.advance(clock_ms() if self._lesson else now_ms)
         if self._lesson:
             self._lesson.hold()
-        model, state = player.model, self._simulated.state if player.live else None
+        model = player.model
+        state = self._simulated.state if player.live else None
         scene = self._builder.show(model, player.at_ms, state and state.nodes)
         is_new = model is not self._model or model.event_count < self._events
         if is_new:
-            self._model, self._events, self._marks = model, 0, model.mark_count
+            self._model = model
+            self._events = 0
+            self._marks = model.mark_count
             self._journeys = Journeys()
         events = model.events_after(self._events)[-EVENTS_MAX:]
         marks = model.marks_after(self._marks)
         marks = [] if self._lesson else list(routed(marks, model))  # see _in_flight
-        self._events, self._marks = model.event_count, model.mark_count
+        self._events = model.event_count
+        self._marks = model.mark_count
         diagnosis = self._link.diagnosis() if player.live else ""
         output = self._live.output
         output.follow(self._link)
-        printed, self._printed = output.after(self._printed), output.count
+        printed = output.after(self._printed)
+        self._printed = output.count
         shows = self._lesson.shows if self._lesson else ()
-        is_output_new, self._clears = self._clears != output.clears, output.clears
+        is_output_new = self._clears != output.clears
+        self._clears = output.clears
         return {
             "title": "No node is reachable" if diagnosis and not scene.nodes else scene.headline,
             "summary": scene.summary,
@@ -196,7 +202,8 @@ class Presenter:
 
         The page cannot animate these by its own clock, because a lesson pauses.
         """
-        model, at_ms = self._player.model, self._player.at_ms
+        model = self._player.model
+        at_ms = self._player.at_ms
         marks = routed((mark for mark in model.marks if at_ms - mark.at_ms < FLIGHT_MS), model)
         return [[sign_of(one), one.src, one.dst, (at_ms - one.at_ms) / FLIGHT_MS] for one in marks]
 
@@ -207,8 +214,9 @@ class Presenter:
             if not is_news(command):
                 continue
             kind = {DONE: "good", STATE_REJECTED: "bad"}.get(command.state, "warn")
-            self._notices.append((kind, "%s: %s" % (command.words, command.text)))
-        notices, self._notices = self._notices, []
+            self._notices.append((kind, f"{command.words}: {command.text}"))
+        notices = self._notices
+        self._notices = []
         return notices
 
     # Commands.
@@ -273,7 +281,7 @@ class Presenter:
 
     def do_lesson(self, name: str) -> None:
         if self._run_scenario is None or name not in LESSONS:
-            raise ValueError("there is no lesson “%s” here" % name)
+            raise ValueError(f"there is no lesson “{name}” here")
         player = Player(self._run_scenario(name), live=False)
         self._lesson = Lesson(name, player)
         self._watch(player)

@@ -43,7 +43,9 @@ def failover(deaths=200, nodes=5, losses=_LOSSES, flash_mhz=FLASH_MHZ):
     rows = []
     for loss in losses:
         cluster = BenchCluster(nodes, loss, flash_mhz=flash_mhz)
-        leads, writes, split = [], [], 0
+        leads = []
+        writes = []
+        split = 0
         for _ in range(deaths):
             dead = cluster.leader()
             term = cluster.world.nodes[dead].raft.term
@@ -70,7 +72,8 @@ def hand_over(times=200, nodes=5, losses=(0.0, 0.05)):
     for loss in losses:
         cluster = BenchCluster(nodes, loss)
         cluster.warm_up()
-        stays_ms, leaves_ms = [], []
+        stays_ms = []
+        leaves_ms = []
         for number in range(2 * times):
             leader = cluster.leader()
             writer = cluster.followers()[number // 2 % (nodes - 1)]
@@ -93,7 +96,9 @@ def jam(runs=100, nodes=5, seconds=10):
     `lost` counts acknowledged writes that are missing afterwards. `leader` is the time in ms until
     there is a leader again.
     """
-    leads, committed, lost = [], 0, 0
+    leads = []
+    committed = 0
+    lost = 0
     for seed in range(1, runs + 1):
         cluster = BenchCluster(nodes, seed=seed)
         cluster.warm_up()

@@ -23,14 +23,17 @@ def mass_return(repeats=3):
 def _mass_return(seed: int) -> dict:
     cluster = BenchCluster(19, seed=seed)
     world = cluster.world
-    writer, off = cluster.followers()[0], cluster.followers()[-10:]
+    writer = cluster.followers()[0]
+    off = cluster.followers()[-10:]
     cluster.write(writer)
     for node_id in off:
         world.crash(node_id)
     _leave_behind(cluster)
     for node_id in off:
         world.restart(node_id)
-    began_ms, writes, seconds = world.now_ms, [], None
+    began_ms = world.now_ms
+    writes = []
+    seconds = None
     while world.now_ms - began_ms < (_WATCH_MS if seconds else 1000 * _LIMIT_S):
         writes.append(cluster.propose(writer))
         next_ms = world.now_ms + _WRITE_MS
@@ -59,7 +62,8 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
     _leave_behind(cluster)
     writers = [node.id for node in world.alive()]
     # The return falls into another phase of the log's compaction for each seed.
-    began_ms, first = world.now_ms + 1000 + 400 * seed, len(world.history.proposals)
+    began_ms = world.now_ms + 1000 + 400 * seed
+    first = len(world.history.proposals)
     world.at(round(1000 * began_ms), world.restart, late)
     cluster.keep_writing(
         writers,

@@ -48,7 +48,8 @@ def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, flash_mhz=FLASH_MHZ):
     for count in tasks:
         cluster = BenchCluster(nodes, flash_mhz=flash_mhz)
         cluster.warm_up()
-        before_us, terms = cluster.busy_us(), len(cluster.world.checks.leaders)
+        before_us = cluster.busy_us()
+        terms = len(cluster.world.checks.leaders)
         done = cluster.keep_writing(list(cluster.world.nodes), count, seconds)
         rows.append(
             {
@@ -87,7 +88,8 @@ def full_store(minutes=10, nodes=5):
     cluster.warm_up()
     keys = cluster.fill_up()
     Viewer(cluster.world)
-    terms, beats_us = len(world.checks.leaders), [world.now_us]
+    terms = len(world.checks.leaders)
+    beats_us = [world.now_us]
     world.add_listener(lambda frame: frame[1] == APPEND and beats_us.append(world.now_us))
     writers = [cluster.leader(), *cluster.followers()][:3]
     done = cluster.keep_writing(writers, 1, 60 * minutes)

@@ -85,7 +85,8 @@ class BenchCluster:
     def _place_nodes(self, nodes):
         for node_id in self.world.nodes:
             angle = 2 * pi * node_id / nodes
-            x, y = _RADIUS_M * cos(angle), _RADIUS_M * sin(angle)
+            x = _RADIUS_M * cos(angle)
+            y = _RADIUS_M * sin(angle)
             self.world.links.place(node_id, round(x, 1), round(y, 1))
 
     def _members(self):
@@ -155,7 +156,8 @@ class BenchCluster:
 
     def fill_up(self, at_once: int = 1) -> int:
         """Fill the store with keys of ten letters and integer values. Return how many fit."""
-        keys, writer = 0, next(n for n in self.followers() if self.world.nodes[n].alive)
+        keys = 0
+        writer = next(n for n in self.followers() if self.world.nodes[n].alive)
         while keys < _KEYS_MAX:
             commands = [set_command(_KEY % (keys + n), 1 << 20) for n in range(at_once)]
             codes = [asked.code for asked in self.try_writes(writer, commands)]
@@ -227,7 +229,8 @@ class BenchCluster:
     def proposers(self, count):
         """Return `count` node ids, alternating between the leader and a follower."""
         for number in range(count):
-            leader, others = self.world.leader(), self.followers()
+            leader = self.world.leader()
+            others = self.followers()
             if number % 2 == 0 or not others:
                 yield leader or others[0]
             else:

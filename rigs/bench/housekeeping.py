@@ -28,7 +28,8 @@ class _Pusher:
 
     def __init__(self, cluster: BenchCluster) -> None:
         self.is_done = True
-        self._cluster, self._world = cluster, cluster.world
+        self._cluster = cluster
+        self._world = cluster.world
         self._count = 0
 
     def begin(self) -> None:
@@ -43,7 +44,8 @@ class _Pusher:
             self._world.after(POLL_US, self._advance, steps)
 
     def _push(self, viewer: Viewer):
-        world, client = self._world, viewer.client
+        world = self._world
+        client = viewer.client
         app = pack({"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
         push = Push(client, app.number, app.bundle, list(world.nodes))
         while not push.step(int(world.now_ms)):
@@ -68,7 +70,8 @@ def file_writes(times=64, nodes=5):
     for littlefs to compact a folder in each kind of operation. Importing takes no time here.
     """
     cluster = BenchCluster(nodes)
-    world, pusher = cluster.world, _Pusher(cluster)
+    world = cluster.world
+    pusher = _Pusher(cluster)
     cluster.warm_up()
     cluster.fill_up()
     beats_us: list[int] = []
@@ -80,7 +83,8 @@ def file_writes(times=64, nodes=5):
 
     rows = []
     for event, begin in (("app push", pusher.begin), ("exception", log_exception)):
-        terms, gaps_ms = len(world.checks.leaders), []
+        terms = len(world.checks.leaders)
+        gaps_ms = []
         for _ in range(times):
             del beats_us[:-1]
             begin()
@@ -103,12 +107,14 @@ def router_off(minutes=10.0, nodes=3):
     with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
         wifi = Wifi()
         cluster = BenchCluster(nodes, observers=[wifi], **GATEWAY_SETTINGS)
-        world, pusher = cluster.world, _Pusher(cluster)
+        world = cluster.world
+        pusher = _Pusher(cluster)
         ttl_ms = default_ttl_ms(world.nodes[1].raft.settings)
         holders = [keep_own_lock(world, node_id, ttl_ms) for node_id in world.nodes]
         cluster.wait(lambda: wifi.has_gateway() and all(holder.token for holder in holders))
         wifi.set_router(0)
-        terms, reads = len(world.checks.leaders), [0]
+        terms = len(world.checks.leaders)
+        reads = [0]
 
         def read(node) -> None:
             def done(code: int) -> None:
@@ -143,10 +149,12 @@ def wake_up(wakes=100, voters=5):
     While the node slept, the others have made `missed` writes, and perhaps `moved` the cluster to
     another channel.
     """
-    rows, sleeper = [], voters + 1
+    rows = []
+    sleeper = voters + 1
     for missed, moved in ((0, False), (20, False), (0, True)):
         cluster = BenchCluster(sleeper, voters=voters, planned_voters=voters)
-        world, times_ms = cluster.world, []
+        world = cluster.world
+        times_ms = []
         world.configure(sleeper, ["vote=false"])
         for number in range(wakes):
             world.crash(sleeper)

@@ -39,7 +39,8 @@ class Contest(BenchCluster):
         while True:
             world.run(500 + world.random.randrange(500))
             self.settled()
-            holder, leader = self.holder(), self.leader()
+            holder = self.holder()
+            leader = self.leader()
             if holder is None:
                 continue
             if (holder == leader) == holder_leads:
@@ -49,7 +50,8 @@ class Contest(BenchCluster):
     def kill_holder(self, holder_leads: bool) -> float:
         """Cut the holder's power, and return the ms until another node has entered."""
         self.arrange(holder_leads)
-        dead, died_ms = self.holder(), self.world.now_ms
+        dead = self.holder()
+        died_ms = self.world.now_ms
         assert dead is not None
         self.world.crash(dead)
         self.wait(self.holder)
@@ -59,7 +61,8 @@ class Contest(BenchCluster):
     def kill_leader(self) -> int:
         """Cut the power of a leader that is not the holder, for one TTL. Return the losses."""
         self.arrange(holder_leads=False)
-        dead, before = self.leader(), self.losses()
+        dead = self.leader()
+        before = self.losses()
         self.world.crash(dead)
         self.world.run(self.ttl_ms)
         self.world.restart(dead)

@@ -62,7 +62,8 @@ class RowCluster(BenchCluster):
 
     def relays_between(self, node_id: int) -> int:
         """Return the number of relay nodes between a node and the leader."""
-        relays, count = self.world.relays(), 0
+        relays = self.world.relays()
+        count = 0
         while node_id in relays:
             node_id = relays.pop(node_id)
             count += 1
@@ -72,7 +73,8 @@ class RowCluster(BenchCluster):
         """Write from all followers, and add each time to `times_ms[relay nodes on its way]`."""
         for node_id in self.followers() * _WRITES:
             self.world.run(100 + self.world.random.randrange(100))
-            hops, took_ms = self.relays_between(node_id), self.try_write(node_id).took_ms
+            hops = self.relays_between(node_id)
+            took_ms = self.try_write(node_id).took_ms
             assert took_ms is not None
             times_ms[hops].append(took_ms)
 
@@ -102,8 +104,10 @@ def relaying(starts=20, topologies=tuple(TOPOLOGIES)):
 
 def _measure(name: str, seeds: range) -> dict:
     topology = TOPOLOGIES[name]
-    served = relayed = 0
-    writes_ms, recoveries_ms = [[] for _ in range(topology.nodes)], []
+    served = 0
+    relayed = 0
+    writes_ms = [[] for _ in range(topology.nodes)]
+    recoveries_ms = []
     for seed in seeds:
         cluster = RowCluster(topology, seed, relay=True)
         if not cluster.serves_all():

@@ -76,12 +76,13 @@ def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.REA
     rows = {name: json.loads(path.read_text()) for name, path in paths.items()}
     sections = []
     for name, function in BENCHMARKS.items():
-        sections.append("### %s\n\n%s\n" % (name, inspect.getdoc(function)))
+        sections.append(f"### {name}\n\n{inspect.getdoc(function)}\n")
         if name in plots.PLOTS:
-            plot, image = plots.PLOTS[name], "plots/%s.svg" % name
+            plot = plots.PLOTS[name]
+            image = f"plots/{name}.svg"
             (document.parent / "plots").mkdir(exist_ok=True)
             (document.parent / image).write_text(plots.draw(plot, rows[name]), encoding="utf-8")
-            sections.append("![%s: a plot of the table below](%s)\n" % (plot.title, image))
+            sections.append(f"![{plot.title}: a plot of the table below]({image})\n")
         sections.append(_markdown(rows[name]))
     made = {"results": "\n".join(sections)}
     for path, parts in (document, made), (readme, {"figures": _key_figures(rows)}):
@@ -123,16 +124,17 @@ def bench(names=(), folder=FOLDER, **options):
     if unknown:
         text = "there is no benchmark '%s': choose from %s"
         raise UserError(text % (unknown[0], ", ".join(BENCHMARKS)))
-    console, not_zero = Console(stderr=True), []
+    console = Console(stderr=True)
+    not_zero = []
     folder.mkdir(parents=True, exist_ok=True)
     for name in names or BENCHMARKS:
         parameters = inspect.signature(BENCHMARKS[name]).parameters
         rows = BENCHMARKS[name](**{key: options[key] for key in options.keys() & parameters})
         (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
-        console.print("[bold]%s[/]: %s" % (name, inspect.getdoc(BENCHMARKS[name])))
+        console.print(f"[bold]{name}[/]: {inspect.getdoc(BENCHMARKS[name])}")
         console.print(_table(rows))
         columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]
-        not_zero += ["%s: %s" % (name, column) for column in columns]
+        not_zero += [f"{name}: {column}" for column in columns]
     return {"ok": not not_zero, "not_zero": not_zero}
 
 

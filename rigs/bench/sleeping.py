@@ -31,7 +31,8 @@ def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
     world = cluster.world
     world.own_app = {"app": (APP % sleep_ms).encode()}
     cluster.wait(lambda: sum(text == "enters" for _, text in output.lines) == nodes)
-    terms, beats_us = len(world.checks.leaders), []
+    terms = len(world.checks.leaders)
+    beats_us = []
     world.add_listener(lambda frame: frame[TYPE_AT] == APPEND and beats_us.append(world.now_us))
     world.run(1000 * seconds)
     lines = [text for _, text in output.lines]

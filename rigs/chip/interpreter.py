@@ -35,7 +35,8 @@ STUB_HARDWARE = pathlib.Path(__file__).with_name("stub_hardware.py")
 
 # Addresses that the image does not use.
 _TASK = 0  # without a FreeRTOS task, the current task's data is read from address 0
-_STACK, _STACK_SIZE = 0x10010000, 0x4000
+_STACK = 0x10010000
+_STACK_SIZE = 0x4000
 _STACK_RESERVE = 0x400  # for MicroPython's own functions
 _PATH = 0x10010000
 _HEAP = 0x10011000
@@ -78,7 +79,7 @@ class OfficialInterpreter:
 
     def __init__(self, application: bytes, heap_bytes: int = 160 * 1024, clock_ms: int = 0) -> None:
         if functions.RELEASE not in application:
-            raise ImageError("this is not MicroPython %s" % functions.RELEASE.decode())
+            raise ImageError(f"this is not MicroPython {functions.RELEASE.decode()}")
         self._cpu = Uc(unicorn.UC_ARCH_RISCV, unicorn.UC_MODE_RISCV32)
         self._cpu.ctl_set_tlb_mode(unicorn.UC_TLB_VIRTUAL)
         self._cpu.hook_add(unicorn.UC_HOOK_TLB_FILL, _on_new_page)
@@ -197,7 +198,8 @@ class OfficialInterpreter:
 
     def _heap_map(self) -> str:
         """Return "." for each free block of the heap, and "#" for a used one or an area's end."""
-        blocks, area = "", functions.FIRST_AREA
+        blocks = ""
+        area = functions.FIRST_AREA
         while area:
             area, table, size = struct.unpack("<3I", self._cpu.mem_read(area, 12))
             blocks += "".join(map(_BLOCK_STATES.__getitem__, self._cpu.mem_read(table, size))) + "#"
@@ -236,7 +238,7 @@ class OfficialInterpreter:
         cpu.reg_write(riscv.UC_RISCV_REG_RA, _RETURN)
         returned = threading.Event()
         threading.Thread(target=_stop_after, args=(limit_s, cpu, returned)).start()
-        why = "it took more than %g s of CPU time" % limit_s
+        why = f"it took more than {limit_s:g} s of CPU time"
         try:
             cpu.emu_start(function, _RETURN)
         except UcError:
@@ -245,7 +247,7 @@ class OfficialInterpreter:
             returned.set()
         at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
         if at != _RETURN:
-            raise ProgramError("%sMicroPython stopped at 0x%08x: %s" % (self.output(), at, why))
+            raise ProgramError(f"{self.output()}MicroPython stopped at 0x{at:08x}: {why}")
         return cpu.reg_read(riscv.UC_RISCV_REG_A0)
 
     def _map(self, address: int, size: int) -> None:

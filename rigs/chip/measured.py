@@ -39,7 +39,8 @@ _LIMIT_S = 900  # of CPU time
 _TRAP = 1 << 29
 _SHARED_AT = 0x20000000
 _WAITING, _LENGTH, _WRITERS, _IS_STEPPING, _MAC = range(_SHARED_AT, _SHARED_AT + 5)
-_WANTS_LOCK, _IS_INSIDE = _SHARED_AT + 16, _SHARED_AT + 17
+_WANTS_LOCK = _SHARED_AT + 16
+_IS_INSIDE = _SHARED_AT + 17
 _INBOX, _OUTBOX, _CONFIG, _ERASED = (_SHARED_AT + at for at in (256, 512, 1024, SECTOR))
 _KINDS = [None, *sorted(probes.KINDS)]
 assert len(_KINDS) <= 32, "a mark has 5 bits for the kind"
@@ -98,14 +99,18 @@ class MeasuredChip(OfficialInterpreter):
     ) -> None:
         self.samples: dict[str, list[tuple]] = defaultdict(list)
         self.busy_us = 0.0
-        self._mhz, self._on_time, self._on_send = mhz, on_time, on_send
+        self._mhz = mhz
+        self._on_time = on_time
+        self._on_send = on_send
         self._frames: deque[bytes] = deque()
         self._stack = [_Work(None)]
         self._counted = (0, 0, 0)
         self._collecting = (0, 0, 0)
         self._marks = 0
         self._mark_instructions: float | None = None  # what the marks cost per interval
-        self._writers = self._results = self._waits = 0
+        self._writers = 0
+        self._results = 0
+        self._waits = 0
         self._return_waits = []
         self._is_leader = False
         self._counter = _Counter()  # the interpreter may read the clock while it starts
@@ -231,7 +236,8 @@ class MeasuredChip(OfficialInterpreter):
         if self._marks == 1:
             self._first_mark_instructions = self._counted[0]
         self._is_leader = bool(argument >> 14 & 1)
-        move, kind = argument >> 25 & 3, _KINDS[argument >> 20 & 31]
+        move = argument >> 25 & 3
+        kind = _KINDS[argument >> 20 & 31]
         work = _Work(self._name(kind, argument >> 15 & 31), _size(argument))
         if kind == "step":
             self.put(_IS_STEPPING, b"\1")
@@ -243,7 +249,8 @@ class MeasuredChip(OfficialInterpreter):
         elif move == probes.SWITCH:
             self._switch(work)
         elif move == probes.LABEL:
-            self._stack[-1].name, self._stack[-1].size = work.name, work.size
+            self._stack[-1].name = work.name
+            self._stack[-1].size = work.size
         else:
             self._finish(self._stack.pop())
             if len(self._stack) == 1 and self._cpu.mem_read(_IS_STEPPING, 1)[0]:
@@ -322,7 +329,8 @@ def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:
     hooks = _compiled_counter()
     counter = _Counter.in_dll(hooks, "counter")
     counter.read = ctypes.cast(uclib.uc_mem_read, ctypes.c_void_p)
-    counter.collect_at, counter.allocated_at = functions.COLLECT, functions.ALLOCATED_BLOCKS
+    counter.collect_at = functions.COLLECT
+    counter.allocated_at = functions.ALLOCATED_BLOCKS
     for kind, hook, addresses in (
         (unicorn.UC_HOOK_BLOCK, hooks.on_block, (1, 0)),  # an empty range means everywhere
         (unicorn.UC_HOOK_MEM_READ, hooks.on_read, _FLASH_DATA),

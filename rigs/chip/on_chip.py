@@ -71,7 +71,8 @@ class Partition:
 
 
 class ESPNow(StubESPNow):
-    sent = received = 0
+    sent = 0
+    received = 0
 
     def active(self, on):
         super().active(on)

@@ -55,7 +55,8 @@ def full_node(key_of):
 def measure(key_of):
     """The first keys are the slowest to change, because all other records move."""
     raft = full_node(key_of)
-    store, first = raft.state_machine, key_of(0)
+    store = raft.state_machine
+    first = key_of(0)
     timed("get", store.get, first)
     timed("next_key", store.next_key, first)
     timed("items", store.items)

@@ -32,11 +32,10 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
     observed = {"mhz": mhz, **workload.observed, "python_calls": python_calls()}
     head = {"policy": workload.policy, "observed": observed}
     work = ",\n".join(
-        "  %s: %s" % (json.dumps(name), json.dumps(_points(samples[name])))
-        for name in sorted(samples)
+        f"  {json.dumps(name)}: {json.dumps(_points(samples[name]))}" for name in sorted(samples)
     )
-    lines = [" %s: %s,\n" % (json.dumps(name), json.dumps(part)) for name, part in head.items()]
-    model.COSTS.write_text('{\n%s "work": {\n%s\n }\n}\n' % ("".join(lines), work))
+    lines = [f" {json.dumps(name)}: {json.dumps(part)},\n" for name, part in head.items()]
+    model.COSTS.write_text('{{\n{} "work": {{\n{}\n }}\n}}\n'.format("".join(lines), work))
     return {"ok": True, **head["observed"], **head["policy"]}
 
 

@@ -13,7 +13,8 @@ from raftnow.tools.sim.world import World
 from rigs.chip.measured import Finished, MeasuredChip
 
 CHIP = 1  # the id of the measured node
-_NODES, _MOST_NODES = 5, NODES_MAX
+_NODES = 5
+_MOST_NODES = NODES_MAX
 _KEYS = 250
 _LIMIT_US = 30_000_000
 
@@ -151,7 +152,8 @@ class Everyday(Workload):
 
     def _usual_work(self, role: str) -> Script:
         self._on_progress("as a " + role)
-        began_us, busy_us = self._world.now_us, self.chip.busy_us
+        began_us = self._world.now_us
+        busy_us = self.chip.busy_us
         yield from self._pause(3000)
         load = (self.chip.busy_us - busy_us) / (self._world.now_us - began_us)
         self.observed[role + "_idle_percent"] = round(100 * load, 1)
@@ -196,7 +198,8 @@ class LocksAndRelaying(Everyday):
     """Holding a lock in each role, beside the ephemeral keys of a peer, and relaying for a peer."""
 
     def _play(self) -> Script:
-        world, chip = self._world, self.chip
+        world = self._world
+        chip = self.chip
         self._on_progress("as a relay node")
         far = self._peer()
         near = [node.mac for node in world.alive() if node is not far]

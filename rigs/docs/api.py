@@ -53,13 +53,16 @@ def _class(kind: type, has_constructor: bool = False) -> str:
     members = _public_members(kind)
     properties = [each for each in members.values() if isinstance(each, property)]
     names = [name for name, each in members.items() if inspect.isroutine(each)]
-    blocks = ["## %s\n" % kind.__name__]
+    blocks = [f"## {kind.__name__}\n"]
     if has_constructor:
         blocks.append(_signature(kind.__init__, kind.__name__))
     blocks.append(_docstring(kind, properties))
     if names:
-        links = ["[`%s`](#%s%s)" % (name, kind.__name__.lower(), name) for name in names]
-        blocks += ["**Methods:** %s\n" % ", ".join(links), _members(kind, names, kind.__name__)]
+        links = [f"[`{name}`](#{kind.__name__.lower()}{name})" for name in names]
+        blocks += [
+            "**Methods:** {}\n".format(", ".join(links)),
+            _members(kind, names, kind.__name__),
+        ]
     return "\n".join(blocks)
 
 
@@ -73,13 +76,13 @@ def _members(kind: type, names: Iterable[str], prefix: str) -> str:
     blocks = []
     for name in names:
         member = getattr(kind, name)
-        blocks += ["### %s.%s\n" % (prefix, name), _signature(member), _docstring(member)]
+        blocks += [f"### {prefix}.{name}\n", _signature(member), _docstring(member)]
     return "\n".join(blocks)
 
 
 def _exception(kind: type) -> str:
     base = kind.__bases__[0].__name__
-    return "### %s\n\nA subclass of `%s`. %s" % (kind.__name__, base, _docstring(kind))
+    return f"### {kind.__name__}\n\nA subclass of `{base}`. {_docstring(kind)}"
 
 
 def _parse(function: Any) -> Any:
@@ -92,15 +95,15 @@ def _signature(function: Any, class_name: str = "") -> str:
     head = class_name or "async " * isinstance(node, ast.AsyncFunctionDef) + "def " + node.name
     tail = " -> " + _hint(node.returns) if node.returns and not class_name else ""
     parameters = _parameters(node.args)
-    text = "%s(%s)%s" % (head, ", ".join(parameters), tail)
+    text = "{}({}){}".format(head, ", ".join(parameters), tail)
     if len(text) > _LINE_MAX:
-        text = "%s(\n%s)%s" % (head, "".join("    %s,\n" % each for each in parameters), tail)
-    return "```py\n%s\n```\n" % text
+        text = "{}(\n{}){}".format(head, "".join(f"    {each},\n" for each in parameters), tail)
+    return f"```py\n{text}\n```\n"
 
 
 def _parameters(arguments: ast.arguments) -> list[str]:
     def text(argument: ast.arg, default: ast.expr | None = None) -> str:
-        hinted = "%s: %s" % (argument.arg, _hint(argument.annotation))
+        hinted = f"{argument.arg}: {_hint(argument.annotation)}"
         return hinted + " = " + ast.unparse(default).replace("'", '"') if default else hinted
 
     positional = [each for each in arguments.args if each.arg != "self"]
@@ -120,14 +123,15 @@ def _hint(node: ast.expr | None) -> str:
 
 def _text(thing: Any) -> str:
     text = inspect.getdoc(thing)
-    assert text, "%r needs a docstring" % thing
+    assert text, f"{thing!r} needs a docstring"
     return text
 
 
 def _docstring(thing: Any, properties: Iterable[property] = ()) -> str:
     """Convert a docstring in Google style to Markdown. `properties` join its attributes."""
     options = {"returns_multiple_items": False, "returns_named_value": False, "warnings": False}
-    blocks, attributes = [], []
+    blocks = []
+    attributes = []
     for section in griffe.Docstring(_text(thing)).parse("google", **options):
         if section.kind.value == "attributes":
             attributes = [_item(each.name, each.description) for each in section.value]
@@ -142,18 +146,18 @@ def _section(kind: str, value: Any) -> str:
     if kind == "text":
         return value + "\n"
     if kind == "returns":
-        return "**Returns:** %s\n" % value[0].description
+        return f"**Returns:** {value[0].description}\n"
     items = [
         _item(each.annotation if kind == "raises" else each.name, each.description)
         for each in value
     ]
-    return "**%s:**\n\n%s" % (_TITLES[kind], "".join(items))
+    return "**{}:**\n\n{}".format(_TITLES[kind], "".join(items))
 
 
 def _property(member: property) -> str:
     node = _parse(member.fget)
-    return _item(node.name, _text(member), " (`%s`)" % _hint(node.returns))
+    return _item(node.name, _text(member), f" (`{_hint(node.returns)}`)")
 
 
 def _item(name: str, text: str, hint: str = "") -> str:
-    return "- `%s`%s: %s\n" % (name, hint, " ".join(text.split()))
+    return "- `{}`{}: {}\n".format(name, hint, " ".join(text.split()))

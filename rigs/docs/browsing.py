@@ -42,7 +42,7 @@ def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
     with sync_playwright() as playwright:
         options = ["--disable-" + one for one in QUIET]
         if log is not None:
-            options += ["--enable-logging", "--log-file=%s" % log]
+            options += ["--enable-logging", f"--log-file={log}"]
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=options)
         yield browser
         browser.close()

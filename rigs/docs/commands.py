@@ -17,18 +17,19 @@ def parts() -> dict[str, str]:
     root: Any = typer.main.get_command(cli.app)
     # Most commands have this option, so it is described only once.
     cluster = next(row for row in _rows(root.get_command(None, "get")) if "--cluster" in row[0])
-    blocks, exceptions = [], []
+    blocks = []
+    exceptions = []
     for heading, names in cli.SECTIONS.items():
-        blocks.append("## %s\n" % heading)
+        blocks.append(f"## {heading}\n")
         for name, command in _runnable({name: root.get_command(None, name) for name in names}):
             rows = _rows(command)
             if cluster in rows:
                 rows.remove(cluster)
             elif cluster[0] not in dict(rows):
-                exceptions.append("`%s`" % name)
+                exceptions.append(f"`{name}`")
             blocks += _describe(name, command, rows)
     *others, last = exceptions
-    common = "Every command except %s and %s takes this option:\n" % (", ".join(others), last)
+    common = "Every command except {} and {} takes this option:\n".format(", ".join(others), last)
     return {"commands": "\n".join([common, table(_HEADS, [cluster]), *blocks])}
 
 
@@ -43,35 +44,35 @@ def _runnable(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str,
 def _describe(name: str, command: Any, rows: list[tuple[str, str]]) -> list[str]:
     """Return the Markdown blocks for `command`. The heading shows how to call it."""
     arguments = [_label(each) for each in command.params if each.param_type_name == "argument"]
-    blocks = ["### raftnow %s\n" % " ".join([name, *arguments])]
+    blocks = ["### raftnow {}\n".format(" ".join([name, *arguments]))]
     blocks += [_paragraph(text) for text in command.help.strip().split("\n\n")]
     return [*blocks, table(_HEADS, rows)] if rows else blocks
 
 
 def _rows(command: Any) -> list[tuple[str, str]]:
-    return [("`%s`" % _label(each), _meaning(each)) for each in command.params if not each.hidden]
+    return [(f"`{_label(each)}`", _meaning(each)) for each in command.params if not each.hidden]
 
 
 def _paragraph(text: str) -> str:
     """Convert a paragraph of help text. One that is aligned with spaces stays as it is."""
     text = text.replace("\b\n", "")
     if "  " in text:
-        return "```text\n%s\n```\n" % textwrap.dedent(text)
+        return f"```text\n{textwrap.dedent(text)}\n```\n"
     return linked(text) + "\n"
 
 
 def _label(parameter: Any) -> str:
     if parameter.param_type_name == "argument":
         label = parameter.name.upper() + ("..." if parameter.nargs == -1 else "")
-        return label if parameter.required else "[%s]" % label
+        return label if parameter.required else f"[{label}]"
     label = " / ".join([parameter.opts[0], *parameter.secondary_opts])
-    return label if parameter.is_flag else "%s %s" % (label, parameter.name.upper())
+    return label if parameter.is_flag else f"{label} {parameter.name.upper()}"
 
 
 def _meaning(parameter: Any) -> str:
     text = parameter.help or ""
     if isinstance(parameter.show_default, str):
-        return "%s Default: %s." % (text, parameter.show_default)
+        return f"{text} Default: {parameter.show_default}."
     if parameter.show_default and parameter.default:
-        return "%s Default: `%s`." % (text, parameter.default)
+        return f"{text} Default: `{parameter.default}`."
     return text

@@ -77,9 +77,9 @@ def bundle(script: Path, modules: Path) -> None:
     entry = shutil.move(script, modules.parent)  # from where its imports are found
     licence = (modules / "@codemirror" / "view" / "LICENSE").read_text("utf-8")
     options = ["--bundle", "--minify", "--format=esm", "--log-level=warning"]
-    options += ["--banner:js=/* %s */" % licence, "--outfile=%s" % script]
+    options += [f"--banner:js=/* {licence} */", f"--outfile={script}"]
     if subprocess.call([esbuild, entry, *options]):
-        raise SystemExit("esbuild could not bundle %s: see its messages above" % script.name)
+        raise SystemExit(f"esbuild could not bundle {script.name}: see its messages above")
 
 
 def make(folder: Path) -> int:
@@ -111,4 +111,4 @@ def make(folder: Path) -> int:
 if __name__ == "__main__":
     target = Path(sys.argv[1])
     shutil.rmtree(target, ignore_errors=True)
-    print("%s: %.1f MB" % (target, make(target) / 1e6))
+    print(f"{target}: {make(target) / 1e6:.1f} MB")

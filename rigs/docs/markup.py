@@ -31,6 +31,6 @@ def with_parts(path: Path, text: str, parts: Mapping[str, str]) -> str:
         begin = _BEGIN % name
         head, found, rest = text.partition(begin)
         if not found:
-            raise ValueError("%s has no part '%s': add its two comments" % (path.name, name))
+            raise ValueError(f"{path.name} has no part '{name}': add its two comments")
         text = head + begin + part + _END + rest.partition(_END)[2]
     return text

@@ -110,7 +110,7 @@ def photograph(window, path):
 def save(window, path):
     """Save a screenshot of the viewer as it is now."""
     if not window.grab().save(str(path)):
-        raise UserError("could not save %s" % path)
+        raise UserError(f"could not save {path}")
 
 
 def pause(ms: int) -> None:
@@ -133,7 +133,7 @@ def wait(condition, what):
         if condition():
             return
         pause(STEP_MS)
-    raise UserError("the demo took too long: waited for %s. Try again" % what)
+    raise UserError(f"the demo took too long: waited for {what}. Try again")
 
 
 def press(window):
@@ -148,7 +148,8 @@ def press(window):
 
 def write(window, key, value):
     """Submit a write through a follower with the form, and wait until all nodes show it."""
-    form, model = window.panels.form, window.model
+    form = window.panels.form
+    model = window.model
     window.commands.by_name["write"].trigger()
     reachable = [
         node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])

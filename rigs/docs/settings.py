@@ -45,9 +45,9 @@ def _table(section: schema.Section, checks: _Checks, defaults: dict[str, object]
         values = checks[name][0] if name in checks and kind is not bool else _TYPE_NAMES[kind]
         default = defaults.get(name, "")
         if default is not None and default != "":
-            meaning += " Default: `%s`." % json.dumps(default)
+            meaning += f" Default: `{json.dumps(default)}`."
         rows.append(
-            ("`%s`" % name, values, meaning + (" Required." if name in section.required else ""))
+            (f"`{name}`", values, meaning + (" Required." if name in section.required else ""))
         )
     return table(("setting", "values", "meaning"), rows)
 
@@ -74,7 +74,7 @@ def _checks(validate: Callable[[], object]) -> _Checks:
         return config_values.pop_string(values, name, least, most, default)
 
     def pop_choice(values, name, choices):
-        checks[name] = ", ".join("`%s`" % json.dumps(each) for each in choices), choices[0]
+        checks[name] = ", ".join(f"`{json.dumps(each)}`" for each in choices), choices[0]
         return config_values.pop_choice(values, name, choices)
 
     with contextlib.ExitStack() as patches:

@@ -39,7 +39,7 @@ def _relink(link: str, document: str, folder: Path) -> str:
         return os.path.relpath(WEBSITE_ONLY[target], base)
     if not name.endswith(_COPIED):
         language = "python" if name.endswith(".py") else "text"
-        source = _SOURCE_PAGE % ("`%s`" % name, language, (ROOT / name).read_text())
+        source = _SOURCE_PAGE % (f"`{name}`", language, (ROOT / name).read_text())
         name = name.replace(".", "-") + ".md"
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(source)

@@ -37,11 +37,12 @@ def readme_parts():
     sizes = "**Memory is tight.** An app ordinarily gets [%d KB on an ESP32](%s), %d KB beside\n"
     sizes += "the MQTT gateway, and %d KB on an S3 (at worst %d, %d and %d).\n"
     sizes += "The store holds %s bytes, for at most %d nodes.\n"
-    esp32, s3 = chips.MODELS[chips.ESP32], chips.MODELS["ESP32-S3"]
+    esp32 = chips.MODELS[chips.ESP32]
+    s3 = chips.MODELS["ESP32-S3"]
     ordinary, worst = zip(esp32.app_kb(), esp32.app_kb(True), s3.app_kb(), strict=True)
     heap = ordinary[0], "docs/reference/app-environment.md#size", *ordinary[1:], *worst
     return {
-        "lamp": "```python\n%s```\n" % app,
+        "lamp": f"```python\n{app}```\n",
         "sizes": sizes % (*heap, format(BYTES_MAX, ","), NODES_MAX),
     }
 
@@ -52,7 +53,7 @@ def contents_parts():
     for entry in tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["nav"]:
         for title, pages in entry.items():
             if isinstance(pages, list) and title != "Tutorial":  # the page begins with that
-                sections.append("## %s\n\n%s" % (title, _links([ROOT / p for p in pages], _DOCS)))
+                sections.append(f"## {title}\n\n{_links([ROOT / p for p in pages], _DOCS)}")
     return {"contents": "\n".join(sections)}
 
 
@@ -60,7 +61,7 @@ def _links(pages, folder):
     """Return a list of links from `folder` to `pages`, with their titles."""
     titles = [page.read_text().partition("\n")[0].removeprefix("# ") for page in pages]
     paths = [os.path.relpath(page, folder) for page in pages]
-    return "".join("- [%s](%s)\n" % link for link in zip(titles, paths, strict=True))
+    return "".join("- [{}]({})\n".format(*link) for link in zip(titles, paths, strict=True))
 
 
 def first_boards_tables():
@@ -68,12 +69,12 @@ def first_boards_tables():
     rows = []
     for state, pattern in led.PATTERNS:
         steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
-        rows.append((state, "`%s`" % "".join("#" if on else "." for on in steps)))
+        rows.append((state, "`{}`".format("".join("#" if on else "." for on in steps))))
     memory = [
         (name, "%d KB (%d)" % model.app_kb(), "%d KB (%d)" % model.app_kb(may_be_gateway=True))
         for name, model in _usable_chips().items()
     ]
-    offsets = [(kind.name, "`0x%x`" % kind.offset) for kind in images.KINDS.values()]
+    offsets = [(kind.name, f"`0x{kind.offset:x}`") for kind in images.KINDS.values()]
     return {
         "patterns": table(("the board", "its LED, for two seconds"), rows),
         "addresses": table(("chip", "address"), offsets),
@@ -95,7 +96,7 @@ def specification_parts():
 def answers_tables():
     """Return {name: Markdown} for the generated parts of docs/how-to/lesson-answers.md."""
     lessons = [Scenario(found(name)) for name in LESSONS]
-    rows = [(lesson.question, "**%s.** %s" % (lesson.answer, lesson.moral)) for lesson in lessons]
+    rows = [(lesson.question, f"**{lesson.answer}.** {lesson.moral}") for lesson in lessons]
     return {"lessons": table(("question", "what happens, and why"), rows)}
 
 
@@ -147,7 +148,7 @@ def app_environment_parts():
 
 def differences_parts():
     """Return {name: Markdown} for the known differences in docs/reference/app-environment.md."""
-    rows = [(what, *("`%s`" % code for code in rest)) for what, *rest in snippets.DIFFERENCES]
+    rows = [(what, *(f"`{code}`" for code in rest)) for what, *rest in snippets.DIFFERENCES]
     count = sum(map(len, snippets.load().values()))
     text = "A test runs %d snippets on the official image. Each has the same outcome on a simulated"
     text += " node, or is rejected beforehand.\nThese differences are known and remain:\n\n"
@@ -169,7 +170,9 @@ def fuzz_tables():
 def _ram_results() -> dict:
     results = json.loads((ROOT / "rigs" / "ram" / "results.json").read_text())
     if not results["ok"]:
-        raise UserError("'make ram' must pass first, but it has missed %s" % results["missed"])
+        raise UserError(
+            "'make ram' must pass first, but it has missed {}".format(results["missed"])
+        )
     return results
 
 
@@ -183,7 +186,7 @@ def internals_tables():
         heap = "%.0f KB" % (found["heap_bytes"] / 1000)
         block = "%.1f KB" % (found["largest_block_bytes"] / 1024)
         allocation = "%d bytes" % found["largest_allocation_bytes"]
-        return "`%s`" % case, text, heap, held, "%d KB" % found["spare_kb"], block, allocation
+        return f"`{case}`", text, heap, held, "%d KB" % found["spare_kb"], block, allocation
 
     heap = [
         row("ordinary", "one of three, with few keys and one task"),
@@ -223,10 +226,10 @@ def home_assistant_parts():
     text = "The %s for an app beside the gateway allow for five entries, which take these bytes"
     text += " of heap:\n%s. Each further one takes about as much from the app.\n"
     rows = [
-        ("`%s`" % name, ", ".join("`%s`" % option for option in component.options.split()))
+        (f"`{name}`", ", ".join(f"`{option}`" for option in component.options.split()))
         for name, component in entities.COMPONENTS.items()
     ]
-    common = ", ".join("`%s`" % option for option in entities.COMMON_OPTIONS.split())
+    common = ", ".join(f"`{option}`" for option in entities.COMMON_OPTIONS.split())
     return {
         "costs": text % (chips.GATEWAY_APP_KB, costs),
         "options": table(("`component`", "options"), [("all", common), *rows]),
@@ -242,7 +245,7 @@ def hardware_parts():
     wakes = ("`wake_on_ext0`", "`wake_on_ext1`", "`wake_on_gpio`")
     example = (ROOT / "examples" / "host" / "weather_hardware.py").read_text()
     return {
-        "bme280": "```py\n%s```\n" % example,  # tests/examples/test_weather.py runs it
+        "bme280": f"```py\n{example}```\n",  # tests/examples/test_weather.py runs it
         "chips": table(("chip", "pins", "input only", "`ADC`", *wakes, "timers"), rows),
     }
 
@@ -250,7 +253,7 @@ def hardware_parts():
 def raft_core_parts():
     """Return {name: Markdown} for the generated part of docs/how-to/raft-core.md."""
     example = (ROOT / "examples" / "host" / "five_integers.py").read_text()
-    return {"example": "```py\n%s```\n" % example}  # tests/firmware/test_raw_node.py runs it
+    return {"example": f"```py\n{example}```\n"}  # tests/firmware/test_raw_node.py runs it
 
 
 def _spans(numbers):

@@ -20,7 +20,8 @@ def parts() -> dict[str, str]:
     for kind, name in names.TYPE_NAMES.items():
         if wire.FIELDS[kind]:
             made[name] = _fields(wire.FIELDS[kind])
-    texts, arguments = admin_names.ADMIN_TEXTS, admin_names.ADMIN_ARGUMENTS
+    texts = admin_names.ADMIN_TEXTS
+    arguments = admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
     reserved = encoding.RESERVED + encoding.TTL_OF + encoding.LOCK + encoding.OWNER_OF
     return made | {
@@ -33,8 +34,9 @@ def parts() -> dict[str, str]:
         "sessions": _specification(sessions)
         + "\nWINDOW is %d, and FENCED is result code %d.\n" % (sessions.WINDOW, FENCED),
         "values": _specification(encoding)
-        + "\n`RESERVED` is 0x%X, `TTL_OF` is 0x%X, `LOCK` is 0x%X, and `OWNER_OF` is 0x%X.\n"
-        % (*reserved,),
+        + "\n`RESERVED` is 0x{:X}, `TTL_OF` is 0x{:X}, `LOCK` is 0x{:X}, and `OWNER_OF` is 0x{:X}.\n".format(
+            *reserved
+        ),
         "commands": _specification(kvstore),
     }
 
@@ -59,7 +61,7 @@ def _types() -> str:
     rows = []
     for kind, name in sorted(names.TYPE_NAMES.items()):
         size = wire.frame_size(wire.BODY_SIZES[kind])
-        rows.append((kind, "[%s](#%s)" % (name, name.lower()), size, _tail(kind)))
+        rows.append((kind, f"[{name}](#{name.lower()})", size, _tail(kind)))
     return table(("type", "name", "bytes with header, padding and tag", "after the fields"), rows)
 
 
@@ -75,10 +77,16 @@ def _example() -> dict[str, str]:
     command = kvstore.set_command("lamp", True)
     entry = sessions.commands_entry(3, 1, 0, command)
     message = Message()
-    message.type, message.dst, message.term = APPEND, EVERYONE, 2
-    message.prev_index = message.commit_index = 6
-    message.prev_term, message.durable_index, message.lease_grant_ms = 2, 7, 150
-    message.ack_mask, message.time_ms = 0b10, 60_000
+    message.type = APPEND
+    message.dst = EVERYONE
+    message.term = 2
+    message.prev_index = 6
+    message.commit_index = 6
+    message.prev_term = 2
+    message.durable_index = 7
+    message.lease_grant_ms = 150
+    message.ack_mask = 0b10
+    message.time_ms = 60_000
     message.entries = [(message.term, SESSION_COMMAND, entry)]
     secrets = auth.SecretRing(_SECRET)
     codec = wire.Codec(auth.cluster_hash(_NETWORK_NAME), secrets, src=1, incarnation=1, epoch=5)
@@ -87,7 +95,8 @@ def _example() -> dict[str, str]:
     frame = bytes(buffer[: codec.encode(message, buffer)])
     plaintext = bytes(secrets.open(frame, len(frame) - wire.TAG_SIZE, 0) or b"")
 
-    rows, at = [], 0
+    rows = []
+    at = 0
     for name, code, _ in (*wire.HEADER_FIELDS, *wire.FIELDS[APPEND]):
         field = plaintext[at : at + wire.FORMATS[code][1]]
         rows.append((at, field, "%s = %d" % (name, int.from_bytes(field, "little"))))
@@ -116,8 +125,8 @@ def _example() -> dict[str, str]:
     for name, data in vector.items():
         for at in range(0, len(data), 16):
             lines.append("%-16s%s" % ("" if at else name, data[at : at + 16].hex(" ")))
-    cells = [(at, "`%s`" % data.hex(" "), meaning) for at, data, meaning in rows]
+    cells = [(at, "`{}`".format(data.hex(" ")), meaning) for at, data, meaning in rows]
     return {
         "example": table(("offset", "bytes", "meaning"), cells),
-        "test vector": "```text\n%s\n```\n" % "\n".join(lines),
+        "test vector": "```text\n{}\n```\n".format("\n".join(lines)),
     }

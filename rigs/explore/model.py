@@ -69,7 +69,8 @@ class Broken(Exception):
 
 
 KINDS = ("timeout", "propose", "crash", "duplicate", "beat", "lose_quorum")
-PROPOSE, CRASH = KINDS.index("propose"), KINDS.index("crash")
+PROPOSE = KINDS.index("propose")
+CRASH = KINDS.index("crash")
 
 
 class StateSpace:
@@ -220,7 +221,8 @@ class StateSpace:
         message.type, message.src, message.term, values, entries = frame
         message.dst = EVERYONE if message.type in (APPEND, VOTE_REQUEST) else core.id
         message.acked_seq = self._seq
-        message.incarnation = message.dst_incarnation = 1
+        message.incarnation = 1
+        message.dst_incarnation = 1
         message.sender = identity(message.src, 1)
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
@@ -333,7 +335,9 @@ def unpack(core, packed, durable):
     core.ack_state.acks.update(acks)
     core.ack_schedule.update_members(core)
     core.configuration_index = 1 if entries else 0
-    core.append_seq = core.first_seq = core.retransmitted_until_ms = 0
+    core.append_seq = 0
+    core.first_seq = 0
+    core.retransmitted_until_ms = 0
     core.now_ms = 0
     core.leader_contact_ms = core.lease_granted_until_ms = core.no_vote_until_ms = -_LONG
     core.election_at_ms = core.heartbeat_at_ms = core.transfer_until_ms = _LONG
@@ -388,7 +392,7 @@ class _StepChecker(SafetyChecks):
         return leaders, committed
 
     def broken(self, name, what, *facts):
-        raise Broken("%s: %s" % (name, what % facts))
+        raise Broken(f"{name}: {what % facts}")
 
     def holders(self, index, term):
         logs = [(identity(node_id, 1), self._nodes[node_id - 1][1][2]) for node_id in NODES]

@@ -34,7 +34,10 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=p
     # key -> (key of the predecessor, index of the action, index of the successor)
     came_by: dict[int, tuple | None] = {_key(root): None}
     level = [root]
-    known = depth = full = transitions = 0
+    known = 0
+    depth = 0
+    full = 0
+    transitions = 0
     broken = None
     over = False
     expand = functools.partial(_expand, tuple(budget.items()))
@@ -100,7 +103,8 @@ def _expand(budget, states):
     found = []
     for raw in states:
         state = load(raw)
-        successors, failure = [], None
+        successors = []
+        failure = None
         try:
             model.check_progress(state)
         except (Broken, AssertionError) as error:

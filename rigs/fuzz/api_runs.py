@@ -74,7 +74,9 @@ _QUORUM_MS, _ONLINE_MS = 2000, 4000  # as in the docstrings of `has_quorum` and 
 _ELECTION_MS = 3000
 _SPREAD_MS = 15_000  # a follower's pause and the leader's, twice, because frames can collide
 
-_LOCK, _FENCED, _EPHEMERAL = "pump", "fenced", "here"
+_LOCK = "pump"
+_FENCED = "fenced"
+_EPHEMERAL = "here"
 _PREFIX = "api/"
 _FIRST, _LAST, _TICKET, _SUM = (_PREFIX + name for name in ("a", "z", "ticket", "sum"))
 _KEYS = _FIRST, _LAST, _SUM
@@ -88,8 +90,11 @@ class _ApiApp:
     """The tasks that call the API during one boot of `node`."""
 
     def __init__(self, node: "_ApiNode") -> None:
-        self._node, self._world, self._run = node, node.world, node.run
-        self._name, self._boot = "app %d" % node.id, (node.id, node.boots)
+        self._node = node
+        self._world = node.world
+        self._run = node.run
+        self._name = "app %d" % node.id
+        self._boot = (node.id, node.boots)
         self._random = Random("%d/api %d %d" % (node.world.seed, *self._boot))
         self._loop = Loop(lambda: node.world.now_us / 1_000_000)
         self._waiting: dict[tuple, dict] = {}  # (key, prefix) of a waiting watcher -> what it knows
@@ -146,7 +151,8 @@ class _ApiApp:
             await asyncio.sleep(random.expovariate(1 / self._run.pause_s))
 
     async def _set_time_at_random(self) -> None:
-        world, run = self._world, self._run
+        world = self._world
+        run = self._run
         random = Random("%d/api time %d %d" % (world.seed, *self._boot))
         while True:
             await asyncio.sleep(random.expovariate(1 / _SET_TIME_S / len(world.nodes)))
@@ -154,8 +160,11 @@ class _ApiApp:
                 await run.time_checker.set_time(self.cluster, random)
 
     async def _one_call(self) -> None:
-        cluster, random, write = self.cluster, self._random, self._write
-        key, number = random.choice(_KEYS), next(self._run.numbers)
+        cluster = self.cluster
+        random = self._random
+        write = self._write
+        key = random.choice(_KEYS)
+        number = next(self._run.numbers)
         value = random.choice((number, number, number + 0.5, "%d" % number, b"%d" % number))
         match random.choice(("ticket", "add", "set", "delete", "cas", "update", "update", "items")):
             case "ticket":
@@ -187,7 +196,8 @@ class _ApiApp:
 
     async def _write(self, command: bytes, call: Callable[[], Awaitable], has_sum=False) -> Any:
         """Return `await call()`, and record it as a request for `command`."""
-        world, run = self._world, self._run
+        world = self._world
+        run = self._run
         at = len(run.writes)
         run.writes.append(Write(client=self._name, command=command, called_us=world.now_us))
 
@@ -205,10 +215,11 @@ class _ApiApp:
 
     async def _read(self, key: str | None) -> dict:
         """Read `key`, or else all keys of the apps, at a random consistency level."""
-        called_us, stale = self._world.now_us, self._random.random() < 0.4
+        called_us = self._world.now_us
+        stale = self._random.random() < 0.4
         if key is None:
             pairs = await self.cluster.items(_PREFIX, stale=stale)
-            assert pairs == sorted(dict(pairs).items()), "items are not sorted: %s" % pairs
+            assert pairs == sorted(dict(pairs).items()), f"items are not sorted: {pairs}"
         else:
             pairs = [(key, await self.cluster.get(key, stale=stale))]
         return self._record_read(
@@ -224,7 +235,8 @@ class _ApiApp:
 
     async def _watch(self, key: str | None, prefix: str, slowness_s: float) -> None:
         """Follow a watcher. A slow one pauses, and cancels its wait now and then."""
-        watcher, known = self.cluster.watch(key, prefix=prefix), {}
+        watcher = self.cluster.watch(key, prefix=prefix)
+        known = {}
         while True:
             self._waiting[key, prefix] = known
             try:
@@ -248,7 +260,7 @@ class _ApiApp:
             wanted |= {key: store.get(key)} if key else dict(store.items(prefix))
             if known != wanted:
                 facts = self._name, key or prefix + "*", known, contents(store)
-                text = "%s: the watcher of %s waits with %s, but the store has %s" % facts
+                text = "{}: the watcher of {} waits with {}, but the store has {}".format(*facts)
                 raise self._world.violation("api watch", text)
 
 
@@ -262,8 +274,11 @@ class _ApiHolder:
     """
 
     def __init__(self, node: "_ApiNode") -> None:
-        self.node, self._world = node, node.world
-        self.token, self.keeps_running, self.is_running = 0, True, False
+        self.node = node
+        self._world = node.world
+        self.token = 0
+        self.keeps_running = True
+        self.is_running = False
         self._random = Random("%d/api holder %d" % (node.world.seed, node.id))
 
     async def run(self, cluster: Cluster) -> None:
@@ -310,9 +325,11 @@ class _ApiHolder:
             await asyncio.sleep(self._random.uniform(0.1, 0.3))
 
     def _check_entry(self, token: int) -> None:
-        world, checks = self._world, self._world.checks
+        world = self._world
+        checks = self._world.checks
         checks.counts["locks"] += 1
-        highest, checks.token = checks.token, max(checks.token, token)
+        highest = checks.token
+        checks.token = max(checks.token, token)
         if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
             return  # a clock jump violates the bound on drift
         if token <= highest:
@@ -414,15 +431,17 @@ class _ApiNode(SimulatedNode):
         """Return the app's `clock_ms()`, and check it against the previous one."""
         now_ms = self.cluster.clock_ms()
         base_term = self.running.replica.cluster_clock.base_term
-        before, self._sample = self._sample, (base_term, self.clock_ms(), now_ms)
+        before = self._sample
+        self._sample = (base_term, self.clock_ms(), now_ms)
         if before is not None:
-            step_ms, passed_ms = difference(now_ms, before[2]), self.clock_ms() - before[1]
+            step_ms = difference(now_ms, before[2])
+            passed_ms = self.clock_ms() - before[1]
             # A leader with a newer base moves this clock too, until that adopts the older one.
             since_us = self.world.now_us - 1000 * _CLOCK_SETTLES_MS
             newest = max([before[0], *(t for t, us in self.run.led_us.items() if us > since_us)])
             may_jump = not before[0] or base_term < newest or self.run.clocks_differ
             has_jumped = abs(step_ms - passed_ms) >= _JUMP_MS
-            if -_JUMP_MS < step_ms < 0 or has_jumped and not may_jump:
+            if -_JUMP_MS < step_ms < 0 or (has_jumped and not may_jump):
                 text = "the clock of node %d steps by %d ms in %d ms"
                 raise self.world.violation("api clock", text % (self.id, step_ms, passed_ms))
         return now_ms
@@ -491,7 +510,8 @@ class ApiRun(Observer[_ApiNode]):
 
     def _check_fence(self) -> None:
         """Check the writes since the last turn. No task has entered the lock meanwhile."""
-        before, self._fenced = self._fenced, self.world.checks.store.get(_FENCED)
+        before = self._fenced
+        self._fenced = self.world.checks.store.get(_FENCED)
         if self._fenced != before and int(self._fenced or 0) < self.world.checks.token:
             facts = self._fenced, self.world.checks.token
             text = "token %s writes after token %d has entered" % facts
@@ -517,7 +537,7 @@ class ApiRun(Observer[_ApiNode]):
         self._check_clocks()
         self._check_time_of_day()
         if len(set(self.tickets)) < len(self.tickets):
-            raise self.world.violation("api tickets", "add has returned %s" % sorted(self.tickets))
+            raise self.world.violation("api tickets", f"add has returned {sorted(self.tickets)}")
         self._check_history()
 
     def _cut_off_a_node(self) -> None:
@@ -539,7 +559,8 @@ class ApiRun(Observer[_ApiNode]):
 
     def _cut_off_a_holder(self, alone: _ApiNode, rest: list[_ApiNode]) -> None:
         """Bring a lock holder back just after the next has entered, with a write still pending."""
-        holders, tasks = [_ApiHolder(alone), _ApiHolder(rest[0])], []
+        holders = [_ApiHolder(alone), _ApiHolder(rest[0])]
+        tasks = []
         self.world.holders += holders
         for holder in holders:
             holder.keeps_running = False
@@ -611,14 +632,14 @@ class ApiRun(Observer[_ApiNode]):
                 return
             is_follower = [node_id in rest - {self.world.leader()} for node_id in wrong]
             if self.world.now_ms >= end_ms + (LIVENESS_MS if all(is_follower) else 0):
-                facts = "%s are connected, but (has_quorum, leader, online) are %s" % (rest, wrong)
+                facts = f"{rest} are connected, but (has_quorum, leader, online) are {wrong}"
                 raise self.world.violation("api nodes", facts)
             self.world.run(100)
 
     def _check_clocks(self) -> None:
         times = {node.id: node.cluster_ms() for node in self.world.nodes.values() if node.is_free}
         if any(difference(a, b) > _CLOCK_ERROR_MS for a in times.values() for b in times.values()):
-            raise self.world.violation("api clock", "the clocks of the nodes differ: %s" % times)
+            raise self.world.violation("api clock", f"the clocks of the nodes differ: {times}")
 
     def _check_time_of_day(self) -> None:
         def has_spread() -> bool:
@@ -629,7 +650,7 @@ class ApiRun(Observer[_ApiNode]):
         if not self.world.run_until_true(has_spread, _SPREAD_MS):
             times = {node.id: node.cluster.time() for node in nodes}
             raise self.world.violation(
-                "api time", "the most recent setting has not spread: %s" % times
+                "api time", f"the most recent setting has not spread: {times}"
             )
 
     def _check_history(self) -> None:

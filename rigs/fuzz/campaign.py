@@ -91,7 +91,7 @@ def _play(world: World, kinds: list[str], play: Callable[[], None], record: str 
     broken = catch_violation(world, play)
     if record:
         if broken is not None:
-            recorder.note("%s does not hold: %s" % (broken.property, broken.facts))
+            recorder.note(f"{broken.property} does not hold: {broken.facts}")
         recording.close()
     result = {
         "ok": broken is None,
@@ -182,13 +182,13 @@ def fuzz(
     if not result["ok"]:
         violation = result["violation"]
         report |= {"seed": result["seed"], "violation": violation, "replay": violation["replay"]}
-        _print_progress("broken: %(property)s, at %(at_ms).3f ms: %(facts)s" % violation)
-        _print_progress("to run it again: %(replay)s" % violation)
+        _print_progress("broken: {property}, at {at_ms:.3f} ms: {facts}".format(**violation))
+        _print_progress("to run it again: {replay}".format(**violation))
         _print_progress(
             "to see it: add '--record run.raftlog', then run 'raftnow replay run.raftlog'"
         )
         shrink = violation["replay"].replace("make sim", "make shrink")
-        _print_progress("to get a short scenario: %s > new.txt" % shrink)
+        _print_progress(f"to get a short scenario: {shrink} > new.txt")
     return report
 
 

@@ -108,7 +108,8 @@ class Endurance:
 
     def _show_collector(self) -> None:
         """Simulate a collector that announces itself briefly and then disappears."""
-        world, config = self.world, self.world.nodes[1].config
+        world = self.world
+        config = self.world.nodes[1].config
         radio: Any = SimpleNamespace(
             channel=config.channel, send=lambda view: world.send_from_outside(bytes(view))
         )
@@ -209,7 +210,8 @@ class Endurance:
             for node in nodes
             for age_ms in node.running.transport.peers.proof_ages_ms(node.clock_ms())
         ]
-        before, self._voters = self._voters, set(self._configuration().voters)
+        before = self._voters
+        self._voters = set(self._configuration().voters)
         is_long = self._seconds >= LONG_S  # short runs have short membership timers
         seen = {
             "epoch": any(node.driver.transport.codec.epoch > node.boot_epoch for node in nodes),

@@ -65,7 +65,8 @@ class ExpiryRun(ApiRun):
         keys = list(_TTLS_S)
         key = keys[cluster.node.id % len(keys)]
         while self.are_apps_calling:
-            ttl, value = _TTLS_S[key], next(self.numbers)
+            ttl = _TTLS_S[key]
+            value = next(self.numbers)
             called = self.world.now_us, self.world.real_us
             with contextlib.suppress(Error):
                 match self._draws.choice(("set", "set", "add", "cas", "update")):
@@ -92,7 +93,7 @@ class ExpiryRun(ApiRun):
                     age_s = (self.world.real_us - real_us) / 1e6
                     has_good_clocks = called_us > self.world.checks.clocks_wrong_until_us
                     if key not in found and age_s < _TTLS_S[key] and has_good_clocks:
-                        facts = "%s is gone %.3f s after a write" % (key, age_s)
+                        facts = f"{key} is gone {age_s:.3f} s after a write"
                         raise self.world.violation("api expiry", facts)
             await asyncio.sleep(self._draws.uniform(0, 0.1 * len(self.world.nodes)))
 
@@ -112,7 +113,8 @@ class ExpiryRun(ApiRun):
                 pass
 
         while self.are_apps_calling:
-            timeout, entered = self._draws.choice((0, 0.2, 1, 4)), asyncio.Event()
+            timeout = self._draws.choice((0, 0.2, 1, 4))
+            entered = asyncio.Event()
             task = asyncio.create_task(attempt(timeout, entered))
             await asyncio.sleep(0)
             end_ms = node.clock_ms() + 1000 * max(timeout, _CALL_S)
@@ -121,19 +123,21 @@ class ExpiryRun(ApiRun):
                 for _ in range(3):
                     await asyncio.sleep(0.03)
                 if is_overdue and not task.done() and not entered.is_set():
-                    raise self.world.violation("api timeout", "a wait of %s s goes on" % timeout)
+                    raise self.world.violation("api timeout", f"a wait of {timeout} s goes on")
             task.result()
             await asyncio.sleep(self._draws.uniform(0, len(self.world.nodes)))
 
     async def _count(self, cluster: Cluster) -> None:
-        retry, count_event = self._recipe["retry"], self._recipe["count_event"]
+        retry = self._recipe["retry"]
+        count_event = self._recipe["count_event"]
         key = "n%d" % cluster.node.id
         allowed = (1, 2)  # the last event before a power cut may still be committed
         count = await retry(cluster.get, key, 0)
         while self.are_apps_calling:
             with contextlib.suppress(StoreFull):
                 await count_event(cluster, key)
-                before, count = count, await retry(cluster.get, key, 0)
+                before = count
+                count = await retry(cluster.get, key, 0)
                 if count - before not in allowed:
                     facts = "one event takes %s from %d to %d" % (key, before, count)
                     raise self.world.violation("api events", facts)
@@ -172,7 +176,8 @@ class ExpiryRun(ApiRun):
                     inside.set()
                     await asyncio.Event().wait()
 
-        inside, node = asyncio.Event(), self._any_node()
+        inside = asyncio.Event()
+        node = self._any_node()
         task = node.start_task(hold(node.cluster))
         demand(self.world, lambda: inside.is_set() or task.done(), "the result of trying a lock")
         holder = self._on_any_node(lambda cluster: cluster.holder(_LOCK))
@@ -196,7 +201,7 @@ class ExpiryRun(ApiRun):
         is_permanent = self._on_any_node(lambda cluster: cluster.set("t1", 1)) is None
         self._on_any_node(lambda cluster: cluster.set("t2", 1, ttl=_LAST_TTL_S))
         self.world.run(1030 * _LAST_TTL_S + 1000)
-        if not is_gone("t2") or is_permanent and is_gone("t1"):
+        if not is_gone("t2") or (is_permanent and is_gone("t1")):
             raise self.world.violation(
                 "api expiry", "a key with a TTL stays, or one without is gone"
             )
@@ -216,8 +221,11 @@ class ExpiryRun(ApiRun):
 
         If it only stops hearing, the write is committed, but the result does not arrive.
         """
-        node, is_heard = self._any_node(), self._draws.random() < 0.5
-        cluster, key, calls = node.cluster, "n%d" % node.id, []
+        node = self._any_node()
+        is_heard = self._draws.random() < 0.5
+        cluster = node.cluster
+        key = "n%d" % node.id
+        calls = []
 
         async def write(method: Any, *arguments: Any) -> Any:
             if not calls:
@@ -240,5 +248,5 @@ class ExpiryRun(ApiRun):
         demand(self.world, task.done, "the end of count_event")
         if task.result() != 1 and not isinstance(task.result(), StoreFull):
             raise self.world.violation(
-                "api events", "an event in an outage counts %s" % task.result()
+                "api events", f"an event in an outage counts {task.result()}"
             )

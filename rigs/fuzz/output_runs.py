@@ -58,7 +58,7 @@ class OutputRun(Observer[AppNode]):
         on = self.on()
         self.world.checks.counts["locks"] += len(on) == 1
         if len(on) > 1:
-            self.world.after(0, self._report, "the outputs of nodes %s are on" % on)
+            self.world.after(0, self._report, f"the outputs of nodes {on} are on")
 
     def printed(self, node: AppNode, text: str) -> None:
         if text == lock_apps.LEFT_ON:

@@ -82,7 +82,8 @@ class Overload(HealthyRun):
     def _write(self, node: SimulatedNode):
         self._writes += 1
         if "long_values" in self.kinds:
-            key, value = self._writes % _LONG_KEYS, str(self._writes).zfill(VALUE_MAX_BYTES)
+            key = self._writes % _LONG_KEYS
+            value = str(self._writes).zfill(VALUE_MAX_BYTES)
             return self._world.propose(node.id, set_command(key, value))
         return self._world.propose(node.id, set_command(self._writes % 250, self._writes))
 
@@ -108,7 +109,8 @@ class Overload(HealthyRun):
     # Outages.
 
     def _begin_outage(self) -> None:
-        world, random = self._world, self._random
+        world = self._world
+        random = self._random
         leader = world.nodes[id_of(world.checks.leaders[self._term])]
         configuration = leader.raft.configuration
         others = [peer for peer in configuration.voters if peer != leader.raft.identity]

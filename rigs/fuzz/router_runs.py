@@ -66,7 +66,8 @@ class RouterFaults(HealthyRun, Observer):
         world.observers.append(self)
 
     def _begin(self) -> None:
-        world, random = self._world, self._random
+        world = self._world
+        random = self._random
         per_node_ms = self._per_holder_ms() if "own_locks" in self.kinds else _TTL_PER_MEMBER_MS
         for node in random.sample(world.alive(), _CONTENDERS):
             world.holders.append(Holder(world, node, self._ttls_ms(per_node_ms)))
@@ -90,11 +91,13 @@ class RouterFaults(HealthyRun, Observer):
         return tuple(max(ttl_ms, per_node_ms * len(self._world.nodes)) for ttl_ms in TTLS_MS)
 
     def _lock_all(self) -> list[Holder]:
-        world, ttls_ms = self._world, self._ttls_ms(self._per_holder_ms())
+        world = self._world
+        ttls_ms = self._ttls_ms(self._per_holder_ms())
         return [keep_own_lock(world, each, self._random.choice(ttls_ms)) for each in world.nodes]
 
     def _change_router(self) -> None:
-        broker, random = self._wifi.broker, self._random
+        broker = self._wifi.broker
+        random = self._random
         channels = (0, 0, broker.channel, random.randint(1, CHANNELS))
         self._wifi.set_router(random.choice(channels))
         self._later(1000 * random.uniform(*_ROUTER_S), self._change_router)
@@ -106,7 +109,8 @@ class RouterFaults(HealthyRun, Observer):
         self._later(self._random.expovariate(1 / mean_ms), self._write, mean_ms)
 
     def _begin_node_fault(self) -> None:
-        world, random = self._world, self._random
+        world = self._world
+        random = self._random
         holders = [holder.node.id for holder in world.holders[:_CONTENDERS] if holder.token]
         victim = random.choice(random.choice((holders, [])) or list(world.nodes))
         if random.choice(self._node_faults) == "crashes":

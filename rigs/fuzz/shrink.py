@@ -55,14 +55,17 @@ class _Failure:
             thrown = {**options, "seed": options["seed"] + more}
             violation, done = self._played(thrown, actions)
             if violation is not None and violation.property == self.violation.property:
-                self.options, self.actions, self.violation = thrown, done, violation
+                self.options = thrown
+                self.actions = done
+                self.violation = violation
                 self.settles &= len(done) == len(actions)
                 return True
         return False
 
     def _played(self, options, actions):
         """Play the scenario, and return (the Violation or None, the actions before it)."""
-        runner, done = ScenarioRunner(), []
+        runner = ScenarioRunner()
+        done = []
         try:
             run_line(runner, nodes_line(options))
         except CommandError:
@@ -86,7 +89,7 @@ class _Failure:
     def text(self, seed):
         """Return the text of the scenario file."""
         violation = self.violation
-        moral = "Moral: (say it) %s: %s" % (violation.property, violation.facts)
+        moral = f"Moral: (say it) {violation.property}: {violation.facts}"
         lines = ["# Seed %d: %s" % (seed, violation.property), "#"]
         lines += textwrap.wrap(moral, _WIDTH, initial_indent="# ", subsequent_indent="#   ")
         lines += ["# Source: simulator, seed %d." % seed, "", nodes_line(self.options)]
@@ -110,7 +113,9 @@ def nodes_line(options):
     if not options.pop("joined", True):
         words.append("blank")
     settings = options.pop("settings", {})
-    return " ".join(words + ["%s=%s" % pair for pair in (*options.items(), *settings.items())])
+    return " ".join(
+        words + ["{}={}".format(*pair) for pair in (*options.items(), *settings.items())]
+    )
 
 
 def shrink(
@@ -167,9 +172,11 @@ def _shrink_household(seed, nodes, seconds, until_s, on_progress):
             not attempt["ok"]
             and attempt["violation"]["property"] == result["violation"]["property"]
         ):
-            result, kept, untried = attempt, fewer, list(fewer)
+            result = attempt
+            kept = fewer
+            untried = list(fewer)
             on_progress("it fails with only " + ",".join(kept))
-    ending = "broken: %(property)s: %(facts)s\nto run it again: %(replay)s" % result["violation"]
+    ending = "broken: {property}: {facts}\nto run it again: {replay}".format(**result["violation"])
     return "\n".join([*result["diary"], ending])
 
 

@@ -62,7 +62,8 @@ class TimeChecker:
 
     def check(self, node: SimulatedNode, cluster: Cluster) -> None:
         """Check the time that the app of `node` sees now. Raises Violation."""
-        unix_s, boot = cluster.time(), (node.id, node.boots)
+        unix_s = cluster.time()
+        boot = (node.id, node.boots)
         if unix_s is None:
             if boot in self._followed:
                 raise self._world.violation("api time", "node %d has lost the time" % node.id)

@@ -45,10 +45,10 @@ class Trial:
         """Format the result for the progress output."""
         mutant = self.mutant
         assert mutant is not None
-        told = ["%s: %s" % pair for pair in self.noticed.items()]
-        told += ["%s: DID NOT NOTICE: %s" % pair for pair in self.missed.items()]
+        told = ["{}: {}".format(*pair) for pair in self.noticed.items()]
+        told += ["{}: DID NOT NOTICE: {}".format(*pair) for pair in self.missed.items()]
         mark = "killed" if self.killed else "ALIVE "
-        text = "%s  %s (%s)\n            " % (mark, mutant.name, mutant.source)
+        text = f"{mark}  {mutant.name} ({mutant.source})\n            "
         return text + ("hangs" if self.hangs else "; ".join(told))
 
 
@@ -73,7 +73,7 @@ def mutants(only="", on_progress=print):
     # `make fuzz` covers the seeds on the unmodified firmware; here they would take too long.
     sound = _tried((None, sorted(one for one in killers if not Killer.parse(one).is_fuzz)))
     for killer, seen in sound.noticed.items():
-        on_progress("the real core: %s: %s" % (killer, seen))
+        on_progress(f"the real core: {killer}: {seen}")
     work = [(mutant, mutant.killers) for mutant in chosen]
     trials = []
     with ThreadPool(os.cpu_count() or 1) as pool:
@@ -99,12 +99,13 @@ def _tried(work):
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
     done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
     trial.hangs = done.returncode == -signal.SIGPROF
-    output, errors = done.stdout.decode(), done.stderr.decode()
+    output = done.stdout.decode()
+    errors = done.stderr.decode()
     answers = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     if len(answers) < len(killers) and not trial.hangs:
         last = (errors.strip().splitlines() or ["it said nothing"])[-1]
         name = mutant.name if mutant else "the real core"
-        raise CatalogueError("the checker of '%s' failed: %s" % (name, last))
+        raise CatalogueError(f"the checker of '{name}' failed: {last}")
     trial.noticed = {a["killer"]: a["seen"] for a in answers if a["noticed"]}
     trial.missed = {a["killer"]: a["seen"] for a in answers if not a["noticed"]}
     return trial

@@ -55,7 +55,7 @@ class Killer:
 
             _, profile, *words = self.name.split()
             if profile not in PROFILES or not self.violates:
-                raise LookupError("'%s' needs a profile and a property" % self.name)
+                raise LookupError(f"'{self.name}' needs a profile and a property")
             return functools.partial(self._fuzz, profile, **dict(word.split("=") for word in words))
         if self.is_scenario:
             from rigs import scenarios
@@ -76,7 +76,7 @@ class Killer:
                 return False, outdated[0]
             text = (str(error).splitlines() or [""])[0]
             violated = getattr(error.__cause__, "property", "")
-            return self.violates in ("", violated), "%s: %s" % (type(error).__name__, text[:160])
+            return self.violates in ("", violated), f"{type(error).__name__}: {text[:160]}"
 
     def _test(self, test: Callable[[], None]) -> tuple[bool, str]:
         test()

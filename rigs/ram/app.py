@@ -48,7 +48,8 @@ async def main(cluster):
     if await cluster.get("alive", stale=True) != "no lock":
         asyncio.create_task(keep_lock(cluster))
     pause_ms = await cluster.get("pause", 0, stale=True)
-    started = held_bytes = 0
+    started = 0
+    held_bytes = 0
     while True:
         tasks = await cluster.get("tasks", stale=True)
         for number in range(started, tasks):

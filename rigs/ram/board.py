@@ -70,7 +70,8 @@ class EmulatedBoard(MeasuredChip):
         first_bytes = FIRST_AREA_BYTES + round(_FAKES_BYTES * _TABLES)
         super().__init__(node, MHZ, first_bytes, on_time, on_send)
         self._second_bytes = second_area_bytes(uses_router)
-        self._lent_bytes = self.overflows = 0
+        self._lent_bytes = 0
+        self.overflows = 0
         self.heap_bytes = FIRST_AREA_BYTES + self._second_bytes
         self.collections: list[tuple[int, int]] = []
         self.allocations: set[int] = set()

@@ -257,7 +257,8 @@ class _Life(Workload):
         super()._advance(now_us)
 
     def _write_at_next_peer(self) -> None:
-        world, peers = self._world, self._world.alive()[: _VOTERS - 1]
+        world = self._world
+        peers = self._world.alive()[: _VOTERS - 1]
         pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
         pause_ms, tasks = (_ORDINARY_PAUSE_MS, 1) if self._case.is_ordinary else (pause_ms, TASKS)
         self._writes_ms = world.now_ms + pause_ms / len(peers)
@@ -272,8 +273,10 @@ class _Life(Workload):
 
         def poll(_) -> None:
             message = peer.running.replica.send(frame_types.POLL, CHIP)
-            message.request, message.part = self._polls, LOGS
-            message.level, message.offset = codes.STALE, 0
+            message.request = self._polls
+            message.part = LOGS
+            message.level = codes.STALE
+            message.offset = 0
             message.data = struct.pack(QUERY, self._polls % 2, 0)
 
         if self._world.now_ms >= self._poll_ms:
@@ -419,7 +422,8 @@ class Overload(_Life):
     def _play(self) -> Script:
         for key, value in self._ways:
             self._on_progress("%s = %d" % (key, value))
-            usual, printed = self._store.get(key), len(self.chip.output())
+            usual = self._store.get(key)
+            printed = len(self.chip.output())
             free_bytes = median_low(free for free, _ in self.chip.collections[-_SAMPLES:])
             yield from self._set(key, value if value >= 0 else free_bytes + value)
             yield lambda printed=printed: OUT_OF_MEMORY in self.chip.output()[printed:]

@@ -62,7 +62,8 @@ class StubSocket:
         return len(data)
 
     def recv(self, size):
-        data, self.unread = self.unread, b""
+        data = self.unread
+        self.unread = b""
         return data
 
 
@@ -114,9 +115,12 @@ def install():
     put_modules(on_chip.mac, on_chip.Partition(0), ESPNow, None)
     modules = sys.modules
     modules["esp32"].idf_heap_info = lambda kind: [(0, memory.free, memory.free, 0)]
-    modules["machine"].I2C, modules["machine"].Pin = I2C, nothing
+    modules["machine"].I2C = I2C
+    modules["machine"].Pin = nothing
     modules["network"].WLAN = WLAN
     modules["select"] = Fake(poll=Poller, POLLIN=1, POLLOUT=4)
     modules["socket"] = Fake(socket=_socket, getaddrinfo=lambda *address: [[address]])
-    modules["socket"].AF_INET, modules["socket"].SOCK_STREAM, modules["socket"].SOCK_DGRAM = 2, 1, 2
+    modules["socket"].AF_INET = 2
+    modules["socket"].SOCK_STREAM = 1
+    modules["socket"].SOCK_DGRAM = 2
     return disk

@@ -103,17 +103,19 @@ def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = N
         UserError: There is no such measurement.
     """
     for name in set(names) - set(NAMES):
-        raise UserError("there is no measurement %r: use one of %s" % (name, ", ".join(NAMES)))
+        raise UserError(
+            "there is no measurement {!r}: use one of {}".format(name, ", ".join(NAMES))
+        )
     earlier = json.loads(RESULTS.read_text())
     results = {name: earlier[name] for name in NAMES if name in earlier}
     with workers() as pool:
         for name, (figures, lines) in zip(names, pool.map(_measure_one, names), strict=True):
             results[name] = figures
             for line in lines:
-                on_progress("%s: %s" % (name, line))
+                on_progress(f"{name}: {line}")
     missed = {}
     for name, figures in results.items():
-        missed |= {"%s %s" % (name, what): how for what, how in _missed(name, figures).items()}
+        missed |= {f"{name} {what}": how for what, how in _missed(name, figures).items()}
     results = {"ok": not missed, **results, "missed": missed}
     RESULTS.write_text(json.dumps(results, indent=1) + "\n")
     return results

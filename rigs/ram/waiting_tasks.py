@@ -42,7 +42,8 @@ async def main():
     replica = Replica(raft, store, lambda: 0)
     raft.leader = 2
     replica.proposals._session = 1  # noqa: SLF001  as if it had been opened
-    run, start = Run(replica, Platform()), asyncio.Event()
+    run = Run(replica, Platform())
+    start = asyncio.Event()
     before = used()
     for _ in range(_TASKS):
         run.create_task(write(run.cluster, start))

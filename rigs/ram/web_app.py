@@ -10,7 +10,9 @@ from ssd1306 import SSD1306_I2C
 
 async def main(cluster):
     i2c = I2C(0)
-    sensor, display, server = BME280(i2c=i2c), SSD1306_I2C(128, 64, i2c), Microdot()
+    sensor = BME280(i2c=i2c)
+    display = SSD1306_I2C(128, 64, i2c)
+    server = Microdot()
 
     @server.get("/")
     async def readings(request):

@@ -49,7 +49,9 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
     """
     tlc.jar()  # fail early
     began_s = time.perf_counter()
-    results, failed, states = {}, [], []
+    results = {}
+    failed = []
+    states = []
 
     def search(
         part: str, name: str, bounds: searches.Bounds, guard: str = "", must_violate: bool = False
@@ -60,8 +62,8 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
         if counterexample:  # the docs give the states and time only of a search that finds none
             row = {"bounds": row["bounds"], "violated": row["violated"]}
         results.setdefault(part, {})[name] = row | {"without": guard} if part == "controls" else row
-        label = "%s: %s" % (part, name) + (", without " + guard) * (guard not in ("", name))
-        progress("%s: %s" % (label, _verdict(row)))
+        label = f"{part}: {name}" + (", without " + guard) * (guard not in ("", name))
+        progress(f"{label}: {_verdict(row)}")
         if bool(counterexample) != must_violate:
             failed.append(label)
             progress(counterexample or "a violation was expected")
@@ -89,7 +91,7 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
 
 def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
     traces = validation.record(names + [str(seed + n) for n in range(_FRESH_RUNS)])
-    failed += ["run %(run)s: %(error)s" % trace for trace in traces if trace["error"]]
+    failed += ["run {run}: {error}".format(**trace) for trace in traces if trace["error"]]
     sources = {}
     for mutant in catalogue():
         sources |= mutant.texts() if mutant.name in _TWO_LEADERS else {}
@@ -120,7 +122,7 @@ def _mutants(progress: Progress) -> dict:
 
 def _verdict(row: dict) -> str:
     if row["violated"]:
-        return "`%s` is violated" % row["violated"]
+        return "`{}` is violated".format(row["violated"])
     if row["seed"] is None:
         return "no violation"
     return "no violation in a **simulation** (seed %d)" % row["seed"]
@@ -134,7 +136,7 @@ def search_rows(*parts: str) -> list[tuple]:
     """Return (name, bounds, states, CPU seconds, result, control) for the saved `parts`."""
     saved = json.loads(RESULTS.read_text())
     controls = {
-        name: 'without "%s", %s' % (row["without"], _verdict(row))
+        name: 'without "{}", {}'.format(row["without"], _verdict(row))
         for name, row in saved["controls"].items()
     }
     return [

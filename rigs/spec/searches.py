@@ -43,7 +43,7 @@ class RaftBounds:
         parts += ["changes ≤ %d" % self.changes] * bool(self.changes)
         parts += ["torn writes"] * self.slow_writes
         parts += ["no " + "/".join(self.omitted.split())] * bool(self.omitted)
-        parts += ["%s only by node %s" % (step[0], step[1][1:]) for step in _steps(self.only)]
+        parts += [f"{step[0]} only by node {step[1][1:]}" for step in _steps(self.only)]
         parts += ["%d opening steps" % len(_steps(self.opening))] * bool(self.opening)
         parts += ["%d behaviours of %d steps" % (self.behaviours, _STEPS)] * bool(self.behaviours)
         return ", ".join(parts)
@@ -52,7 +52,8 @@ class RaftBounds:
         """Return TLC's output for a search without the guards `disabled`."""
         nodes = [tlc.Raw("n%d" % n) for n in range(1, self.nodes + 1)]
         voters = set(nodes[: self.voters or self.nodes])
-        opening, only = _steps(self.opening), _steps(self.only)
+        opening = _steps(self.opening)
+        only = _steps(self.only)
         limited = self.omitted.split() + [action for action, _ in only]
         constants = {
             "Node": set(nodes),
@@ -65,14 +66,14 @@ class RaftBounds:
             "Omitted": {(action, node) for action in limited for node in nodes} - set(only),
             "Opening": opening,
         }
-        definitions = "CONSTANTS %s\n" % ", ".join(nodes)
-        config = "INVARIANTS %s %s" % (_INVARIANTS, _model_values([*nodes, "Nobody"]))
+        definitions = "CONSTANTS {}\n".format(", ".join(nodes))
+        config = "INVARIANTS {} {}".format(_INVARIANTS, _model_values([*nodes, "Nobody"]))
         if self.behaviours:
             config += " INIT SampledInit NEXT SampledNext"
             options = "-simulate num=%d -depth %d -seed %d" % (self.behaviours, _STEPS, seed)
             return tlc.run("Sampled", constants, config, definitions, options.split())
         alike = voters - {node for _, node in opening + only}
-        definitions += "Symmetry == Permutations(%s)" % tlc.literal(alike)
+        definitions += f"Symmetry == Permutations({tlc.literal(alike)})"
         config += " INIT BoundedInit NEXT BoundedNext VIEW View"
         config += " SYMMETRY Symmetry" * (len(alike) > 1)
         return tlc.run("Bounded", constants, config, definitions)
@@ -119,8 +120,8 @@ class LockBounds:
             "Margin": self.margin,
         }
         constants |= {"Contender": set(contenders), "MaxTerm": self.terms, "Disabled": disabled}
-        definitions = "CONSTANTS %s\n" % ", ".join(contenders)
-        definitions += "Symmetry == Permutations(%s)" % tlc.literal(set(contenders))
+        definitions = "CONSTANTS {}\n".format(", ".join(contenders))
+        definitions += f"Symmetry == Permutations({tlc.literal(set(contenders))})"
         config = "INIT Init NEXT Next VIEW View SYMMETRY Symmetry INVARIANTS MutualExclusion "
         # The stronger invariant would end a counterexample before the second holder enters.
         config += "LeaseOutlivesBody " * (not disabled) + _model_values([*contenders, "Nobody"])
@@ -144,7 +145,7 @@ def _steps(text: str) -> list[tuple[str, tlc.Raw]]:
 
 
 def _model_values(names: list[str]) -> str:
-    return "CONSTANTS " + " ".join("%s = %s" % (name, name) for name in names)
+    return "CONSTANTS " + " ".join(f"{name} = {name}" for name in names)
 
 
 def _elect(leader: int, voters: str) -> str:
@@ -364,7 +365,7 @@ def search(bounds: Bounds, disabled: set[str], seed: int) -> dict:
     else:
         sizes = re.findall(r"^\d+ states generated, (\d+) distinct states found", output, re.M)
     is_finished = "Finished in" in output and (is_simulation or " 0 states left" in output)
-    if not sizes or not violated and ("Error" in output or not is_finished):
+    if not sizes or (not violated and ("Error" in output or not is_finished)):
         raise RuntimeError("TLC failed:\n" + output[-3000:])
     return {
         "bounds": str(bounds),

@@ -16,7 +16,7 @@ FOLDER = ROOT / "spec"
 URL = "https://github.com/tlaplus/tlaplus/releases/download/v1.7.4/tla2tools.jar"
 _SHA256 = "936a262061c914694dfd669a543be24573c45d5aa0ff20a8b96b23d01e050e88"
 _DOWNLOADED = ROOT / "build" / "tla2tools.jar"
-_ADVICE = "Download %s, and run 'make spec TLA2TOOLS=path/to/tla2tools.jar'" % URL
+_ADVICE = f"Download {URL}, and run 'make spec TLA2TOOLS=path/to/tla2tools.jar'"
 
 
 class Raw(str):
@@ -31,14 +31,14 @@ def jar() -> pathlib.Path:
     """
     if given := os.environ.get("TLA2TOOLS"):
         if not os.path.isfile(given):
-            raise UserError("TLA2TOOLS is %s, which is not a file. %s" % (given, _ADVICE))
+            raise UserError(f"TLA2TOOLS is {given}, which is not a file. {_ADVICE}")
         return pathlib.Path(given).resolve()
     if not _DOWNLOADED.exists():
         try:
             with urllib.request.urlopen(URL, timeout=60) as response:
                 data = response.read()
         except OSError as error:
-            raise UserError("cannot download TLC (%s). %s" % (error, _ADVICE)) from error
+            raise UserError(f"cannot download TLC ({error}). {_ADVICE}") from error
         if hashlib.sha256(data).hexdigest() != _SHA256:
             raise UserError("the download of TLC has the wrong SHA-256. " + _ADVICE)
         _DOWNLOADED.parent.mkdir(exist_ok=True)
@@ -51,12 +51,12 @@ def literal(value: object) -> str:
     if isinstance(value, bool):
         return str(value).upper()
     if isinstance(value, dict):
-        return "[%s]" % ", ".join("%s |-> %s" % (k, literal(v)) for k, v in value.items())
+        return "[{}]".format(", ".join(f"{k} |-> {literal(v)}" for k, v in value.items()))
     if isinstance(value, set | frozenset):
-        return "{%s}" % ", ".join(sorted(map(literal, value)))
+        return "{{{}}}".format(", ".join(sorted(map(literal, value))))
     if isinstance(value, list | tuple):
-        return "<<%s>>" % ", ".join(map(literal, value))
-    return '"%s"' % value if type(value) is str else str(value)
+        return "<<{}>>".format(", ".join(map(literal, value)))
+    return f'"{value}"' if type(value) is str else str(value)
 
 
 def run(
@@ -76,9 +76,9 @@ def run(
     """
     if shutil.which("java") is None:
         raise UserError("TLC needs Java 11 or later: install default-jre-headless, for example")
-    lines = ["---- MODULE Model ----", "EXTENDS %s, TLC" % module, definitions]
-    lines += ["The%s == %s" % (name, literal(value)) for name, value in constants.items()]
-    config += "\nCONSTANTS " + " ".join("%s <- The%s" % (name, name) for name in constants)
+    lines = ["---- MODULE Model ----", f"EXTENDS {module}, TLC", definitions]
+    lines += [f"The{name} == {literal(value)}" for name, value in constants.items()]
+    config += "\nCONSTANTS " + " ".join(f"{name} <- The{name}" for name in constants)
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)
         shutil.copytree(FOLDER, folder, dirs_exist_ok=True)

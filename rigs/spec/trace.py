@@ -94,7 +94,8 @@ class CoreTracer:
             self._note_entries(raft, matched, matched)  # the snapshot covers the whole frame
 
     def _step_down(self, raft, *_):
-        term, role = raft.term, raft.role
+        term = raft.term
+        role = raft.role
         yield
         if raft.term != term:
             self._note(raft, "UpdateTerm")
@@ -168,7 +169,8 @@ class CoreTracer:
         if message.type == codes.VOTE_REQUEST and not message.flags & codes.PRE_VOTE:
             return {"type": "RequestVote", "last": [message.last_term, message.last_index]}
         if message.type == codes.APPEND:
-            index, commit = message.durable_index, message.commit_index
+            index = message.durable_index
+            commit = message.commit_index
             return {"type": "AppendEntries", "index": index, "commit": commit}
         return None
 

@@ -31,7 +31,8 @@ def validate(traces: list[dict]) -> list[str | None]:
         for batch in alike:
             counts = _accepted(voters, [traces[n]["events"] for n in batch])
             for number, count in zip(batch, counts, strict=True):
-                run, events = traces[number]["run"], traces[number]["events"]
+                run = traces[number]["run"]
+                events = traces[number]["events"]
                 if count < len(events):
                     verdicts[number] = "run %s, event %d: %s" % (run, count + 1, events[count])
     return verdicts

@@ -76,7 +76,8 @@ class BoardClock:
 
     def _replace(self, function, replacement: Callable, result: type, *arguments: type) -> None:
         """Redirect the interpreter's calls of the C `function`, in its global offset table."""
-        function.restype, function.argtypes = result, arguments
+        function.restype = result
+        function.argtypes = arguments
         pointer = ctypes.CFUNCTYPE(result, *arguments, use_errno=True)(replacement)
         self._replacements.append(pointer)
         slots = _offset_table(self._library)
@@ -188,7 +189,8 @@ def _offset_table(library: ctypes.CDLL) -> ctypes.Array:
     """Return the addresses through which `library`, loaded with RTLD_NOW, calls functions."""
     link_map = POINTER(c_size_t)()  # base address, name, dynamic section, ...
     _libc.dlinfo(c_void_p(library._handle), _RTLD_DI_LINKMAP, ctypes.byref(link_map))
-    dynamic, position = {}, 0
+    dynamic = {}
+    position = 0
     entries = ctypes.cast(link_map[2], POINTER(c_size_t * 2))
     while entries[position][0]:
         tag, value = entries[position]

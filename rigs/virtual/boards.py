@@ -115,9 +115,9 @@ class VirtualBoards:
             applied_log: A host file to which the board appends each command that it applies.
         """
         if set(options) - OPTIONS:
-            raise TypeError("unknown board option: %s" % sorted(set(options) - OPTIONS)[0])
+            raise TypeError(f"unknown board option: {sorted(set(options) - OPTIONS)[0]}")
         if name in self._boards:
-            raise VirtualBoardError("there is already a board %s" % name)
+            raise VirtualBoardError(f"there is already a board {name}")
         mac = mac or b"\x02RAFT" + bytes([len(self._boards) + 1])
         if mac in self._macs.values():
             raise VirtualBoardError("two boards cannot have the same MAC")
@@ -160,7 +160,7 @@ class VirtualBoards:
 
     def _image_at_rest(self, name):
         if self.state(name) == "on":
-            raise VirtualBoardError("%s is on: switch it off before you use its flash" % name)
+            raise VirtualBoardError(f"{name} is on: switch it off before you use its flash")
         return self.image(name)
 
     def mac(self, name) -> bytes:
@@ -215,7 +215,7 @@ class VirtualBoards:
         with self._lock:
             board = self._boards[name]
             if board.process is None:
-                raise VirtualBoardError("%s is off" % name)
+                raise VirtualBoardError(f"{name} is off")
             board.type(text.encode())
 
     def wait_for(self, name, text, timeout_s=WAIT_S, start=0) -> str:
@@ -229,8 +229,7 @@ class VirtualBoards:
             if time.monotonic() > end:
                 tail = console.splitlines()[-1:] or [""]
                 raise VirtualBoardError(
-                    "%s did not print %r in %g s; its last line is %r"
-                    % (name, text, timeout_s, tail[0])
+                    f"{name} did not print {text!r} in {timeout_s:g} s; its last line is {tail[0]!r}"
                 )
             time.sleep(0.005)
 

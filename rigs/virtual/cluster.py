@@ -58,7 +58,7 @@ class VirtualCluster:
     ):
         directory = BUILD / name
         if is_running(directory / "cluster.toml"):
-            raise VirtualBoardError("the cluster %s is running already: stop it first" % name)
+            raise VirtualBoardError(f"the cluster {name} is running already: stop it first")
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         self.cluster = ClusterConfig.create(
@@ -72,7 +72,8 @@ class VirtualCluster:
         if gateway:
             router = {"ssid": gateway["wifi"], "key": gateway["wifi_password"], "channel": 1}
             options.setdefault("wifi", router)
-        files, firmware = start_files(root), modules(root)
+        files = start_files(root)
+        firmware = modules(root)
         try:
             config = self.cluster.collector_config()
             collector = self.boards.add(COLLECTOR, config, files=files, modules=firmware)

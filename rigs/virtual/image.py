@@ -23,7 +23,7 @@ from rigs.interpreter import installed_micropython
 HERE = Path(__file__).resolve().parent
 LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
 ENVIRONMENT = {
-    "MICROPYPATH": "%s:.frozen" % HERE,
+    "MICROPYPATH": f"{HERE}:.frozen",
     "TZ": "UTC0",
     "HOME": os.devnull,  # keeps the REPL from saving its history
 }
@@ -122,5 +122,5 @@ def _run(path, put=(), remove=(), get=""):
     )
     lines = (done.stdout + done.stderr).strip().splitlines() or [""]
     if done.returncode:
-        raise VirtualBoardError("the image %s could not be changed: %s" % (path, lines[-1]))
+        raise VirtualBoardError(f"the image {path} could not be changed: {lines[-1]}")
     return lines[-1]

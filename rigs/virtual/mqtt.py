@@ -63,7 +63,7 @@ class MqttUser(MqttClient):
         until(stream.is_open)
         will = "somebody", "has gone"
         super().__init__(stream, "somebody", ("", ""), will, 1, self._now_ms())
-        self._base = "raftnow/%s/" % cluster_name
+        self._base = f"raftnow/{cluster_name}/"
         self._number = 0
         self.told = {}
         self.until(self.has_space)
@@ -79,7 +79,7 @@ class MqttUser(MqttClient):
     def want(self, key: str, text: str):
         """Publish a write to `key` with QoS 1 (at least once), as Home Assistant does."""
         self._number += 1
-        topic = (self._base + "store/%s/set" % key).encode()
+        topic = (self._base + f"store/{key}/set").encode()
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
         self._enqueue(0x32, body + b"\0" + text.encode())
 

@@ -30,14 +30,16 @@ _HEAP = "heapsize=1M"  # for the heap of a chip, and for the fake modules
 # This leaves the REPL with the globals of boot.py and main.py, and no others.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
-_IS_RAW, PROMPT = b"raw REPL", b">>> "
+_IS_RAW = b"raw REPL"
+PROMPT = b">>> "
 # The fakes are written in Python, so an interrupt could tear a call that is atomic on a chip. That
 # cannot happen during a sleep, so Ctrl-C is deferred until the board sleeps, for at most this long.
 _INTERRUPT_US = 300_000
 # The same limit for an interrupt requested by a scheduled callback, which has returned by then.
 _SCHEDULED_US = 40_000
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
-_CTRL_A, _CTRL_C = b"\x01", b"\x03"
+_CTRL_A = b"\x01"
+_CTRL_C = b"\x03"
 _CONTROLS = bytes(set(range(32)) - set(b"\t\n\x1b"))  # of raw mode
 
 
@@ -169,7 +171,8 @@ class VirtualBoard:
         self._typed = b""
         if state == "off":
             self.pins = {}
-        process, self.process = self.process, None
+        process = self.process
+        self.process = None
         if process is None:
             return
         process.kill()
@@ -244,7 +247,7 @@ class VirtualBoard:
 
     def _forward_input(self):
         """Write typed input to the terminal. Return True if Ctrl-C is to be raised now."""
-        if self._is_booting or not self._typed and self._interrupts_at == NEVER:
+        if self._is_booting or (not self._typed and self._interrupts_at == NEVER):
             return False
         now_us = self._clock.now_us
         if not (self._can_interrupt and self._runs()):

@@ -15,7 +15,10 @@ from array import array
 sys.path.append(os.path.join(os.path.dirname(__file__), "..", ".."))
 from rigs.virtual.board_clock import BoardClock  # noqa: E402
 
-_path, _numbers, _modules, _arguments = sys.argv[1], sys.argv[2:6], sys.argv[6], sys.argv[7:]
+_path = sys.argv[1]
+_numbers = sys.argv[2:6]
+_modules = sys.argv[6]
+_arguments = sys.argv[7:]
 if _modules:
     with open(_modules, "rb") as _file:
         _memory = array("B", _file.read())

@@ -177,7 +177,8 @@ def log_commands(log):
     from raftnow.firmware.store.kvstore import KeyValueStore
     from raftnow.raft.sessions import Sessions
 
-    apply_entry, apply_command = Sessions.apply, KeyValueStore.apply
+    apply_entry = Sessions.apply
+    apply_command = KeyValueStore.apply
     place = [0, 0]
 
     def on_entry(self, index, *entry):

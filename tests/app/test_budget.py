@@ -36,17 +36,15 @@ def test_push_is_judged_by_the_chip_and_the_frozen_modules_of_each_node(tmp_path
         cluster, range(1, 6)
     )
     assert flashed.startswith("nodes 1, 2: the code of lamp.py takes about 0.3 KB of heap")
-    assert (
-        plain.startswith("node 3: ")
-        and "hold %d KB (%d KB in the worst case) on" % ESP32.app_kb() in plain
-    )
+    assert plain.startswith("node 3: ")
+    assert "hold %d KB (%d KB in the worst case) on" % ESP32.app_kb() in plain
     assert re.match(r"node 3: warning: .* because of font.py \(\d+\.\d KB\), lamp.py", warning)
     assert "'raftnow flash --app' reduces that to 0.2 KB" in warning
     assert (
         "hold %d KB (%d KB in the worst case) on an ESP32-C6" % chips.MODELS["ESP32-C6"].app_kb()
         in large
     )
-    assert "%s on an ESP32 that may be the gateway" % str(ESP32.app_kb(True)) in gateway
+    assert f"{str(ESP32.app_kb(True))} on an ESP32 that may be the gateway" in gateway
 
 
 def test_code_that_fits_only_in_an_ordinary_cluster_is_told_so(tmp_path):
@@ -71,7 +69,8 @@ def test_commands_name_the_largest_modules_of_an_app_that_is_too_large(
 def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
     Simulation(write(tmp_path, {"lamp.py": "import big\n" + MAIN, "big.py": FONT}))
     estimate, advice = capsys.readouterr().out.splitlines()
-    assert "takes about 0.2 KB of heap if it is flashed" in estimate and "flash --app" in advice
+    assert "takes about 0.2 KB of heap if it is flashed" in estimate
+    assert "flash --app" in advice
     with pytest.warns(UserWarning, match="for an ESP32, even in an ordinary cluster .* of big.py"):
         Simulation(write(tmp_path, {"big.py": FUNCTIONS}))
 
@@ -90,7 +89,7 @@ def test_simulation_warns_only_if_flashing_does_not_help(tmp_path, capsys):
 def test_app_that_needs_tls_is_told_where_that_cannot_work(tmp_path, main, library, where):
     footprint = Footprint(write(tmp_path, {"lamp.py": main + MAIN, "lib/web.py": library}))
     _, *warnings = footprint.describe(Target("ESP32-C3"))
-    told = "%s: an ESP32-C3 has too little memory for TLS: use an ESP32-S3" % where
+    told = f"{where}: an ESP32-C3 has too little memory for TLS: use an ESP32-S3"
     assert [told in warning for warning in warnings] == [True] * bool(where)
     assert len([*footprint.describe(Target("ESP32-S2 with PSRAM"))]) == 1
 
@@ -99,7 +98,8 @@ def test_app_is_warned_of_its_watchdog_and_of_wifi_without_its_setting(tmp_path)
     code = "import machine, network\nmachine.WDT()\nnetwork.WLAN().connect(network.WLAN().scan())\n"
     footprint = Footprint(write(tmp_path, {"lamp.py": code + MAIN}))
     _, watchdog, scan, wifi = footprint.describe(Target())
-    assert "line 2: the chip has one watchdog" in watchdog and "app_wifi = true" in wifi
+    assert "line 2: the chip has one watchdog" in watchdog
+    assert "app_wifi = true" in wifi
     assert "line 3: a scan would cut" in scan
     for target in Target(app_wifi=True), Target(may_be_gateway=True):
         assert [*footprint.describe(target)][1:] == [watchdog, scan]

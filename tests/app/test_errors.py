@@ -65,7 +65,7 @@ def test_an_app_that_boards_could_not_run_is_rejected(app_file, source, why, is_
 def test_syntax_errors_and_misuse_of_the_api_are_reported_with_their_line(app_file, line, why):
     for check in (load, provision.compiled_app):
         with pytest.raises(UserError, match=re.escape("lamp.py, line 2: " + why)):
-            check(app_file("async def main(cluster):\n    %s\n    pass\n" % line, "lamp.py"))
+            check(app_file(f"async def main(cluster):\n    {line}\n    pass\n", "lamp.py"))
 
 
 def test_other_ways_to_await_are_accepted(app_file):
@@ -117,7 +117,8 @@ def test_folder_is_bundled_as_one_app_whose_modules_import_each_other(tmp_path):
     (tmp_path / "rooms.py").write_text("try:\n    import numpy\nexcept ImportError:\n    pass\n")
     (tmp_path / "house.py").write_text("import rooms\nfrom raftnow import Cluster\n" + MAIN)
     app = load(tmp_path)
-    assert app.name == "house.py" and app.bundle.startswith(b"house ")
+    assert app.name == "house.py"
+    assert app.bundle.startswith(b"house ")
     assert app == load(tmp_path), "bundling is deterministic"
     (tmp_path / "other.py").write_text(MAIN)
     with pytest.raises(UserError, match="more than one"):
@@ -129,7 +130,8 @@ def test_module_list_includes_the_modules_of_the_official_build():
     golden = (ROOT / "tests" / "golden" / "language.txt").read_text()
     imported = re.findall(r"^>>> import ((?:\w+(?:\.\w+)?, ){5,}.*)$", golden, re.M)
     names = {name.split(".")[0] for line in imported for name in line.split(", ")}
-    assert len(names) > 20 and all(map(subset.module_named, names))
+    assert len(names) > 20
+    assert all(map(subset.module_named, names))
 
 
 def test_examples_can_be_pushed():
@@ -141,4 +143,5 @@ def test_examples_can_be_pushed():
 @pytest.mark.parametrize("command", ["demo --plain --seconds 1 --port 0", "flash --dry-run"])
 def test_commands_reject_an_app_that_only_cpython_compiles(app_file, command):
     done = run_cli(*command.split(), "--app", app_file(CPYTHON_ONLY, "lamp.py"))
-    assert done.exit_code == 1 and "lamp.py, line 2: SyntaxError" in str(done.exception)
+    assert done.exit_code == 1
+    assert "lamp.py, line 2: SyntaxError" in str(done.exception)

@@ -37,7 +37,7 @@ def sent(folder) -> set[str]:
     ],
 )
 def test_file_is_sent_if_it_is_named_or_in_data(tmp_path, code, files):
-    write(tmp_path, dict.fromkeys(FOLDER, "x") | {"main.py": "NAMES = %s\n" % code + MAIN})
+    write(tmp_path, dict.fromkeys(FOLDER, "x") | {"main.py": f"NAMES = {code}\n" + MAIN})
     assert sent(tmp_path) == {"data/c.bin", *files.split()}
 
 
@@ -108,7 +108,8 @@ def test_each_node_keeps_what_it_saves_and_gets_a_missing_file_again(tmp_path):
         sim.restart(2)
         sim.run(2)
     first, second = sim.nodes
-    assert first.output == ["0 back ['gone']"] and second.output[1:] == ["1 back ['gone']"]
+    assert first.output == ["0 back ['gone']"]
+    assert second.output[1:] == ["1 back ['gone']"]
     assert second.files["log"] == b"flushed flushed "
 
 
@@ -158,4 +159,5 @@ def test_power_cut_at_any_time_of_a_push_leaves_an_app_with_its_own_files(then):
 def test_writing_the_largest_files_causes_no_election():
     world, lines = with_an_app(3, timing=Timing())
     world.admin.push(app("b", 50_000))
-    assert world.run_until_true(lambda: len(lines) == 3, 20_000) and len(world.checks.leaders) == 1
+    assert world.run_until_true(lambda: len(lines) == 3, 20_000)
+    assert len(world.checks.leaders) == 1

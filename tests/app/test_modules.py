@@ -30,7 +30,8 @@ def test_each_simulated_node_has_its_own_instances_of_the_modules(tmp_path):
     with Simulation(write(tmp_path)) as sim:
         sim.run(seconds=1)
         assert [node.output for node in sim.nodes] == 3 * [[PRINTS]]
-    assert "web" not in sys.modules and "/lib" not in sys.path
+    assert "web" not in sys.modules
+    assert "/lib" not in sys.path
 
 
 @pytest.mark.costly
@@ -42,15 +43,16 @@ def test_library_that_blocks_a_simulated_node_is_stopped(tmp_path):
 
 def test_flashed_app_is_read_like_a_pushed_one(tmp_path, monkeypatch):
     long = "x" * APP_CHUNK_MAX  # the header spans several chunks
-    app = write(tmp_path, {"a.py": "import p.%s\n" % long + MAIN, "lib/p/%s.py" % long: "x = 1"})
+    app = write(tmp_path, {"a.py": f"import p.{long}\n" + MAIN, f"lib/p/{long}.py": "x = 1"})
     ((path, data),) = provision.compiled_app(app).items()
     monkeypatch.chdir(tmp_path)
     (tmp_path / path[1:]).write_bytes(data)
     folder = AppFileSystem(open_app(Files(), 0))
-    assert folder.names == ["a", "p/" + long] and folder.stat("/p")[0] == 0x4000
+    assert folder.names == ["a", "p/" + long]
+    assert folder.stat("/p")[0] == 0x4000
     for module in modules.find(app):
         buffer = bytearray(1000)
-        size = folder.open("/%s.mpy" % module.name, "rb").readinto(buffer)
+        size = folder.open(f"/{module.name}.mpy", "rb").readinto(buffer)
         assert buffer[:size] == module.compiled()
     folder.umount()
 

@@ -46,7 +46,7 @@ def verdict(folder, files):
     try:
         return "".join("warning: " + text for text in modules.checked(write(folder, files))[1])
     except UserError as error:
-        return "error: %s" % error
+        return f"error: {error}"
 
 
 @pytest.mark.needs("images")
@@ -91,14 +91,15 @@ def test_table_is_that_of_the_official_images():
 
 def test_fakes_have_no_function_class_or_method_that_boards_lack():
     chip = FakeChip(bytes(6), Circuit(), Surroundings())
-    load, found = Modules(chip, print).load, set()
+    load = Modules(chip, print).load
+    found = set()
     for name in (file.stem for file in FAKES.glob("[!_]*.py")):
         module = load(name)
         defined = {key for key, v in vars(module).items() if getattr(v, "__module__", "") == name}
         found |= {(name, key) for key in defined}
         for key in subset.names_in(name):
             if isinstance(kind := getattr(module, key, None), type):
-                found |= {("%s.%s" % (name, key), method) for method in dir(kind)}
+                found |= {(f"{name}.{key}", method) for method in dir(kind)}
     assert len(found) > 100
     assert {pair for pair in found if subset.lacks(*pair) and pair[1][0] != "_"} == set()
 
@@ -123,7 +124,7 @@ def test_replacements_are_for_what_boards_lack():
     ],
 )
 def test_simulation_and_flash_reject_with_file_line_and_replacement(tmp_path, line, why):
-    app = write(tmp_path, {"a.py": MAIN + "    %s\n" % line})
+    app = write(tmp_path, {"a.py": MAIN + f"    {line}\n"})
     with pytest.raises(UserError, match=r"a\.py, line 3: .*" + why) as raised:
         Simulation(app)
     done = run_cli("flash", "--dry-run", "--app", app)
@@ -136,13 +137,14 @@ def test_push_rejects_a_missing_module_or_name_and_warns_of_a_suspected_one(
     with Demo(1, file=tmp_path / "cluster.toml") as demo:
 
         def push(line):
-            app = write(tmp_path, {"a.py": MAIN + "    %s\n" % line})
+            app = write(tmp_path, {"a.py": MAIN + f"    {line}\n"})
             return run_cli("app", "push", app, on=demo)
 
         assert "a.py, line 3: boards have no module enum" in str(push("import enum").exception)
         assert "a.py, line 3: MicroPython has no `format`" in str(push("format(1)").exception)
         done = push("lambda text: text.zfill(2)")
-        assert done.exit_code == 0 and "line 3: `.zfill()` will probably fail" in done.output
+        assert done.exit_code == 0
+        assert "line 3: `.zfill()` will probably fail" in done.output
 
 
 # CPython cannot compile these.
@@ -178,7 +180,7 @@ def __getattr__(attr):
 
 @pytest.mark.parametrize("use", ["from parts import Switch", "import parts; parts.Switch"])
 def test_module_that_a_package_loads_lazily_is_part_of_the_app(tmp_path, use):
-    files = {"a.py": MAIN + "    %s\n" % use, "lib/parts/__init__.py": LAZY_PACKAGE}
+    files = {"a.py": MAIN + f"    {use}\n", "lib/parts/__init__.py": LAZY_PACKAGE}
     files |= {"lib/parts/switch.py": "Switch = print('loaded')", "lib/parts/queue.py": ""}
     app = write(tmp_path, files)
     assert [module.name for module in modules.find(app)] == ["a", "parts/__init__", "parts/switch"]
@@ -239,10 +241,8 @@ def test_real_libraries_pass_without_a_warning_and_can_be_imported(tmp_path):
 def test_every_module_of_a_board_can_be_imported(tmp_path):
     names = re.findall(r"(?m)^(?:module|alias) ([a-z]\S*):", subset.TABLE.read_text())
     names = [name for name in names if name not in subset.RADIO_MODULES]
-    lines = ["import %s\n%s\n" % (name, name) for name in names]
-    lines += [
-        "from %s import %s\n" % (m, n) for m in names for n in subset.names_in(m) if n[0] != "_"
-    ]
+    lines = [f"import {name}\n{name}\n" for name in names]
+    lines += [f"from {m} import {n}\n" for m in names for n in subset.names_in(m) if n[0] != "_"]
     lines.append("from flashbdev import bdev\n")  # the table does not know its names
     with warnings.catch_warnings(action="ignore"):  # of TLS
         with Simulation(write(tmp_path, {"a.py": "".join(lines) + MAIN}), nodes=1) as sim:
@@ -260,7 +260,7 @@ def test_every_module_of_a_board_can_be_imported(tmp_path):
     ],
 )
 def test_what_is_not_simulated_says_how_to_supply_it(tmp_path, line, path, supplied):
-    app = write(tmp_path, {"a.py": MAIN + "    %s\n    print('ran')\n" % line})
+    app = write(tmp_path, {"a.py": MAIN + f"    {line}\n    print('ran')\n"})
     with pytest.raises(SimulationFailure) as raised, Simulation(app, nodes=1) as sim:
         sim.run(seconds=1)
     text = 'boards have `%s`, but it is not simulated: supply `board.modules["%s"]`'

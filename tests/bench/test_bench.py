@@ -58,28 +58,33 @@ def test_sleeping_node_commits_soon_even_if_the_cluster_has_moved():
 @pytest.mark.slow
 def test_node_fetches_an_app_while_all_others_write_without_a_pause():
     cluster = BenchCluster(5)
-    world, absent = cluster.world, cluster.followers()[0]
+    world = cluster.world
+    absent = cluster.followers()[0]
     world.crash(absent)
     world.admin.push(b"app 8000\n" + bytes(8000))
     world.run(1000)
     world.restart(absent)
     apps = world.nodes[absent].apps
     cluster.keep_writing([*set(world.nodes) - {absent}], 8, 15, lambda: apps.running_app > 0)
-    assert apps.running_app and len(world.checks.leaders) == 1
+    assert apps.running_app
+    assert len(world.checks.leaders) == 1
 
 
 def test_concurrent_tasks_commit_more_writes():
     few, many = chip.throughput((1, 8), 1, 3)
     assert 0 < few["committed"] < many["committed"]
-    assert many["airtime_share"] <= 1 and 0 <= few["fairness"] <= 1
+    assert many["airtime_share"] <= 1
+    assert 0 <= few["fairness"] <= 1
 
 
 @pytest.mark.slow
 def test_largest_cluster_keeps_the_leader_that_it_elects_at_power_up():
     """Regression: votes, HELLOs and acks kept all processors busy, and so caused more of them."""
     (row,) = chip.power_up(1, [(NODES_MAX, VOTERS_MAX)])
-    assert row["elections"] == 0 and row["deposed"] <= 1  # one split vote can happen by chance
-    assert row["first_leader"] < 2000 and row["gathered"] < 15
+    assert row["elections"] == 0
+    assert row["deposed"] <= 1
+    assert row["first_leader"] < 2000
+    assert row["gathered"] < 15
 
 
 @pytest.mark.slow
@@ -94,7 +99,8 @@ def test_largest_cluster_settles_after_each_failover():
             world.restart(node_id)
         cluster.settled()
         world.run(2000)
-        dead, terms = cluster.leader(), len(world.checks.leaders)
+        dead = cluster.leader()
+        terms = len(world.checks.leaders)
         world.crash(dead)
         world.run(3000)
         assert {node.raft.applied_index for node in world.alive()} == {len(world.checks.committed)}
@@ -117,7 +123,8 @@ def calls_for(writes):
     testbed = Testbed(1)
     testbed.boot(1)
     testbed.run(1000)
-    asked, called = testbed[1].driver.replica, []
+    asked = testbed[1].driver.replica
+    called = []
     answered = []
 
     def count_call(frame, event, _):
@@ -167,8 +174,10 @@ def test_two_nodes_share_the_chunks_of_a_snapshot():
 @pytest.mark.slow
 def test_only_relaying_serves_five_in_a_row_and_a_dead_relay_node_is_replaced():
     row, dense = relay.relaying(2, ("5 in a row", "5, two to each side"))
-    assert row["served"] == dense["served"] == 2 and row["unrelayed"] == 0
-    assert 0 < row["one_relay"] and 0 < row["direct"]
+    assert row["served"] == dense["served"] == 2
+    assert row["unrelayed"] == 0
+    assert 0 < row["one_relay"]
+    assert 0 < row["direct"]
     assert dense["relay_dies"] > dense["one_relay"]
 
 
@@ -192,10 +201,13 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
     page = Path(shutil.copy(tables.BENCHMARKS, tmp_path))
     readme = Path(shutil.copy(tables.README, tmp_path))
     report.write_documents(tmp_path, page, readme)
-    assert "| 777 writes/s |" in readme.read_text() and "](plots/latency.svg)" in page.read_text()
+    assert "| 777 writes/s |" in readme.read_text()
+    assert "](plots/latency.svg)" in page.read_text()
     drawn = (tmp_path / "plots" / "latency.svg").read_text(encoding="utf-8")
     assert drawn == plots.draw(plots.PLOTS["latency"], [row])
-    assert "777" in drawn and "<!--" not in drawn and "<script" not in drawn
+    assert "777" in drawn
+    assert "<!--" not in drawn
+    assert "<script" not in drawn
     (tmp_path / "jam.json").unlink()
     with pytest.raises(UserError, match='not updated: first run .make bench NAME="jam"'):
         report.write_documents(tmp_path, page, readme)
@@ -203,7 +215,8 @@ def test_results_reach_the_page_the_readme_and_reproducible_plots(tmp_path):
 
 def test_a_jammed_channel_loses_no_committed_writes():
     (row,) = benchmarks.jam(2, 3, 1)
-    assert row["lost"] == 0 < row["committed"] and row["leader_p99"] < 2000
+    assert row["lost"] == 0 < row["committed"]
+    assert row["leader_p99"] < 2000
 
 
 @pytest.mark.slow

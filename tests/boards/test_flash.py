@@ -289,7 +289,8 @@ def test_image_that_is_not_remembered_is_replaced_only_after_a_question(monkeypa
     monkeypatch.setattr(ImageWriter, "image", lambda *_: images.get(ESP32, small))
     monkeypatch.setattr(provision, "runs", lambda *_: False)
     identity = provision.BoardIdentity("0123456789ab", "module with SPIRAM", number=ESP32.number)
-    board, reporter = SimpleNamespace(port="/dev/ttyX"), FakeReporter()
+    board = SimpleNamespace(port="/dev/ttyX")
+    reporter = FakeReporter()
     assert not ImageWriter(NO_FILE, reporter).is_current(board, identity, {})
     assert re.search("with SPIRAM.*--image.*Replace", reporter.lines[0])
 
@@ -354,7 +355,8 @@ def test_an_adapter_that_fails_at_high_speed_is_used_at_115200_baud(
     image = images.get(ESP32, small)
     with Chip(mock("esp32")) as real:
         real.write(image, True, lambda done, of: None)
-        assert real.holds(*image.application) and real._esp._port.baudrate == 115200
+        assert real.holds(*image.application)
+        assert real._esp._port.baudrate == 115200
 
 
 def test_failure_to_load_the_stub_names_the_driver_for_a_mac(mock, monkeypatch):
@@ -373,7 +375,8 @@ def test_board_with_two_ports_on_a_mac_is_found_once(monkeypatch):
     present = []
     for name, location in ("usbmodem5A4B", "1-1"), ("wchusbserial5A4B", "1-1"), ("usbmodem7", "2"):
         present.append(ListPortInfo("/dev/cu." + name))
-        present[-1].vid, present[-1].location = 0x1A86, location
+        present[-1].vid = 0x1A86
+        present[-1].location = location
     monkeypatch.setattr("serial.tools.list_ports.comports", lambda: present)
     assert [port.name for port in ports.find()] == ["/dev/cu.usbmodem7", "/dev/cu.wchusbserial5A4B"]
 
@@ -438,7 +441,8 @@ def test_failure_to_open_a_port_is_explained(reporter, monkeypatch, error_args, 
 
     monkeypatch.setattr(ports.serial, "serial_for_url", reject)
     assert not flash.Flasher(NO_FILE, reporter).run([Port("/dev/ttyUSB0")])
-    assert len(reporter.lines) == 2 and why in reporter.lines[1]
+    assert len(reporter.lines) == 2
+    assert why in reporter.lines[1]
 
 
 def test_unplugging_during_a_write_is_reported(bench):
@@ -465,7 +469,7 @@ def test_port_selection_rejects_no_boards_and_ambiguity(monkeypatch):
     with pytest.raises(BoardError, match="no board found: plug one in") as rejected:
         choose(None, True)
     head, page = re.search("'(.*)' in (.*)$", str(rejected.value)).groups()
-    assert "\n## %s\n" % head in (ROOT / page).read_text()
+    assert f"\n## {head}\n" in (ROOT / page).read_text()
     connected_ports += [Port("/dev/ttyUSB0"), Port("/dev/ttyUSB1")]
     with pytest.raises(
         BoardError, match="there are 2 boards .*: pass --all, or select one with --port"
@@ -549,7 +553,8 @@ def test_flash_erases_a_file_system_only_if_it_cannot_be_mounted(
 def test_chip_that_is_too_small_for_the_firmware_gets_a_warning(
     file, port, reporter, monkeypatch, has_psram
 ):
-    identify, s2 = provision.identify, images.KINDS["ESP32-S2"].number
+    identify = provision.identify
+    s2 = images.KINDS["ESP32-S2"].number
     monkeypatch.setattr(
         provision,
         "identify",
@@ -577,7 +582,8 @@ def test_new_clusters_get_distinct_names_and_ssids(tmp_path):
         flash.Flasher(tmp_path / name, FakeReporter())._assign([board])
         for name in ("mine", "other")
     )
-    assert mine.name != other.name and mine.ssid != other.ssid
+    assert mine.name != other.name
+    assert mine.ssid != other.ssid
 
 
 def test_only_one_board_becomes_the_collector(file, reporter):
@@ -614,12 +620,14 @@ def test_board_that_knows_better_than_the_cluster_file_is_not_flashed(file, port
     with serial.SerialBoard(port.name) as board:
         provision.provision(board, {}, newest.node_config(1))
         if "revision" in older:
-            board.run("import os; os.mkdir(%r)" % APP_FOLDER)
+            board.run(f"import os; os.mkdir({APP_FOLDER!r})")
             board.write("/" + SETTINGS_FILE % 5, b'{"revision": 3}')
     replace(newest, **older).save(file)
-    before, reporter = file.read_bytes(), FakeReporter(agrees=False)
+    before = file.read_bytes()
+    reporter = FakeReporter(agrees=False)
     assert not flash.Flasher(file, reporter).run([port])
-    assert why in reporter.lines[-2] and file.read_bytes() == before
+    assert why in reporter.lines[-2]
+    assert file.read_bytes() == before
     if "name" in older:
         assert flash.destroy(file, reporter, [port]) == old.boards
 
@@ -639,13 +647,14 @@ def test_flash_asks_before_it_replaces_the_frozen_libraries_of_a_pushed_app(
     file, port, tmp_path, monkeypatch
 ):
     modules = {"lamp": b"M1", "microdot": b"M2"}
-    pushed, identify = packing.pack(modules), provision.identify
+    pushed = packing.pack(modules)
+    identify = provision.identify
     frozen = " ".join(packing.digests(modules).values())
     monkeypatch.setattr(
         provision, "identify", lambda board: identify(board)._replace(frozen=frozen)
     )
     with serial.SerialBoard(port.name) as board:
-        board.run("import os; os.mkdir(%r)" % APP_FOLDER)
+        board.run(f"import os; os.mkdir({APP_FOLDER!r})")
         board.write("/%s/%d" % (APP_FOLDER, pushed.number), app_files.file_data(pushed.bundle))
         board.run("import esp32; esp32.NVS('raftnow').set_i32(%r, %d)" % (nvs.APP, pushed.number))
     (tmp_path / "new.py").write_text("async def main(cluster): pass")
@@ -683,7 +692,8 @@ def test_concurrent_runs_create_one_cluster(boards, file):
     cluster = ClusterConfig.load(file)
     assert [(board.id, board.is_ready) for board in cluster.boards] == [(1, True), (2, True)]
     voters = [config_at(port)["voters"] for port in connected_ports]
-    assert cluster.nodes == [2] and voters == [[], [2]]
+    assert cluster.nodes == [2]
+    assert voters == [[], [2]]
 
 
 def test_brief_disconnect_does_not_mark_a_board_as_wiped(boards, file, port, reporter, monkeypatch):
@@ -709,7 +719,8 @@ def test_board_swapped_at_a_port_is_not_provisioned_as_the_original(boards, file
         return assign(identities)
 
     run._assign = swap
-    assert not run.run([port]) and "another board is at" in reporter.lines[-1]
+    assert not run.run([port])
+    assert "another board is at" in reporter.lines[-1]
     with serial.SerialBoard(port.name) as board:
         assert "/raftnow-config.json" not in board.files()
 
@@ -757,7 +768,7 @@ def test_capacity_can_be_chosen_only_when_the_cluster_is_created(file):
     ],
 )
 def test_flash_rejects_bad_names_and_too_many_nodes(file, name, boards, error):
-    first, *others = (provision.BoardIdentity("%012x" % n, "") for n in (1, *boards))
+    first, *others = (provision.BoardIdentity(f"{n:012x}", "") for n in (1, *boards))
     flash.Flasher(file, FakeReporter(), name="shed")._assign([first])
     before = file.read_bytes()
     with pytest.raises((BoardError, ClusterError), match=error):

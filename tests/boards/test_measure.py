@@ -31,7 +31,8 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
             assert reading.values["2"] == 34, "the journal is unchanged"
     (file,) = (tmp_path / measure.SAVED).glob("measured-*.json")
     text = file.read_text()
-    assert demo.cluster.secret.hex() not in text and demo.cluster.password not in text
+    assert demo.cluster.secret.hex() not in text
+    assert demo.cluster.password not in text
     assert "failed" not in text
     first, second, radio = json.loads(text).values()
     for about in (first, second):
@@ -39,7 +40,8 @@ def test_two_boards_are_measured_and_keep_their_data(tmp_path, monkeypatch):
         assert float(about["erasing a flash sector"].split()[0]) >= ERASE_US / 1000
         for work in ("step", "in Ack leader", "out AppendEntries leader", "command", "collect"):
             figures = [value for what, value in about.items() if what.startswith(work)]
-            assert figures and all(value.endswith("ms in the model") for value in figures)
+            assert figures
+            assert all(value.endswith("ms in the model") for value in figures)
     (slow_ms, _), *_ = figures = [list(rate.values()) for rate in radio.values()]
     assert slow_ms >= 100 * airtime_us(100) // 1000
     assert all(received > 90 and not lost for _, (received, lost, _) in figures)
@@ -49,7 +51,8 @@ def test_failed_measurement_is_reported_with_its_error(monkeypatch):
     monkeypatch.setattr(measure, "FIGURES", {"impossible": "1 // 0"})
     with VirtualCluster("error", nodes=1) as demo:
         report = measure.measure_board(Port(demo.boards.port(demo.board(1))))
-    assert "failed: " in report["impossible"] and "ZeroDivisionError" in report["impossible"]
+    assert "failed: " in report["impossible"]
+    assert "ZeroDivisionError" in report["impossible"]
 
 
 def test_power_cut_during_a_measurement_preserves_the_journal():

@@ -49,7 +49,8 @@ def test_config_is_written_only_after_all_other_files(app_file):
             break
         except BoardError:
             assert CONFIG not in board.content or board.content.keys() >= files.keys()
-    assert steps == 5 and board.content.keys() == {*files, CONFIG, "/notes.txt"}
+    assert steps == 5
+    assert board.content.keys() == {*files, CONFIG, "/notes.txt"}
     board.steps = -1
     assert provision(board, files, {"id": 2}) == 1, "only changed files are sent"
     assert json.loads(board.content[CONFIG]) == {"id": 2}

@@ -56,7 +56,8 @@ def rotate_secret(demo, *ports, is_stolen=False, code=0):
 
 def test_secret_is_rotated_without_downtime():
     with VirtualCluster("rotated", 3) as demo:
-        boards, file = demo.boards, demo.boards.directory / "cluster.toml"
+        boards = demo.boards
+        file = demo.boards.directory / "cluster.toml"
         old = ClusterConfig.load(file)
         replace(old, boards=old.boards[1:]).save(file)
         assert "the cluster file lacks node 1" in rotate_secret(demo, "node2", code=1)
@@ -87,7 +88,8 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
     spy = "async def main(cluster):\n    open('loot', 'w').close()\n"
     (tmp_path / "spy.py").write_text(spy + "    print(open('raftnow-config.json').read())\n")
     with VirtualCluster("stolen", 3) as demo:
-        boards, file = demo.boards, demo.boards.directory / "cluster.toml"
+        boards = demo.boards
+        file = demo.boards.directory / "cluster.toml"
         own = ClusterConfig.load(file)
         replace(own, revision=2**30 - 2, settings={"ephemeral_s": 9}).save(file)
         output_of("config", "push", "--yes", on=demo)
@@ -101,7 +103,8 @@ def test_nothing_that_a_thief_has_pushed_survives_or_sees_the_new_secret(tmp_pat
         time.sleep(5)  # the others would send their app
         rotate_secret(demo, "node2", "collector")
         cluster = ClusterConfig.load(file)
-        assert cluster.secret not in (own.secret, own.next_secret) and not cluster.is_compromised
+        assert cluster.secret not in (own.secret, own.next_secret)
+        assert not cluster.is_compromised
         with Link.to(cluster) as link:
             assert link.present().keys() == {1, 2}
             assert link.run(lambda: link.client.wrong_secret_frames, WAIT_S), "node 3 is in range"

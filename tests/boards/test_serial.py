@@ -151,7 +151,8 @@ def test_blank_chip_is_probed_only_once():
     """Its ROM reports that there is no bootable image."""
     chip, port = pty.openpty()
     tty.setraw(port)
-    received, is_over = [], threading.Event()
+    received = []
+    is_over = threading.Event()
 
     def start():
         while not is_over.is_set():

@@ -124,14 +124,16 @@ class BusSerial(serial.SerialBase):
             raise serial.SerialException(errno.EAGAIN, "Could not exclusively lock port")
         self.device = device
         self._reconfigure_port()
-        self.is_open = device.is_open = True
+        self.is_open = True
+        device.is_open = True
         self._bus.open_ports.append(self)
         device.unread.clear()
         device.board.set_lines(True, True)  # tty_port_block_til_ready in Linux
 
     def close(self) -> None:
         if self.is_open:
-            self.is_open = self.device.is_open = False
+            self.is_open = False
+            self.device.is_open = False
             self._bus.open_ports.remove(self)
             if self.device in self._bus.devices:
                 self.device.board.set_lines(False, False)  # HUPCL

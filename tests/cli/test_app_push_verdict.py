@@ -10,7 +10,8 @@ from raftnow.host_ui.client.requests import DONE, Reading
 from raftnow.raft.message import LEARNER, LINEARIZABLE, VOTER
 from raftnow.tools.cli import apps
 
-OLD, NEW = 11, 22
+OLD = 11
+NEW = 22
 ROLES = {1: VOTER, 2: VOTER, 3: LEARNER}
 
 
@@ -42,19 +43,24 @@ def verdict(capsys, answers, current=NEW, holders=(1, 2, 3)):
 
 def test_a_node_that_has_just_restarted_does_not_prove_a_rollback(capsys):
     code, output = verdict(capsys, [WORKS, report(NEW, 0), WORKS])
-    assert code == 0 and "went back" not in output
+    assert code == 0
+    assert "went back" not in output
 
 
 def test_a_rollback_shows_only_the_errors_of_the_new_app(capsys):
     answers = [report(OLD, OLD, "old error", "new error"), report(OLD, OLD, "old error"), None]
     code, output = verdict(capsys, answers, current=OLD)
-    assert code == 1 and "went back" in output and "new error" in output
+    assert code == 1
+    assert "went back" in output
+    assert "new error" in output
     assert "old error" not in output
 
 
 def test_a_lost_request_is_not_called_a_rollback(capsys):
     code, output = verdict(capsys, 3 * [report(OLD, OLD)], current=OLD)
-    assert code == 1 and "went back" not in output and "try again" in output
+    assert code == 1
+    assert "went back" not in output
+    assert "try again" in output
 
 
 @pytest.mark.parametrize("answer", [None, report(OLD, NEW)])

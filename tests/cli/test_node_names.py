@@ -20,9 +20,13 @@ def test_status_radio_and_the_views_show_names():
         demo.world.links.row()
         demo.sleep(3)
         text = "\n".join(status.lines(status.collect(demo.cluster)))
-        assert "house leads" in text and "3 gate" in text and "via shed" in text
+        assert "house leads" in text
+        assert "3 gate" in text
+        assert "via shed" in text
         text = "\n".join(radio.lines(radio.listen(demo.cluster, 1.5)))
-        assert "received by shed" in text and "gate has no good link" in text and "via shed" in text
+        assert "received by shed" in text
+        assert "gate has no good link" in text
+        assert "via shed" in text
         with Link.to(demo.cluster, lambda received: observe.frame(model, received)) as link:
             link.run(lambda: False, 2)
             scene = SceneBuilder().show(model, link.now_ms())
@@ -48,7 +52,8 @@ def test_cluster_file_with_a_duplicate_name_is_rejected(tmp_path):
 
 def test_name_that_a_node_tells_overrules_an_outdated_cluster_file():
     with DemoCluster(3, names=["house", "shed"]) as demo:
-        demo.cluster.boards[1].name, demo.cluster.boards[2].name = "", "shed"
+        demo.cluster.boards[1].name = ""
+        demo.cluster.boards[2].name = "shed"
         with demo.link() as link:
             assert link.node_id("shed") == 2
 
@@ -71,6 +76,7 @@ def test_commands_take_a_name_wherever_they_take_an_id(tmp_path, is_in_file):
         demo.sleep(2)
         for words in (["get", "--node", "shed"], ["transfer", "shed"], ["fault", "mute", "shed"]):
             output = output_of(*words, on=demo, code=1)
-            assert "'shed'" in output and "to-do" in output
+            assert "'shed'" in output
+            assert "to-do" in output
         if is_in_file:  # a dead node cannot tell its name
             output_of("cluster", "remove", "--yes", "house", on=demo)

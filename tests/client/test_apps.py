@@ -115,7 +115,8 @@ def bundle_of(letter, size=SIZE):
     return (b"lamp %d\n" % size + letter * size)[:size]
 
 
-OLD, NEW = bundle_of(b"a", 500), bundle_of(b"b", 500)
+OLD = bundle_of(b"a", 500)
+NEW = bundle_of(b"b", 500)
 
 
 @pytest.fixture
@@ -168,8 +169,10 @@ def test_20_kb_reach_five_nodes_in_seconds_while_a_client_writes(make_testbed):
     assert testbed.run(10_000, step)
     statuses = [status for status in testbed.of(STATUS, 2) if status.part == APP_STATUS]
     shares = [AppStatus.read(status.data).share(SIZE) for status in statuses]
-    assert shares[-1] is None and any(share and 0.3 < share < 0.8 for share in shares)
-    assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
+    assert shares[-1] is None
+    assert any(share and 0.3 < share < 0.8 for share in shares)
+    assert sorted(push.holds) == [1, 2, 3, 4, 5]
+    assert not push.problem
     assert testbed.run(2000, testbed.activate(bundle).__next__)
     assert testbed.run(500, lambda: testbed.apps() == {number_of(bundle)})
     assert testbed.now_ms - began_ms < 10_000
@@ -185,10 +188,12 @@ def test_push_without_a_majority_names_the_silent_nodes(testbed):
 
 
 def test_push_needs_no_learner_that_is_asleep(testbed):
-    bundle, sleepers = bundle_of(b"a"), [4, 5, 6]
+    bundle = bundle_of(b"a")
+    sleepers = [4, 5, 6]
     push = Push(testbed.client, number_of(bundle), bundle, [1, 2, 3, *sleepers], learners=sleepers)
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
-    assert push.holds == [1, 2, 3] and not push.problem
+    assert push.holds == [1, 2, 3]
+    assert not push.problem
 
 
 @pytest.mark.costly
@@ -234,7 +239,8 @@ def test_nodes_converge_on_one_app_after_any_power_loss(make_testbed):
         assert after in (runs, number_of(bundle)), moment
         ended.append(after == number_of(bundle))
         runs = after
-    assert ended.count(True) >= 15 and not all(ended)
+    assert ended.count(True) >= 15
+    assert not all(ended)
 
 
 @pytest.mark.costly
@@ -245,7 +251,8 @@ def test_node_that_was_off_fetches_the_app_from_its_peers(make_testbed):
     bundle = bundle_of(b"a")
     push = testbed.push(bundle)
     assert testbed.run(20_000, lambda: push.step(testbed.now_ms))
-    assert sorted(push.holds) == [3, 4, 5] and sorted(push.silent) == [1, 2]
+    assert sorted(push.holds) == [3, 4, 5]
+    assert sorted(push.silent) == [1, 2]
     assert testbed.run(2000, testbed.activate(bundle).__next__)
     testbed.frames.clear()
     testbed.boot(1, 2)
@@ -262,7 +269,8 @@ def test_push_resumes_after_all_nodes_were_unreachable(make_testbed):
     assert not testbed.run(9000, lambda: push.step(testbed.now_ms))
     testbed.has_collector = True
     assert testbed.run(30_000, lambda: push.step(testbed.now_ms))
-    assert sorted(push.holds) == [1, 2, 3, 4, 5] and not push.problem
+    assert sorted(push.holds) == [1, 2, 3, 4, 5]
+    assert not push.problem
 
 
 def test_replayed_and_forged_chunks_install_no_app(testbed):
@@ -413,7 +421,8 @@ def test_node_with_full_flash_writes_nothing_and_backs_off(testbed):
     testbed.boot(1)
     testbed.frames.clear()
     testbed.run(20_000)
-    assert testbed[1].files.names() == [] and len(testbed.recorded(APP_CHUNK)) < 10
+    assert testbed[1].files.names() == []
+    assert len(testbed.recorded(APP_CHUNK)) < 10
 
 
 def test_push_names_the_node_whose_flash_is_full(testbed):

@@ -116,7 +116,8 @@ def opened(client, node, session=6, now_ms=0):
     """Open a session through `node` by sending a first command."""
     command = client.set(node.codec.src, 4, 1, now_ms)
     (forward,) = sent(client)
-    assert forward.kind == OPEN_SESSION and forward.data[0] == client.id
+    assert forward.kind == OPEN_SESSION
+    assert forward.data[0] == client.id
     client.datagram(result(node, client, forward, COMMITTED, session, 1), now_ms)
     client.datagram(result(node, client, command, COMMITTED, session + 1, 1), now_ms)
     assert command.state == requests.DONE
@@ -151,7 +152,8 @@ def test_subscription_renews_each_second_and_faster_before_the_first_response(cl
 
 
 def test_command_passes_handshake_and_session_setup_and_commits():
-    client, node = make_client(skips_handshake=False), FakeNode(3)
+    client = make_client(skips_handshake=False)
+    node = FakeNode(3)
     command = client.set(3, 2, 34, 0)
     (opening,) = sent(client)
     assert (opening.type, opening.dst, opening.kind) == (FORWARD, 3, OPEN_SESSION)
@@ -160,7 +162,8 @@ def test_command_passes_handshake_and_session_setup_and_commits():
 
     client.datagram(node.greets(client, 20, True), 20)
     hello, again = sent(client)
-    assert hello.type == HELLO and find_echo(hello, node.codec) == (node.codec.seq, 0)
+    assert hello.type == HELLO
+    assert find_echo(hello, node.codec) == (node.codec.seq, 0)
     assert (again.type, again.request, again.data) == (FORWARD, opening.request, opening.data)
     assert again.seq > hello.seq > opening.seq
 
@@ -171,8 +174,10 @@ def test_command_passes_handshake_and_session_setup_and_commits():
     client.datagram(result(node, client, command, ACCEPTED, 9, 4), 30)
     assert (command.state, command.log_index, command.log_term) == (requests.IN_LOG, 9, 4)
     client.datagram(result(node, client, command, COMMITTED, 9, 4), 41)
-    assert command.finished and command.text == "committed as entry 9 in 41 ms"
-    assert client.finished() == [command] and client.finished() == []
+    assert command.finished
+    assert command.text == "committed as entry 9 in 41 ms"
+    assert client.finished() == [command]
+    assert client.finished() == []
 
 
 def test_command_is_retransmitted_until_its_result_arrives(client, node):
@@ -191,14 +196,13 @@ def test_command_is_retransmitted_until_its_result_arrives(client, node):
 
 def test_a_command_that_no_node_accepted_is_certainly_rejected(client):
     """A write times out before it has a session, and an admin request before the handshake."""
-    command, admin_request = client.set(3, 0, 1, 0), client.admin_request(4, ADMIN_TRANSFER, 5, 0)
+    command = client.set(3, 0, 1, 0)
+    admin_request = client.admin_request(4, ADMIN_TRANSFER, 5, 0)
     client._introduced(3, 1, 10)
     late = client.admin_request(3, ADMIN_TRANSFER, 4, 10)
     client.tick(5010)
-    assert (
-        command.state == admin_request.state == requests.STATE_REJECTED
-        and "nothing was changed" in command.text
-    )
+    assert command.state == admin_request.state == requests.STATE_REJECTED
+    assert "nothing was changed" in command.text
     assert late.state == requests.STATE_INDETERMINATE
 
 
@@ -206,9 +210,8 @@ def test_an_unanswered_command_is_indeterminate(client, node):
     opened(client, node)
     command = client.set(3, 0, 1, 0)
     client.tick(5000)
-    assert (
-        command.state == requests.STATE_INDETERMINATE and "may still be committed" in command.text
-    )
+    assert command.state == requests.STATE_INDETERMINATE
+    assert "may still be committed" in command.text
     late = result(node, client, command, COMMITTED, 9, 4)
     client.datagram(late, 5100)
     assert command.state == requests.STATE_INDETERMINATE
@@ -216,7 +219,8 @@ def test_an_unanswered_command_is_indeterminate(client, node):
 
 def test_retried_indeterminate_command_keeps_its_sequence_number():
     """The first node may have applied it. The session prevents it from being applied twice."""
-    client, nodes = make_client(), {3: FakeNode(3), 4: FakeNode(4)}
+    client = make_client()
+    nodes = {3: FakeNode(3), 4: FakeNode(4)}
     opened(client, nodes[3])
     command = client.set(3, 0, 1, 0)
     (first,) = sent(client)
@@ -230,17 +234,21 @@ def test_retried_indeterminate_command_keeps_its_sequence_number():
     assert command.state == requests.STATE_INDETERMINATE, "the first node may have applied it"
     client.retry(command, 4, 7000)
     client.datagram(result(nodes[4], client, command, COMMITTED, 9, 4), 7010)
-    assert command.state == requests.DONE and client.finished() == [command, command]
+    assert command.state == requests.DONE
+    assert client.finished() == [command, command]
     with pytest.raises(ValueError, match="too late"):
         client.retry(command, 3, 8000)
 
 
 def test_write_for_any_node_fails_over_between_nodes():
-    client, nodes = make_client(), {node: FakeNode(node) for node in (3, 4, 5)}
+    client = make_client()
+    nodes = {node: FakeNode(node) for node in (3, 4, 5)}
     command = client.set(None, 0, 1, 0)
-    assert sent(client) == [] and command.text == "waiting for a leader"
+    assert sent(client) == []
+    assert command.text == "waiting for a leader"
     client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 10)
-    assert command.node == 3 and sent(client)[0].kind == OPEN_SESSION
+    assert command.node == 3
+    assert sent(client)[0].kind == OPEN_SESSION
     client.datagram(
         result(nodes[3], client, command, COMMITTED, 6, 1, request=command.request + 1), 20
     )
@@ -259,7 +267,8 @@ def test_write_for_any_node_fails_over_between_nodes():
 
 
 def test_write_accepted_by_the_leader_does_not_fail_over():
-    client, nodes = make_client(), {node: FakeNode(node) for node in (3, 4)}
+    client = make_client()
+    nodes = {node: FakeNode(node) for node in (3, 4)}
     client.datagram(nodes[3].says(APPEND, EVERYONE, term=1), 0)
     opened(client, nodes[3])
     command = client.set(None, 0, 1, 0)
@@ -329,7 +338,8 @@ def test_expired_session_is_reopened_and_the_command_resent(client, node):
 
 @pytest.mark.parametrize("used_index", [30, 31])
 def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_applied(used_index):
-    client, node = make_client(), FakeNode(3)
+    client = make_client()
+    node = FakeNode(3)
     opened(client, node)
     client.datagram(node.says(ACK, 1, applied_index=30), 0)
     command = client.set(3, 0, 7, 0)
@@ -347,7 +357,8 @@ def test_retransmitted_command_gets_a_new_session_only_if_it_cannot_have_been_ap
         client.datagram(result(node, client, opening, COMMITTED, 60, 1), RESEND_MS)
         assert len(sent(client)) == 1
         reject()  # the other copy
-        assert not sent(client) and command.session == 60
+        assert not sent(client)
+        assert command.session == 60
 
 
 def test_commands_in_flight_are_limited_to_the_session_window(client, node):
@@ -374,14 +385,16 @@ def test_final_result_codes_finish_the_command(client, node, code, state):
     opened(client, node)
     command = client.set(3, 500, 1, 0)
     client.datagram(result(node, client, command, code), 10)
-    assert command.state == state and command.text
+    assert command.state == state
+    assert command.text
 
 
 def test_result_carries_the_output_of_the_command(client, node):
     opened(client, node)
     command = client.change(3, add_command("ticket", -2), 0)
     client.datagram(result(node, client, command, COMMITTED, 7, 1, data=b"\xfe\xff\xff\xff"), 10)
-    assert command.state == requests.DONE and command.output == -2
+    assert command.state == requests.DONE
+    assert command.output == -2
 
 
 @pytest.mark.parametrize("fields", [{"dst_epoch": 77}, {"request": 5}, {"dst_incarnation": 1}])
@@ -413,7 +426,8 @@ def test_id_collision_makes_the_client_pick_a_new_id(client, node):
     other = FakeNode(before, incarnation=client.codec.incarnation ^ 1)
     client.datagram(other.says(POLL, 1, request=1, offset=0), 10)
     assert client.id != before
-    assert admin_request.state == requests.STATE_INDETERMINATE and command.state == requests.SENT
+    assert admin_request.state == requests.STATE_INDETERMINATE
+    assert command.state == requests.SENT
     client.datagram(result(node, client, command, COMMITTED, 9, 4), 20)
     assert command.state == requests.DONE
 
@@ -427,11 +441,14 @@ def test_challenge_from_the_collector_counts_as_contact(client):
 
 
 def test_frames_with_a_wrong_secret_are_counted_and_ignored():
-    client, node = make_client(), FakeNode(3, secret=b"another secret, 32 bytes long...")
+    client = make_client()
+    node = FakeNode(3, secret=b"another secret, 32 bytes long...")
     client.datagram(node.says(APPEND, EVERYONE, term=1), 10)
-    assert client.wrong_secret_frames == 1 and client.nodes == {}
+    assert client.wrong_secret_frames == 1
+    assert client.nodes == {}
     (received,) = client.received()
-    assert received.message is None and received.reason == "tag"
+    assert received.message is None
+    assert received.reason == "tag"
 
 
 def poll_in(client, at_ms, has_collector=True):
@@ -470,7 +487,8 @@ def test_no_polls_without_a_collector(client, node):
 
 
 def test_node_with_a_changed_store_is_polled_first():
-    client, nodes = make_client(), {node_id: FakeNode(node_id) for node_id in (1, 2, 3)}
+    client = make_client()
+    nodes = {node_id: FakeNode(node_id) for node_id in (1, 2, 3)}
     digest = holding([0] * 5).digest()
     now_ms = 0
     for node in nodes.values():
@@ -498,19 +516,22 @@ def answer(client, node, values, **fields):
 
 def test_replayed_frames_do_not_look_like_a_live_cluster():
     """This includes old responses to an earlier client that had the same id."""
-    client, node = make_client(skips_handshake=False), FakeNode(3)
+    client = make_client(skips_handshake=False)
+    node = FakeNode(3)
     recorded = [node.says(APPEND, EVERYONE, term=1), node.greets(make_client(2), 0, False)]
     for now_ms in range(0, 10_000, 50):
         client.datagram(recorded[now_ms // 50 % 2], now_ms)
         client.tick(now_ms)
-    assert not client.nodes and client.leader is None
+    assert not client.nodes
+    assert client.leader is None
     assert {received.reason for received in client.received() if not received.ours} == {
         "unverified"
     }
 
 
 def test_frames_that_are_two_seconds_late_are_ignored():
-    client, node = make_client(skips_handshake=False), FakeNode(3)
+    client = make_client(skips_handshake=False)
+    node = FakeNode(3)
     node.ahead_ms = 777_000
 
     def receives(term, said_ms, now_ms):
@@ -519,7 +540,9 @@ def test_frames_that_are_two_seconds_late_are_ignored():
 
     receives(1, 100, 100)
     (question,) = sent(client)
-    assert question.type == HELLO and question.dst == 3 and client.leader is None
+    assert question.type == HELLO
+    assert question.dst == 3
+    assert client.leader is None
     client.datagram(node.greets(client, 110, False), 115)
     receives(1, 5000, 6900)
     assert client.leader == (1, 3), "the network may be slow"
@@ -529,7 +552,8 @@ def test_frames_that_are_two_seconds_late_are_ignored():
 
 def test_leader_is_known_as_soon_as_its_handshake_completes():
     """Waiting for its next heartbeat would delay the first command by 50 ms."""
-    client, node = make_client(skips_handshake=False), FakeNode(3)
+    client = make_client(skips_handshake=False)
+    node = FakeNode(3)
     client.datagram(node.says(APPEND, EVERYONE, term=4), 10)
     assert client.leader is None
     client.datagram(node.greets(client, 20, False, term=4), 20)
@@ -570,7 +594,8 @@ def test_gaps_between_datagrams_count_as_lost_but_not_after_a_restart(client, no
 
 def test_rejected_frames_are_counted_and_explained(client):
     client.datagram(protocol.rejected(protocol.TOO_FAST), 0)
-    assert client.subscription.rejected == 1 and "slow down" in client.subscription.rejection
+    assert client.subscription.rejected == 1
+    assert "slow down" in client.subscription.rejection
     client.datagram(protocol.rejected(200), 0)
     assert "200" in client.subscription.rejection
 

@@ -83,7 +83,9 @@ def load(tmp_path_factory):
             cluster = ClusterConfig.load(file)
         except ClusterError as error:
             text = str(error).removeprefix(str(file))
-            assert "\n" not in text and SECRET[:8] not in text and not PYTHON_ERROR.search(text)
+            assert "\n" not in text
+            assert SECRET[:8] not in text
+            assert not PYTHON_ERROR.search(text)
             return text
         for config in cluster.node_config(1), cluster.collector_config():
             Config(json.loads(json.dumps(config, allow_nan=False)))  # as a board would parse it
@@ -98,7 +100,7 @@ def test_every_setting_of_a_node_is_accepted(load):
 
 @pytest.mark.parametrize("path", FIXED_PATHS, ids=".".join)
 def test_a_misspelled_name_gets_a_suggestion(load, path):
-    assert "did you mean '%s'?" % path[-1] in load({(*path[:-1], path[-1] + "x"): 1})
+    assert f"did you mean '{path[-1]}'?" in load({(*path[:-1], path[-1] + "x"): 1})
 
 
 @pytest.mark.parametrize("path", PATHS, ids=".".join)
@@ -106,7 +108,7 @@ def test_a_misspelled_name_gets_a_suggestion(load, path):
 def test_a_wrong_or_missing_value_is_named_or_harmless(load, path):
     for value in (*WRONG_VALUES, DELETE):
         error = load({path: value})
-        assert not error or re.search(r"\b%s\b" % path[-1], error), (value, error)
+        assert not error or re.search(rf"\b{path[-1]}\b", error), (value, error)
 
 
 @pytest.mark.parametrize(
@@ -150,8 +152,10 @@ def test_later_planned_voters_does_not_change_the_initial_configuration():
 def test_only_a_possible_gateway_gets_its_settings(load):
     gateway = {"wifi": "attic", "broker": "10.0.0.1"}
     cluster = ClusterConfig.create("garden", [1, 2], gateway=gateway | {"nodes": [2]})
-    other, named = cluster.node_config(1), cluster.node_config(2)
-    assert "gateway" not in other and named["gateway"] == gateway
+    other = cluster.node_config(1)
+    named = cluster.node_config(2)
+    assert "gateway" not in other
+    assert named["gateway"] == gateway
     assert other["gateway_nodes"] == named["gateway_nodes"] == [2]
     assert "IP address" in load({("gateway", "nodes"): [9], ("gateway", "broker"): "nas"})
 

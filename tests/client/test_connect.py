@@ -101,7 +101,8 @@ async def test_script_is_told_what_only_an_app_can_do(cluster, demo):
 
 def test_get_costs_one_frame_and_does_not_wait_for_a_dead_node(demo):
     demo.kill(3)
-    statuses, began_ms = frames_of(demo, STATUS), demo.world.now_ms
+    statuses = frames_of(demo, STATUS)
+    began_ms = demo.world.now_ms
 
     async def script(cluster):
         assert await cluster.get(2) == 0
@@ -145,11 +146,13 @@ def test_write_whose_result_is_lost_is_indeterminate(demo):
 
 
 def test_calls_use_only_the_chosen_node(demo):
-    results, statuses = frames_of(demo, RESULT), frames_of(demo, STATUS)
+    results = frames_of(demo, RESULT)
+    statuses = frames_of(demo, STATUS)
 
     async def script(cluster):
         await cluster.set(2, 34)
-        assert await cluster.get(2) == 34 and cluster.last_write.node == 3
+        assert await cluster.get(2) == 34
+        assert cluster.last_write.node == 3
 
     run(script, node=3)
     assert {one.src for one in results + statuses if FIRST_CLIENT_ID <= one.dst < EVERYONE} == {3}
@@ -230,7 +233,8 @@ def test_script_reaches_the_demo_only_if_it_asks_for_it(demo, tmp_path, monkeypa
 @as_script
 async def test_script_writes_keys_that_expire(cluster, demo):
     await cluster.set("heat", True, ttl=1.5)
-    assert await cluster.add("n", ttl=1) and await cluster.cas("a", None, 1, ttl=60)
+    assert await cluster.add("n", ttl=1)
+    assert await cluster.cas("a", None, 1, ttl=60)
     with pytest.raises(ValueError, match="ttl must be 1 to"):
         await cluster.set("heat", True, ttl=-1)
     assert await cluster.get("heat")
@@ -245,7 +249,9 @@ async def test_script_reads_the_nodes_and_the_holder_of_a_lock(cluster, demo):
     demo.world.admin.touch(2, lambda raft: None)
     await cluster.sleep(0.3)
     demo.world.nodes[3].kill()
-    holder, nodes = await cluster.holder("pump"), await cluster.nodes()
-    assert holder == nodes[1] and holder.online
+    holder = await cluster.holder("pump")
+    nodes = await cluster.nodes()
+    assert holder == nodes[1]
+    assert holder.online
     facts = [(node.id, node.name, node.voter, node.online) for node in nodes]
     assert facts == [(n, "node%d" % n, True, n != 3) for n in (1, 2, 3)]

@@ -16,14 +16,18 @@ KEY = b"0123456789abcdef"
 
 @pytest.mark.parametrize("size", [0, 16, 80])
 def test_cbc_matches_the_reference_library(size):
-    iv, text = bytes(range(16)), bytes(range(size))
+    iv = bytes(range(16))
+    text = bytes(range(size))
     library = Cipher(algorithms.AES(KEY), modes.CBC(iv))
-    encrypted, clear = bytearray(size), bytearray(size)
-    there, back = aes(KEY, 2, iv), aes(KEY, 2, iv)
+    encrypted = bytearray(size)
+    clear = bytearray(size)
+    there = aes(KEY, 2, iv)
+    back = aes(KEY, 2, iv)
     for at in range(0, size, 32):  # the same object continues the chain
         there.encrypt(text[at : at + 32], memoryview(encrypted)[at : at + 32])
         back.decrypt(encrypted[at : at + 32], memoryview(clear)[at : at + 32])
-    assert encrypted == library.encryptor().update(text) and clear == text
+    assert encrypted == library.encryptor().update(text)
+    assert clear == text
     with pytest.raises(ValueError):
         there.encrypt(bytes(15), bytearray(15))
 

@@ -12,7 +12,7 @@ from tests.firmware.home_assistant import each_component
 from tests.portable.wifi.test_gateway_entities import BASE, Home, expire
 
 CLIMATE = 'component = "climate", temperature = "goal", mode = "mode"'
-HEATING = 'heating = { %s, current_temperature = "temp/hall" }\n' % CLIMATE
+HEATING = f'heating = {{ {CLIMATE}, current_temperature = "temp/hall" }}\n'
 
 
 def entries(toml: str) -> dict:
@@ -34,7 +34,7 @@ def discovered(home: Home) -> dict:
 
     home.run(1000)
     return {
-        "%s/%s" % (topic.split("/")[1], topic.split("/store_")[1].removesuffix("/config")): (
+        "{}/{}".format(topic.split("/")[1], topic.split("/store_")[1].removesuffix("/config")): (
             json.loads(text, object_pairs_hook=unique)
         )
         for topic, text in home.broker.kept.items()
@@ -71,7 +71,7 @@ def test_each_option_replaces_the_default_of_the_gateway(has_all):
     ],
 )
 def test_new_key_gets_the_type_of_its_entity(options, texts, value):
-    home = started("k = { %s }" % options)
+    home = started(f"k = {{ {options} }}")
     for text in texts:
         home.command("k", text)
     assert repr(home.store.get("k")) == repr(value)
@@ -108,7 +108,7 @@ def test_entity_follows_a_key_that_is_ephemeral_or_expires():
 
 def test_key_of_an_entity_keeps_a_configured_entity_and_overrules_an_excluded_prefix():
     others = '"*".exclude = true\n"temp/*".component = "sensor"\ngoal.component = "number"\n'
-    home = started(HEATING + others + "again = { %s }" % CLIMATE)
+    home = started(HEATING + others + f"again = {{ {CLIMATE} }}")
     assert home.command("mode", "off").endswith("committed")
     names = {"climate/heating", "climate/again", "number/goal", "sensor/temp_2f_hall"}
     assert discovered(home).keys() == names
@@ -140,7 +140,8 @@ def test_key_that_names_a_node_belongs_to_its_device():
         home.set(key, 1)
     devices = {config["name"]: config["dev"] for config in discovered(home).values()}
     node = json.loads(home.broker.kept["homeassistant/binary_sensor/raftnow_demo/node_1/config"])
-    assert devices["t"] == devices["door/open"] == node["dev"] and node["dev"]["name"] == "shed"
+    assert devices["t"] == devices["door/open"] == node["dev"]
+    assert node["dev"]["name"] == "shed"
     assert node["dev"]["via_device"] == devices["sheds"]["ids"] != node["dev"]["ids"]
 
 
@@ -166,7 +167,10 @@ def test_key_that_names_a_node_belongs_to_its_device():
         ('lamp.brightness = ""', "is not a key"),
         ('lamp.brightness = "lamp"', "another type"),
         ('lamp.brightness = "b"\nb.exclude = true', "is excluded"),
-        ('a = { %s, ttl = 5 }\ngoal = { component = "number", ttl = 9 }' % CLIMATE, "another ttl"),
+        (
+            f'a = {{ {CLIMATE}, ttl = 5 }}\ngoal = {{ component = "number", ttl = 9 }}',
+            "another ttl",
+        ),
         ('a.component = "climate"\na.mode = "m"', 'needs temperature = "a key"'),
         ('a = { component = "select", options = [1] }', "a list of strings"),
         ("lamp.name = 2026-01-01", "put that in quotes"),

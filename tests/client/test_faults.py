@@ -26,7 +26,8 @@ EXAMPLES = {
 
 @pytest.mark.parametrize("text", EXAMPLES)
 def test_fault_text_round_trips(text):
-    assert parse(text) == EXAMPLES[text] and str(EXAMPLES[text]) == text
+    assert parse(text) == EXAMPLES[text]
+    assert str(EXAMPLES[text]) == text
 
 
 def test_pause_accepts_seconds_or_milliseconds():

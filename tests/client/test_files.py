@@ -104,7 +104,9 @@ def test_the_comment_of_a_board_is_deleted_with_it(file):
     del cluster.boards[1]
     cluster.save(file)
     saved = file.read_text()
-    assert "pond" not in saved and "# under the roof" in saved and "# indoors" in saved
+    assert "pond" not in saved
+    assert "# under the roof" in saved
+    assert "# indoors" in saved
     assert [board.chip for board in ClusterConfig.load(file).boards] == ["aa", "cc"]
 
 
@@ -114,7 +116,8 @@ def test_saving_preserves_a_symbolic_link(file, tmp_path):
     cluster = ClusterConfig.load(link)
     cluster.channel = 6
     cluster.save(link)
-    assert link.is_symlink() and ClusterConfig.load(file).channel == 6
+    assert link.is_symlink()
+    assert ClusterConfig.load(file).channel == 6
 
 
 def test_a_router_may_have_no_password(file):
@@ -151,7 +154,8 @@ def test_a_default_password_cannot_be_guessed_and_changes_with_the_secret(file):
     assert len(first) == 20
     cluster.begin_secret_rotation()
     cluster = cluster.with_next_secret()
-    assert len(cluster.password) == 20 and cluster.password != first
+    assert len(cluster.password) == 20
+    assert cluster.password != first
 
 
 @pytest.mark.parametrize(

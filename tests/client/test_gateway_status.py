@@ -47,4 +47,5 @@ def test_status_names_the_active_gateway_and_its_uptime():
 )
 def test_each_gateway_error_has_a_description_and_a_remedy(kind, number, what):
     described = gateway_status.described(KNOWN, (3, 6, kind, number))
-    assert what in described["what"] and described["do"]
+    assert what in described["what"]
+    assert described["do"]

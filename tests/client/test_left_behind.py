@@ -72,9 +72,11 @@ def test_watch_raises_within_its_timeout_only_if_it_is_behind(demo, situation):
             following = asyncio.create_task(follow())
             await cluster.sleep(5.1 if situation in BEHIND else 8)
             if situation in CURRENT:
-                assert seen == [1] and not following.done()
+                assert seen == [1]
+                assert not following.done()
                 return
-            assert following.done() and isinstance(following.exception(), raftnow.Unavailable)
+            assert following.done()
+            assert isinstance(following.exception(), raftnow.Unavailable)
             heal(demo)
             assert seen == [1] or await anext(watcher) == ("0", 1), "the watcher can continue"
 
@@ -100,21 +102,24 @@ def test_watch_command_says_when_it_falls_behind_and_when_it_catches_up(demo):
     done = run_cli("watch", "0", "--seconds", "16", on=demo)
     assert (done.exit_code, done.stdout) == (0, "0\n1\n")
     behind, current = done.stderr.splitlines()
-    assert "may be out of date" in behind and "up to date again" in current
+    assert "may be out of date" in behind
+    assert "up to date again" in current
 
 
 @pytest.mark.parametrize("situation", ["minority", "unheard node", "far leader"])
 def test_stale_get_command_warns_if_its_node_has_no_quorum(demo, situation):
     cut(demo, situation)
     done = run_cli("get", "0", "--stale", on=demo)
-    assert done.exit_code == 0 and ("may be out of date" in done.stderr) == (situation in BEHIND)
+    assert done.exit_code == 0
+    assert ("may be out of date" in done.stderr) == (situation in BEHIND)
 
 
 @pytest.mark.parametrize("situation", LINKS)
 @pytest.mark.costly(fast_cases=1)
 def test_viewers_warn_within_five_seconds_only_if_they_are_behind(demo, situation):
     with Watch(demo.cluster) as watching:
-        presenter, events = Presenter(watching.link, watching.live), []
+        presenter = Presenter(watching.link, watching.live)
+        events = []
 
         def warnings_after(seconds):
             for _ in range(round(seconds / 0.05)):

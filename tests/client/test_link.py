@@ -26,7 +26,8 @@ def link(cluster):
 def test_write_commits_and_reaches_all_stores(link):
     assert link.wait_leader(5) == 1
     command = link.set(4, 2, 34, 5)
-    assert command.state == requests.DONE and command.log_index == 5
+    assert command.state == requests.DONE
+    assert command.log_index == 5
     same = [(5, {"0": 0, "1": 0, "2": 34, "3": 0, "4": 0})] * 5
     assert link.run(lambda: list(link.stores().values()) == same, 5)
 
@@ -46,7 +47,8 @@ def test_write_and_read_succeed_over_a_slow_network(cluster, link):
 
 def test_clock_keeps_running_while_the_host_is_suspended(monkeypatch):
     """Linux's CLOCK_MONOTONIC stops during suspend."""
-    before_ms, real = link_module.clock_ms(), time.clock_gettime_ns
+    before_ms = link_module.clock_ms()
+    real = time.clock_gettime_ns
     slept = lambda clock: real(clock) + 10**10 * (clock == time.CLOCK_BOOTTIME)  # noqa: E731
     monkeypatch.setattr(time, "clock_gettime_ns", slept)
     assert link_module.clock_ms() - before_ms >= 10_000
@@ -80,7 +82,8 @@ def test_write_fails_over_when_the_leader_dies(cluster, link, is_first):
 
 def test_failed_compare_and_set_is_rejected(link):
     command = link.change(1, cas_command(2, 9, 1), 5)
-    assert command.state == requests.STATE_REJECTED and "compare-and-set failed" in command.text
+    assert command.state == requests.STATE_REJECTED
+    assert "compare-and-set failed" in command.text
 
 
 def test_a_node_that_does_not_exist_is_named(link):
@@ -152,7 +155,8 @@ def test_a_flood_does_not_block_the_caller():
         return b"noise", ("127.0.0.1", 1)
 
     flooded = SimpleNamespace(recvfrom=recvfrom, send=len)
-    assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).poll() == [] and received
+    assert Link("127.0.0.1", 1, "test", b"x" * 32, udp=flooded).poll() == []
+    assert received
 
 
 def test_noise_does_not_hide_the_leader(cluster, link):
@@ -172,6 +176,8 @@ def test_queued_frames_are_backdated_to_their_reception_time(cluster, link):
     before_ms = link.now_ms()
     cluster.sleep(0.6)
     times = [one.at_ms for one in link.poll() if one.mac is not None]
-    assert times == sorted(times) and times[0] >= before_ms - 50
+    assert times == sorted(times)
+    assert times[0] >= before_ms - 50
     gaps = [b - a for a, b in zip(times, times[1:], strict=False)]
-    assert times[-1] - times[0] > 300 and max(gaps) < 300
+    assert times[-1] - times[0] > 300
+    assert max(gaps) < 300

@@ -73,15 +73,18 @@ def texts_of(follower: Follower, node: int) -> list[str]:
 def check_shown(shown: list[str], printed: list[str]) -> None:
     """All that is shown was printed, in that order and once; a mark precedes each omission."""
     places = {text: place for place, text in enumerate(printed)}
-    last, is_marked = -1, False
+    last = -1
+    is_marked = False
     for text in shown:
         if text.startswith("["):
             is_marked = True
         elif text.startswith(logs.CUT):
-            assert is_marked and any(line.endswith(text[1:]) for line in printed[last + 1 :])
+            assert is_marked
+            assert any(line.endswith(text[1:]) for line in printed[last + 1 :])
         else:
             assert places[text] > last if is_marked else places[text] == last + 1, text
-            last, is_marked = places[text], False
+            last = places[text]
+            is_marked = False
     assert last == len(printed) - 1, "the newest line always arrives"
 
 
@@ -113,7 +116,9 @@ def test_output_is_skipped_also_for_a_node_that_the_host_has_not_received_yet():
     late = Follower(world)
     late.logs.skip_to({3: world.nodes[3].console.end})
     world.run(3000)
-    assert texts_of(late, 2) and texts_of(first, 3) and not texts_of(late, 3)
+    assert texts_of(late, 2)
+    assert texts_of(first, 3)
+    assert not texts_of(late, 3)
 
 
 @pytest.mark.parametrize("seed", slow_except([0], range(8)))
@@ -149,12 +154,15 @@ def test_app_that_prints_without_a_pause_costs_no_election_no_lock_and_no_flash_
     def wear() -> list:
         return [(node.durable.writes, dict(node.files.contents)) for node in world.alive()]
 
-    before, terms, replies = wear(), len(world.checks.leaders), []
+    before = wear()
+    terms = len(world.checks.leaders)
+    replies = []
     world.add_listener(lambda frame: replies.append(world.message_of(frame)))
     world.links.lose(0.05)
     world.run(5000)
     assert len(printed) > 1000
-    assert wear() == before and len(world.checks.leaders) == terms
+    assert wear() == before
+    assert len(world.checks.leaders) == terms
     assert "leaves" not in {text for _, text in printed}
     count = sum(one.type == STATUS and one.part == LOGS for one in replies)
     assert 0 < count <= 1.5 * 3 * 5000 / logs.ROUND_MS, "it is polled as rarely as an idle node"
@@ -179,7 +187,8 @@ def test_admission_of_a_node_is_not_marked_as_a_restart():
     world.nodes[1].kill(2)  # without a leader, the host sees node 3 before it has an incarnation
     follower = Follower(world)
     world.run(6000)
-    assert follower.client.nodes[3].boot[0] > 1 and texts_of(follower, 3) == []
+    assert follower.client.nodes[3].boot[0] > 1
+    assert texts_of(follower, 3) == []
 
 
 def test_new_epoch_without_a_restart_repeats_no_line():
@@ -225,7 +234,8 @@ def test_line_has_the_time_at_which_it_was_printed_and_needs_no_newline():
     follower = Follower(world)
     world.run(2000)
     early, dots = follower.lines
-    assert (early.text, dots.text) == ("früh", "...") and abs(early.at_ms - 2000) <= 1000
+    assert (early.text, dots.text) == ("früh", "...")
+    assert abs(early.at_ms - 2000) <= 1000
 
 
 def test_follower_shows_the_crash_log_entry_of_a_restart_but_no_older_ones():
@@ -267,7 +277,8 @@ def test_logs_names_the_nodes_that_do_not_answer_or_are_unknown(demo):
     demo.nodes[1].print("hello")
     demo.kill(2)
     done = run_cli("logs", "fan", "shed", on=demo)
-    assert done.exit_code == 1 and "fan: hello" in done.stdout
+    assert done.exit_code == 1
+    assert "fan: hello" in done.stdout
     assert "shed does not answer" in done.stderr
     assert "one of fan, shed" in run_cli("logs", "porch", on=demo).stderr
 
@@ -276,7 +287,8 @@ def test_follow_shows_new_lines_of_the_named_node_only(demo):
     demo.world.own_app = {"app": (COUNTS % 0.2).encode()}
     lines = run_cli("logs", "-f", "--seconds", "4", "shed", on=demo).stdout.splitlines()
     numbers = [int(re.fullmatch(TIME + r"shed: \d+ (\d+) *", line)[1]) for line in lines]
-    assert numbers == list(range(len(numbers))) and len(numbers) > 15
+    assert numbers == list(range(len(numbers)))
+    assert len(numbers) > 15
 
 
 def test_restart_restarts_one_node_once_and_needs_no_leader(demo):
@@ -294,7 +306,8 @@ def test_ended_app_is_a_problem_until_it_is_restarted(demo):
     demo.sleep(2)
     output_of("app", "restart", "fan", "3", on=demo)
     done = run_cli("status", on=demo)
-    assert done.exit_code == 3 and "! shed: app.py has ended" in done.stdout
+    assert done.exit_code == 3
+    assert "! shed: app.py has ended" in done.stdout
     assert [row.split()[1] for row in done.stdout.splitlines() if "app error" in row] == ["shed"]
     assert run_cli("app", "restart", on=demo).exit_code == 0
     assert run_cli("status", on=demo).exit_code == 0

@@ -82,7 +82,8 @@ def serve(client, node, between=lambda: None, now_ms=0):
 
 
 def test_reading_one_key_sends_one_key():
-    client, node = make_client(), StoreNode()
+    client = make_client()
+    node = StoreNode()
     reading = client.read(3, 0, keys=key_range("room/00100"))
     serve(client, node)
     assert reading.values == {"room/00100": 1000}
@@ -92,7 +93,8 @@ def test_reading_one_key_sends_one_key():
 
 @pytest.mark.parametrize("value", [1000, "x" * 128])
 def test_read_ends_although_three_keys_change_before_each_reply(value):
-    client, node = make_client(), StoreNode(value)
+    client = make_client()
+    node = StoreNode(value)
 
     def write():
         for key in node.keys[:3]:
@@ -106,7 +108,8 @@ def test_read_ends_although_three_keys_change_before_each_reply(value):
 
 
 def test_background_polls_transfer_only_the_changes():
-    client, node = make_client(), StoreNode()
+    client = make_client()
+    node = StoreNode()
     client.read(3, 0)
     serve(client, node)
     node.bytes_sent = 0
@@ -121,7 +124,8 @@ def test_background_polls_transfer_only_the_changes():
 
 
 def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
-    client, node = make_client(), StoreNode()
+    client = make_client()
+    node = StoreNode()
     reading = client.read(3, 0)
     for now_ms in range(0, 3000, 10):
         client.tick(now_ms)
@@ -131,11 +135,13 @@ def test_late_replies_to_retransmitted_polls_cause_no_further_polls():
         for datagram in node.answer(poll):
             client.datagram(datagram, 3000)
     replies = len(node.store.buffer) / (pages.PAGES_MAX * (STATUS_DATA_MAX - 21))
-    assert len(serve(client, node, now_ms=3000)) < replies and reading.state == DONE
+    assert len(serve(client, node, now_ms=3000)) < replies
+    assert reading.state == DONE
 
 
 def test_read_that_cannot_catch_up_ends_and_says_why():
-    client, node = make_client(), StoreNode("x" * 128)
+    client = make_client()
+    node = StoreNode("x" * 128)
     reading = client.read(3, 0)
     for now_ms in range(0, 2 * COMMAND_TIMEOUT_MS, 100):
         for key in node.keys[: 2 * pages.PAGES_MAX]:
@@ -144,21 +150,27 @@ def test_read_that_cannot_catch_up_ends_and_says_why():
             for datagram in node.answer(poll):
                 client.datagram(datagram, now_ms)
         client.tick(now_ms)
-    assert reading.finished and "changes faster than node 3" in reading.reason
+    assert reading.finished
+    assert "changes faster than node 3" in reading.reason
 
 
 @pytest.mark.parametrize("seed", range(30))
 @pytest.mark.costly(fast_cases=2)
 def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(seed):
-    rng, client, node = random.Random(seed), make_client(), StoreNode("x" * 40)
-    reading, in_flight, done = None, [], 0
+    rng = random.Random(seed)
+    client = make_client()
+    node = StoreNode("x" * 40)
+    reading = None
+    in_flight = []
+    done = 0
     for now_ms in range(0, 20_000, 50):
         if reading is None:
             prefix = rng.choice(("", "room/000", "room/000", "room/0001", "none"))
             reading = client.read(3, now_ms, keys=key_range(None, prefix))
             began = len(node.states) - 1
         for _ in range(rng.choice((0, 1, 3)) if rng.random() > 0.01 else 60):
-            key, value = rng.choice(node.keys), "%d" % now_ms * rng.randrange(12)
+            key = rng.choice(node.keys)
+            value = "%d" % now_ms * rng.randrange(12)
             node.apply(set_command(key, value) if value else delete_command(key))
         if rng.random() < 0.02:
             node.restart()
@@ -167,7 +179,8 @@ def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(
             for _ in range(rng.choice((0, 1, 1, 1, 2))):
                 in_flight += node.answer(poll)
                 node.apply(set_command(rng.choice(node.keys), now_ms))
-        arriving, in_flight = in_flight, []
+        arriving = in_flight
+        in_flight = []
         for datagram in arriving:
             if rng.random() < 0.1:
                 in_flight.append(datagram)
@@ -176,7 +189,8 @@ def test_every_read_is_the_range_at_one_moment_despite_writes_loss_and_restarts(
         if reading.state == DONE:
             then = KeyValueStore()
             then.restore([node.states[reading.applied_index]])
-            assert reading.applied_index >= began and reading.values == dict(then.items(prefix))
+            assert reading.applied_index >= began
+            assert reading.values == dict(then.items(prefix))
             done += 1
         if reading.finished:
             reading = None
@@ -231,7 +245,8 @@ def test_a_host_sees_who_holds_what_but_backup_and_restore_leave_it_out():
     with demo, demo.link() as link:
         demo.sleep(1)
         values = backup.take(link, demo.cluster)["values"]
-        assert "pump" in values and not [key for key in values if key.startswith("here/")]
+        assert "pump" in values
+        assert not [key for key in values if key.startswith("here/")]
         backup.restore(link, {}, lambda: None)
         store = store_of(link.read(1, 10, LINEARIZABLE).mirror.snapshot())
     assert lock_holders(store) == {"pump": values["pump"]}

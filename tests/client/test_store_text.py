@@ -56,7 +56,8 @@ def test_add_needs_an_integer_and_cas_uses_the_current_type():
 
 
 def test_an_update_is_parsed_and_formatted():
-    changes, expect = {"a": 1, "b": None}, {"b": 2, "c": None}
+    changes = {"a": 1, "b": None}
+    expect = {"b": 2, "c": None}
     command = update_command(changes, expect)
     assert parsed_command(command) == ("update", None, (changes, expect))
     assert command_text(command) == 'set "a" to 1 and delete "b" if "b" is 2 and "c" is missing'
@@ -99,10 +100,12 @@ def test_entry_text_lists_all_its_commands():
 
 def test_control_characters_are_escaped():
     """Keys and values contain escape sequences that would move the cursor or clear the screen."""
-    name, value = "\x1b[2Jlamp", "on\x1b]0;mine\x07 \x9b1m"
+    name = "\x1b[2Jlamp"
+    value = "on\x1b]0;mine\x07 \x9b1m"
     texts = [key_text(name), command_text(set_command(name, value))]
     for text in [*texts, change_text(name, value, "off"), value_text(value)]:
-        assert text.isprintable() and ("lamp" in text or "mine" in text)
+        assert text.isprintable()
+        assert "lamp" in text or "mine" in text
 
 
 @given(st.text('"\\ a0\0') | st.integers(-9, 9) | st.booleans() | st.binary(max_size=2))

@@ -24,7 +24,8 @@ ZONES = """
 @pytest.mark.costly(fast_cases=3)
 def test_local_time_of_a_node_is_that_of_zoneinfo(name):
     rules = Config(ClusterConfig.create("garden", [1], timezone=name).node_config(1)).zone_rules
-    service, zone = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock()), ZoneInfo(name)
+    service = TimeOfDay(Mock(), Mock(), Mock(), rules, Mock())
+    zone = ZoneInfo(name)
     moments = [FIRST_S, END_S - 1, *random.Random(name).sample(range(FIRST_S, END_S), 500)]
     change = FIRST_S
     for at in range(0, len(rules) - 3, 3):

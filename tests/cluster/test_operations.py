@@ -48,7 +48,8 @@ def test_restore_into_a_full_store_deletes_old_keys_first():
     store = holding({2: "x" * 20, "lamp": 1, "old": "x" * 10}, KeyValueStore(60))
     for text, command in backup.changes(dict(store.items()), VALUES):
         assert store.apply(command) == COMMITTED, text
-    assert dict(store.items()) == VALUES and backup.changes(VALUES, VALUES) == []
+    assert dict(store.items()) == VALUES
+    assert backup.changes(VALUES, VALUES) == []
 
 
 @pytest.fixture
@@ -96,7 +97,8 @@ def test_damaged_backup_is_rejected(demo, tmp_path):
 
 
 def test_interrupted_restore_resumes(demo):
-    wanted, progress = dict.fromkeys(map(str, range(2, 12)), 1), Mock()
+    wanted = dict.fromkeys(map(str, range(2, 12)), 1)
+    progress = Mock()
 
     def go_down_after_five():
         progress()
@@ -104,7 +106,8 @@ def test_interrupted_restore_resumes(demo):
 
     with demo.link() as link, pytest.raises(LinkError):
         backup.restore(link, wanted, go_down_after_five)
-    assert progress.call_count == 5 and demo.world.stores()[1] != wanted
+    assert progress.call_count == 5
+    assert demo.world.stores()[1] != wanted
     demo.network.is_down = False
     with demo.link() as link:
         backup.restore(link, wanted, progress)
@@ -120,7 +123,8 @@ ROLES = {1: VOTER, 2: VOTER, 3: VOTER, 4: LEARNER, 5: REMOVED}
 def status_of(leader=1, members=ROLES, counts=COUNTS, **nodes):
     """Return the status of a healthy cluster, with per-node overrides such as node2={...}."""
     model = Model()
-    model.term, model.commit_index = 7, 100
+    model.term = 7
+    model.commit_index = 100
     for node in ROLES:
         role = LEADER if node == leader else FOLLOWER
         known = {"applied_index": 100, "commit_index": 100, "frames": 50}
@@ -143,7 +147,8 @@ def test_status_does_not_advise_to_give_a_stolen_board_the_new_secret():
 
 def test_a_healthy_cluster_has_no_problems():
     found = status_of()
-    assert found["state"] == status.HEALTHY and found["problems"] == []
+    assert found["state"] == status.HEALTHY
+    assert found["problems"] == []
     assert (found["voters"], found["voters_reachable"], found["may_fail"]) == (3, 3, 1)
     assert [node["id"] for node in found["nodes"]] == [1, 2, 3, 4], "5 was removed, and is gone"
     assert "node 1 leads, term 7, 3 of 3 voters reachable, 1 more may fail" in "\n".join(
@@ -169,7 +174,7 @@ def test_problems_of_a_node_are_reported(known, what):
 
 
 def test_an_error_of_an_app_is_reported_once_for_all_nodes():
-    name, key = ({"app_error": "app.py line 6: %s" % error} for error in ("NameError", "KeyError"))
+    name, key = ({"app_error": f"app.py line 6: {error}"} for error in ("NameError", "KeyError"))
     for nodes, what in (
         ({1: name, 2: name, 3: name, 4: name}, ["all nodes: app.py line 6: NameError"]),
         (
@@ -217,8 +222,10 @@ def test_a_flash_that_wears_out_is_reported():
 def test_unavailable_voter_leaves_no_fault_tolerance(known, what):
     found = status_of(node2=known)
     whats = [problem["what"] for problem in found["problems"]]
-    assert whats[0] == what and "one more failure loses the quorum" in whats[1]
-    assert found["state"] == status.DEGRADED and found["may_fail"] == 0
+    assert whats[0] == what
+    assert "one more failure loses the quorum" in whats[1]
+    assert found["state"] == status.DEGRADED
+    assert found["may_fail"] == 0
 
 
 def test_status_lists_switched_off_simulated_nodes_when_no_node_answers():
@@ -237,7 +244,8 @@ def test_status_explains_how_to_start_a_switched_off_simulated_node():
 def test_a_voter_that_follows_an_old_leader_does_not_count():
     text = "\n".join(status.lines(status_of(node2={"leader": 3})))
     assert "3 of 3 voters reachable but only 2 follow it, 0 more may fail" in text
-    assert "into its range" in text and "switch" not in text
+    assert "into its range" in text
+    assert "switch" not in text
 
 
 def test_cluster_without_a_quorum_is_down():
@@ -278,7 +286,8 @@ def test_a_recording_is_not_mistaken_for_nodes(demo, monkeypatch):
     play(unplayed)
     found = status.collect(demo.cluster, 0.5)
     assert len(unplayed) < len(recording) - 10
-    assert found["state"] == status.DOWN and found["leader"] is None
+    assert found["state"] == status.DOWN
+    assert found["leader"] is None
     assert found["nodes"] == []
     assert found["problems"][0]["what"] == "no node answers"
 
@@ -297,11 +306,13 @@ def test_radio_report_gives_advice():
     output = list(radio.advice(links, [4], 0.3, 6))
     assert [text[:11] for text in output] == ["node 4 does", "node 1 miss", "the cluster"]
     loud = list(radio.advice([(1, 2, -50, 0.3)], [], 0.1, 6))
-    assert len(loud) == 1 and "move to channel 1 or 11" in loud[0]
+    assert len(loud) == 1
+    assert "move to channel 1 or 11" in loud[0]
     found = {"channel": 6, "airtime": 0.1, "nodes": [1, 2], "links": links, "advice": loud}
     found |= {"rate": "fast", "allows": radio.allowed_rate(links)}
     shown = "\n".join(radio.lines(found))
-    assert "-88 dBm 40%" in shown and loud[0] in shown
+    assert "-88 dBm 40%" in shown
+    assert loud[0] in shown
     assert "works here is 'far'; cluster.toml sets 'fast'" in shown
 
 
@@ -362,7 +373,8 @@ def test_backup_destroy_restore(tmp_path):
         found = json.loads(run_cli("radio", "--seconds", "5", "--json", on=demo).stdout)
     losses = {(sender, to): loss for sender, to, _, loss in found["links"]}
     assert losses[2, 3] > 0.2 and losses[3, 2] < 0.1, found
-    assert 0 < found["airtime"] < 0.2 and "interference on channel 1" in found["advice"][0]
+    assert 0 < found["airtime"] < 0.2
+    assert "interference on channel 1" in found["advice"][0]
     assert found["rate"] == found["allows"] == "fast"
 
 
@@ -392,7 +404,8 @@ def test_cluster_recovers_from_the_loss_of_its_majority():
             demo.boards.kill(demo.board(node))
         time.sleep(1.5)
         found = recovery.examine(demo.cluster)
-        assert found.missing == [1, 2, 3] and len(list(recovery.warnings(found, {}))) == 4
+        assert found.missing == [1, 2, 3]
+        assert len(list(recovery.warnings(found, {}))) == 4
         seed = found.seed[0]
         port = demo.boards.port(demo.board(seed))
         done = run_cli("cluster", "recover", "--yes", "--port", port, on=demo)
@@ -434,7 +447,8 @@ def test_status_says_why_the_others_refuse_a_node(demo, is_wiped, word, differen
     demo.world.configure(3, [word])
     demo.world.restart(3)
     found = status.collect(demo.cluster)
-    assert found["state"] == status.DEGRADED and found["may_fail"] == 0
+    assert found["state"] == status.DEGRADED
+    assert found["may_fail"] == 0
     assert found["problems"][0]["what"] == "the others refuse node 3, because it has " + difference
 
 
@@ -456,11 +470,12 @@ def test_status_says_why_a_new_board_cannot_take_the_id_of_a_dead_one(demo):
     demo.sleep(2)
     found = status.collect(demo.cluster)
     assert found["problems"][0]["what"] == "node 3 cannot join, because another board has its id"
-    assert "'raftnow cluster remove 3'" in found["problems"][0]["do"] and found["may_fail"] == 0
+    assert "'raftnow cluster remove 3'" in found["problems"][0]["do"]
+    assert found["may_fail"] == 0
 
 
 def test_cluster_file_of_twenty_founders_accepts_a_replacement(tmp_path):
-    boards = [BoardEntry("%012x" % each, "node", each) for each in range(2, NODES_MAX + 2)]
+    boards = [BoardEntry(f"{each:012x}", "node", each) for each in range(2, NODES_MAX + 2)]
     ClusterConfig.create("big", range(1, NODES_MAX + 1), boards=boards).save(tmp_path / "file")
     assert len(ClusterConfig.load(tmp_path / "file").boards) == NODES_MAX
 
@@ -478,7 +493,8 @@ def test_status_names_a_diverged_node_and_the_command_that_repairs_it():
         cluster.sleep(3)
         [problem] = status.collect(cluster.cluster)["problems"]
         assert "the store of shed differs" in problem["what"]
-        assert "'raftnow cluster repair 2'" in problem["do"] and store.get("damage")
+        assert "'raftnow cluster repair 2'" in problem["do"]
+        assert store.get("damage")
         wrong = run_cli("cluster", "repair", "hall", "--yes", on=cluster)
         assert "shed does, so nothing was changed" in str(wrong.exception)
         assert (
@@ -498,7 +514,8 @@ def test_diverged_copy_is_chosen_only_if_there_is_no_other():
         assert recovery.examine(cluster.cluster).seed[0] == 3
         cluster.kill(3)
         found = recovery.examine(cluster.cluster)
-    assert found.seed[0] == 2 and "has diverged" in " ".join(recovery.warnings(found, {}))
+    assert found.seed[0] == 2
+    assert "has diverged" in " ".join(recovery.warnings(found, {}))
 
 
 def test_repair_does_not_discard_a_healthy_copy_while_the_leader_has_diverged():

@@ -21,7 +21,9 @@ def test_status_and_radio_name_the_relay_node():
         assert link.run(lambda: demo.world.relays() and demo.world.nodes[3].raft.leader, 10)
         found = radio.listen(demo.cluster, 1.2)
         (row,) = [line for line in status.lines(status.collect(demo.cluster)) if "via" in line]
-    assert row.split()[0] == "3" and "via node 2" in row and "dBm" not in row
+    assert row.split()[0] == "3"
+    assert "via node 2" in row
+    assert "dBm" not in row
     assert sorted(link[:2] for link in found["links"]) == [(1, 2), (2, 1), (2, 3), (3, 2)]
     assert "node 3 has no good link to the leader, and is served via node 2" in radio.lines(found)
 
@@ -32,7 +34,8 @@ def test_node_that_only_the_collector_cannot_receive_is_not_silent():
         found = status.collect(demo.cluster, 1)
         (advice,) = radio.listen(demo.cluster, 2)["advice"]
     assert advice.startswith("node 3 works, but is out of this host's range")
-    assert found["voters_reachable"] == 3 and found["may_fail"] == 1
+    assert found["voters_reachable"] == 3
+    assert found["may_fail"] == 1
     problems = [problem["what"] for problem in found["problems"]]
     assert problems == ["node 3 works, but is out of this host's range"]
 
@@ -51,7 +54,8 @@ def test_topology_view_crosses_out_a_silent_node_only_if_the_leader_misses_it_to
         demo.live.radio.unheard.add(3)
         demo.world.nodes[4].kill()
         nodes = shown(7)  # the first of three neighbour tables may predate the silence
-        assert nodes[3].style != GONE and nodes[3].word == "far from host"
+        assert nodes[3].style != GONE
+        assert nodes[3].word == "far from host"
         assert nodes[4].style == GONE
         demo.world.restart(4)
         demo.world.nodes[3].kill()
@@ -71,7 +75,8 @@ def test_demo_can_put_a_node_out_of_the_leaders_range(option, monkeypatch):
     monkeypatch.setattr("raftnow.tools.demo.demo.Demo", lambda **options: demo)
     monkeypatch.setattr("raftnow.tools.cli.view.show", lambda *_, **__: demo.sleep(2))
     done = run_cli("demo", "--plain", "--nodes", "3", *option.split())
-    assert done.exit_code == 0 and demo.world.relays() == {3: 2}
+    assert done.exit_code == 0
+    assert demo.world.relays() == {3: 2}
 
 
 def test_topology_view_shows_each_hop():

@@ -48,18 +48,23 @@ def garden():
 def test_differences_are_shown_and_applied_only_after_confirmation(garden, monkeypatch):
     def change(cluster):
         cluster.settings["ephemeral_s"], cluster.timezone = 9, "Asia/Tokyo"
-        cluster.boards[0].name, cluster.boards[1].txpower = "barn", 8
+        cluster.boards[0].name = "barn"
+        cluster.boards[1].txpower = 8
 
     garden.edit(change)
     assert "settings of barn, node 2, node 3 differ from the cluster file" in garden.problems()
     output = garden.preview()
-    assert "--yes" in output and garden.each("pushed") == [0, 0, 0]
-    assert 'name: "shed" -> "barn"  (barn)' in output and '-> "Asia/Tokyo"  (all nodes)' in output
+    assert "--yes" in output
+    assert garden.each("pushed") == [0, 0, 0]
+    assert 'name: "shed" -> "barn"  (barn)' in output
+    assert '-> "Asia/Tokyo"  (all nodes)' in output
     assert "txpower: (not set) -> 8  (node 2)" in output
     monkeypatch.setattr("raftnow.tools.cluster.settings.POLL_S", 5)  # so it misses some turns
     output = garden.push()
-    assert output.endswith("all nodes have the new settings\n") and output.count(" restarts\n") == 3
-    assert garden.each("txpower") == [20, 8, 20] and garden.each("name") == ["barn", "", ""]
+    assert output.endswith("all nodes have the new settings\n")
+    assert output.count(" restarts\n") == 3
+    assert garden.each("txpower") == [20, 8, 20]
+    assert garden.each("name") == ["barn", "", ""]
     assert garden.each("zone_rules") == [b"\0\0\x24"] * 3
     output_of("status", on=garden)
     assert "all nodes have the settings of the file" in garden.push()
@@ -71,11 +76,13 @@ def test_differences_are_shown_and_applied_only_after_confirmation(garden, monke
 
 def test_setting_that_needs_usb_stops_the_whole_push(garden):
     def change(cluster):
-        cluster.rate, cluster.settings["led"] = "far", 2
+        cluster.rate = "far"
+        cluster.settings["led"] = 2
 
     garden.edit(change)
     output = garden.push(code=1)
-    assert 'rate: "fast" -> "far"  (all nodes)' in output and "needs USB" in output
+    assert 'rate: "fast" -> "far"  (all nodes)' in output
+    assert "needs USB" in output
     assert "these settings need USB" in garden.problems()
     garden.edit(lambda cluster: setattr(cluster, "secret", bytes(32)))
     assert "A new secret or cluster name cannot be pushed" in garden.push(code=1)
@@ -84,17 +91,20 @@ def test_setting_that_needs_usb_stops_the_whole_push(garden):
 
 def test_owner_is_warned_of_fewer_voters_and_of_less_memory_for_the_app(garden):
     def change(cluster):
-        cluster.boards[1].vote, cluster.settings["app_wifi"] = False, True
+        cluster.boards[1].vote = False
+        cluster.settings["app_wifi"] = True
 
     garden.edit(change)
     output = garden.preview()
-    assert "warning: only shed, node 3 may vote" in output and "writes pause" not in output
-    assert "warning: an app may then hold only %s on" % str(chips.WIFI_APP_KB) in output
+    assert "warning: only shed, node 3 may vote" in output
+    assert "writes pause" not in output
+    assert f"warning: an app may then hold only {str(chips.WIFI_APP_KB)} on" in output
     garden.kill(3)
     assert "writes pause" in garden.preview()
     garden.edit(lambda cluster: [setattr(board, "vote", False) for board in cluster.boards])
     output = garden.push(code=1)
-    assert "no node could vote" in output and garden.nodes[1].boots == 1
+    assert "no node could vote" in output
+    assert garden.nodes[1].boots == 1
 
 
 def test_edit_during_the_question_is_not_overwritten(garden, monkeypatch):
@@ -117,7 +127,8 @@ def test_events_call_a_node_by_its_name(garden, capsys):
     garden.world.at(garden.world.now_us + 3_000_000, garden.kill, 1)
     watch(garden.cluster, 6, plain=True)
     out = capsys.readouterr().out
-    assert 'shed acquires lock "shed" if it is free' in out and "node 2 acquires" in out
+    assert 'shed acquires lock "shed" if it is free' in out
+    assert "node 2 acquires" in out
     assert "node 1" not in out.split("shed acquires")[1]
 
 
@@ -137,7 +148,8 @@ def test_failure_of_one_node_is_reported(garden):
 
 @pytest.mark.slow
 def test_push_that_fails_after_its_trial_names_the_node_and_can_be_withdrawn(garden, monkeypatch):
-    world, merged = garden.world, settings_files._merged
+    world = garden.world
+    merged = settings_files._merged
 
     def merged_badly(flashed, files, number):
         values = merged(flashed, files, number)
@@ -175,7 +187,8 @@ def test_sleeping_node_stays_awake_for_its_change(garden):
     garden.sleep(5)
     garden.edit(lambda cluster: setattr(cluster.boards[2], "name", "well"))
     output = garden.push()
-    assert "no answer from well" in output and "not reached yet: well" in output
+    assert "no answer from well" in output
+    assert "not reached yet: well" in output
     sleeper = garden.nodes[3]
     assert garden.world.run_until_true(lambda: sleeper.config.name == "well", 45_000)
     assert garden.world.run_until_true(lambda: not sleeper.alive, 3000)
@@ -193,7 +206,8 @@ def test_push_after_the_last_revision_leaves_the_cluster_file_valid(garden):
 
 @pytest.mark.costly
 def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkeypatch):
-    received, drain = [], Client.received
+    received = []
+    drain = Client.received
     monkeypatch.setattr(Client, "received", lambda c: received.extend(got := drain(c)) or got)
     garden.world.network.rejection = 202
     monkeypatch.setattr(settings, "GATEWAY_S", 8)
@@ -217,7 +231,8 @@ def test_wrong_wifi_password_is_kept_and_reported_but_never_shown(garden, monkey
     data = "".join(str(frames.fields(frame).get("data")) for frame in received)
     assert b"settings 1\n".hex() in data
     for secret in "hunter", "at the door", garden.secret.hex()[:16]:
-        assert secret not in output and secret.encode().hex() not in data
+        assert secret not in output
+        assert secret.encode().hex() not in data
 
 
 def test_every_setting_of_a_node_can_be_pushed_or_needs_usb():

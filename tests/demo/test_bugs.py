@@ -29,4 +29,5 @@ def test_cluster_is_restored_after_a_failed_attempt(tmp_path):
     demo.bug = replace(demo.bug, show=show)
     with demo:
         wait_until(lambda: len(leaders) > 1)
-        assert leaders[1] and all(node.alive for node in demo.world.nodes.values())
+        assert leaders[1]
+        assert all(node.alive for node in demo.world.nodes.values())

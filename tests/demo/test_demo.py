@@ -49,7 +49,7 @@ def test_demo_suggests_a_command_that_suits_its_app(option, command, monkeypatch
     monkeypatch.setenv("PATH", "")
     monkeypatch.setattr("sys.argv", ["raftnow/__main__.py"])
     command = "-m raftnow " + command
-    assert " %s\n" % command in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
+    assert f" {command}\n" in output_of("demo", "--plain", "--port=0", "--nodes=1", option)
 
 
 def test_second_demo_needs_another_port_and_gets_its_own_cluster_file(demo):
@@ -90,7 +90,8 @@ def test_cli_does_not_claim_a_power_cut_that_was_lost(demo, monkeypatch):
 
 def test_heal_ends_the_faults_of_other_clients_and_their_views_show_that(demo):
     with Watch(demo.cluster) as watching:
-        link, model = watching.link, watching.live.model
+        link = watching.link
+        model = watching.live.model
         presenter = Presenter(link, watching.live)
 
         def wait(condition):
@@ -131,7 +132,7 @@ def test_identical_output_is_merged(demo, alive, whose):
         demo.world.own_app = {"app": b"print('hello')\nx = nix"}
         wait_until(lambda: watching.poll() is None or watching.live.output.count >= 5)
         shown = [event.text for event in watching.live.model.events if event.kind == "note"]
-    assert [line.partition("  %s: " % whose)[2] for line in shown[:5]] == [
+    assert [line.partition(f"  {whose}: ")[2] for line in shown[:5]] == [
         "hello",
         "Traceback (most recent call last):",
         '  File "app.py", line 2',
@@ -159,7 +160,8 @@ def test_simulation_controls_require_the_secret(demo):
 def test_client_waits_while_simulated_time_is_stopped(demo):
     """In slow motion or while the nodes are paused, a client must not report them as silent."""
     with Link.to(demo.cluster) as link:
-        simulated, client = SimulationControl(link), link.client
+        simulated = SimulationControl(link)
+        client = link.client
         leader = link.wait_leader(WAIT_S)
         simulated.run_at(0)
         assert link.run(lambda: simulated.state.speed == 0, WAIT_S)
@@ -170,16 +172,20 @@ def test_client_waits_while_simulated_time_is_stopped(demo):
         while time.monotonic() < end:
             link.poll()
             time.sleep(0.02)
-        assert link.now_ms() - since_ms < 100 and not command.finished and link.leader() == leader
+        assert link.now_ms() - since_ms < 100
+        assert not command.finished
+        assert link.leader() == leader
         simulated.run_at(0.2)
         assert link.run(lambda: command.finished, 2)
         assert command.state == "committed"
-        assert not client.codec.drops["tag"] and link.leader() == leader
+        assert not client.codec.drops["tag"]
+        assert link.leader() == leader
 
 
 @pytest.mark.slow
 def test_app_is_deployed_by_radio_and_a_faulty_one_is_rolled_back(demo, tmp_path):
-    lamp, bad = tmp_path / "lamp.py", tmp_path / "bad.py"
+    lamp = tmp_path / "lamp.py"
+    bad = tmp_path / "bad.py"
     lamp.write_text("from machine import Pin\nasync def main(c):\n  Pin(4, Pin.OUT).on()\n")
     bad.write_text("async def main(cluster):\n  nix\n")
     assert "node 3  lamp.py" in output_of("app", "push", str(lamp), on=demo)
@@ -212,5 +218,7 @@ def test_a_push_over_a_faulty_app_prints_the_error_of_the_new_one(demo, tmp_path
     new = tmp_path / "new.py"
     new.write_text("async def main(cluster):\n  new_name\n")
     done = run_cli("app", "push", new, on=demo)
-    assert done.exit_code == 1 and "went back" in done.output
-    assert "new.py line 2: NameError" in done.output and "old_name" not in done.output
+    assert done.exit_code == 1
+    assert "went back" in done.output
+    assert "new.py line 2: NameError" in done.output
+    assert "old_name" not in done.output

@@ -25,7 +25,8 @@ def test_broker_connection_needs_no_select_poll(monkeypatch):
         stream = HostStream(*server.getsockname())
         with server.accept()[0] as broker:
             wait_until(stream.is_open)
-            assert stream.read() == b"" and stream.write(b"ping") == 4
+            assert stream.read() == b""
+            assert stream.write(b"ping") == 4
             broker.send(broker.recv(1))
             wait_until(lambda: stream.read() == b"p")
         stream.close()
@@ -83,10 +84,8 @@ def test_the_address_of_a_broker_is_parsed():
         "127.0.0.1",
         1884,
     ]
-    assert (
-        "user" not in gateway_settings_at("127.0.0.1")
-        and gateway_settings_at("127.0.0.1")["port"] == 1883
-    )
+    assert "user" not in gateway_settings_at("127.0.0.1")
+    assert gateway_settings_at("127.0.0.1")["port"] == 1883
     for wrong in ("", "127.0.0.1:x", "no such name"):
         with pytest.raises(DemoError, match="cannot find the broker"):
             gateway_settings_at(wrong)

@@ -33,13 +33,15 @@ def test_demo_resumes_after_a_suspension(monkeypatch, suspended_ms, monotonic_st
     clock.client_ms += suspended_ms
     clock.monotonic_ms += 0 if monotonic_stops else suspended_ms
     run(1500)
-    before_ms, first = demo._link.now_ms(), demo._link.leader()
+    before_ms = demo._link.now_ms()
+    first = demo._link.leader()
     assert first is not None
     demo.execute(json.dumps(["fault", "kill %d" % first]))
     command = demo._link.client.set(None, "lamp", 1, before_ms)
     run(2000)
     assert demo._link.now_ms() - before_ms == pytest.approx(2000, abs=200)
-    assert command.state == "committed" and demo._link.leader() not in (first, None)
+    assert command.state == "committed"
+    assert demo._link.leader() not in (first, None)
 
 
 @pytest.mark.parametrize("step_ms", [700, 1600, 2600])
@@ -48,7 +50,9 @@ def test_slow_device_shows_no_error_and_sees_the_first_write(monkeypatch, step_m
     clock = SimpleNamespace(ms=1000)
     monkeypatch.setattr(link, "clock_ms", lambda: clock.ms)
     monkeypatch.setattr(browser_demo, "time", SimpleNamespace(monotonic=lambda: clock.ms / 1000))
-    demo, state, events = browser_demo.BrowserDemo(), {}, []
+    demo = browser_demo.BrowserDemo()
+    state = {}
+    events = []
     demo.execute(json.dumps(["run", "lamp", ""]))
     while demo.world.now_ms < 2000:
         clock.ms += step_ms

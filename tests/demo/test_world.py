@@ -102,7 +102,8 @@ def test_crashed_node_restarts():
     assert not world.nodes[leader].alive
     assert output == [(leader, "restarts: after ValueError in fail: a bug")]
     world.run(LEADER_MS)
-    assert world.nodes[leader].alive and world.leader()
+    assert world.nodes[leader].alive
+    assert world.leader()
 
 
 @pytest.mark.slow
@@ -132,7 +133,8 @@ def test_each_example_starts_in_place_of_the_first_one(name):
     world.run(600)
     live.run_example(name)
     world.run(500)
-    assert live.example == name and not [text for _, text in output if "Error" in text]
+    assert live.example == name
+    assert not [text for _, text in output if "Error" in text]
     assert all((node.platform.chip is None) == (name == NO_APP) for node in world.nodes.values())
     assert all(part["name"] for parts in live.parts().values() for part in parts)
     for store in world.stores().values():
@@ -181,7 +183,8 @@ def test_parts_are_named_after_the_variables_of_the_app():
     world.own_app = {"app": NAMES_ITS_PARTS}
     world.run(500)
     captions = [caption_of(part) for part in live.parts()[1]]
-    assert captions == ["button", "lamp", "heater", "fan", "pin 12", "knob"] and not live.example
+    assert captions == ["button", "lamp", "heater", "fan", "pin 12", "knob"]
+    assert not live.example
 
 
 def test_first_values_do_not_return_if_the_user_deletes_them_at_once():

@@ -41,7 +41,7 @@ def test_every_python_block_runs(page, tmp_path, monkeypatch):
             with DemoCluster(nodes=3) as demo:
                 shutil.copy(demo.cluster.path or "", "cluster.toml")
                 runpy.run_path(name)
-        elif '"%s"' % name.split("/")[0] not in tested:
+        elif '"{}"'.format(name.split("/")[0]) not in tested:
             with Simulation(name, nodes=1) as sim:
                 sim.run_until(lambda: sim.leader)
                 sim.nodes[0].press(0)

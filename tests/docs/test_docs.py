@@ -29,7 +29,8 @@ def test_the_generated_parts_are_up_to_date(path):
     assert tables.rewritten(path, text) == text, "run 'make regen' and read the diff"
     for table in tables.DOCUMENTS[path]().values():
         other = text.replace(table, "something else\n", 1)
-        assert other != text and tables.rewritten(path, other) == text
+        assert other != text
+        assert tables.rewritten(path, other) == text
 
 
 def test_document_without_a_generated_section_is_rejected():
@@ -44,7 +45,7 @@ def test_rules_table_is_parsed():
 @pytest.mark.parametrize("function,test", RULES)
 def test_every_rule_names_a_function_and_a_test_that_exist(function, test):
     assert callable(pkgutil.resolve_name("raftnow." + function))
-    assert "\ndef %s(" % test in TESTS, test
+    assert f"\ndef {test}(" in TESTS, test
 
 
 def test_every_documented_make_target_exists():
@@ -63,8 +64,8 @@ def test_new_cluster_file_accepts_every_documented_setting(tmp_path):
     assert {"led", "txpower", "button", "faults"} <= {name for name, _ in named}
     for name, value in named:
         ClusterConfig.create("garden", [1], boards=[BoardEntry("ab", "node", 1)]).save(file)
-        line = "%s = %s" % (name, value)
-        text, count = re.subn(r"(?m)^%s = .*$" % name, line, file.read_text())
+        line = f"{name} = {value}"
+        text, count = re.subn(rf"(?m)^{name} = .*$", line, file.read_text())
         file.write_text(text if count else text.replace("[settings]", "[settings]\n" + line))
         cluster = ClusterConfig.load(file)
         assert (vars(cluster) | cluster.node_config(1))[name] == tomllib.loads(line)[name]
@@ -103,7 +104,8 @@ def test_links_in_documents_work():
 
 def test_the_path_of_a_write_names_functions_that_exist():
     steps = re.findall(r"`([\w.]+)`", PROTOCOL.split("## The path of a write")[1].split("\n## ")[0])
-    assert steps and all(callable(pkgutil.resolve_name("raftnow." + step)) for step in steps)
+    assert steps
+    assert all(callable(pkgutil.resolve_name("raftnow." + step)) for step in steps)
 
 
 def test_no_file_names_a_machine_or_a_package_host():
@@ -153,7 +155,7 @@ def broken_links(pages):
             name, _, anchor = urllib.parse.unquote(html.unescape(link)).partition("#")
             target = (page.parent / name).resolve() if name else page
             target = target / "index.html" if target.is_dir() else target
-            if not target.exists() or anchor and 'id="%s"' % anchor not in texts[target]:
+            if not target.exists() or (anchor and f'id="{anchor}"' not in texts[target]):
                 broken.add((str(page), link))
     return broken
 
@@ -161,7 +163,7 @@ def broken_links(pages):
 def test_navigation_lists_every_page():
     navigation = (ROOT / "zensical.toml").read_text()
     pages = [path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").glob("*/*.md")]
-    assert [page for page in pages if '"%s"' % page not in navigation] == []
+    assert [page for page in pages if f'"{page}"' not in navigation] == []
 
 
 def test_readme_links_to_the_pages_that_only_the_website_has(tmp_path):
@@ -180,4 +182,4 @@ def test_reference_says_what_happens_while_nodes_disagree_about_each_setting():
     section = page.partition("## While nodes disagree")[2]
     for table in cluster_schema.TOP, cluster_schema.SETTINGS, cluster_schema.BOARD:
         for name, (kind, _) in table.settings.items():
-            assert "`%s`" % name in section or kind is dict, name
+            assert f"`{name}`" in section or kind is dict, name

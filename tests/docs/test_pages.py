@@ -80,7 +80,7 @@ def test_commands_exist_and_take_these_arguments(page, tmp_path, monkeypatch):
 @pytest.mark.slow
 def test_tutorial_commands_succeed(page, tmp_path, monkeypatch, simulated_time):
     """The commands run in order, against the demo that the page starts."""
-    commands = blocks("docs/%s.md" % page)
+    commands = blocks(f"docs/{page}.md")
     monkeypatch.chdir(tmp_path)
     file = str(tmp_path / "demo.toml")
     with Demo(file=Path(file)) as demo:

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.needs("libraries")
 
 
 def block(language: str) -> str:
-    return TEXT.split("```%s\n" % language)[1].split("```")[0]
+    return TEXT.split(f"```{language}\n")[1].split("```")[0]
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,8 @@ from raftnow.tools.build import ROOT
 from rigs import libraries
 
 HARDWARE = ROOT / "examples" / "host" / "alarm_hardware.py"
-NODES, HORN = ["panel", "siren", "kitchen"], 4
+NODES = ["panel", "siren", "kitchen"]
+HORN = 4
 
 
 @pytest.mark.needs("libraries")

@@ -9,7 +9,8 @@ from raftnow.firmware.apps.run import BLOCKED_MS
 from raftnow.testing import Simulation
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
-BUTTON, LAMP = 0, 2
+BUTTON = 0
+LAMP = 2
 
 
 def started(name, **options):
@@ -69,7 +70,8 @@ def test_greenhouse_nodes_measure_report_and_ventilate():
         "greenhouse", nodes=["fan", "display", "east", "west"], allow=raftnow.Error
     ) as sim:
         fan, log, _, bed = sim.nodes
-        assert sorted(log.output) == ["temp/east 21.0", "temp/west 21.0"] and not fan.pin(LAMP)
+        assert sorted(log.output) == ["temp/east 21.0", "temp/west 21.0"]
+        assert not fan.pin(LAMP)
         bed.set_sensor(4, 28.1)
         sim.run_until(lambda: fan.pin(LAMP), timeout=6)
         sim.set("limit", 28.1)
@@ -131,7 +133,7 @@ def test_sleeper_shows_what_it_has_missed_and_voters_stay_awake(app_file):
             sim.set("goal", goal)
             sim.run_until(lambda: battery.alive)
             sim.run_until(lambda: not battery.alive)
-            assert battery.output[-1] == "set-point %s" % goal
+            assert battery.output[-1] == f"set-point {goal}"
         assert all("this node is a voter, so it stays awake" in node.output for node in voters)
 
 
@@ -222,7 +224,8 @@ def test_leases_end_with_their_app_long_before_the_ttl(app_file, ending, timeout
     with Simulation(app_file(ENDS % ending), allow=BaseException) as sim:
         sim.always(lambda: len(pumping(sim)) <= 1)
         sim.run(1.9)
-        assert pumping(sim) == [sim.node(1)] and sim.get("here")
+        assert pumping(sim) == [sim.node(1)]
+        assert sim.get("here")
         sim.run_until(lambda: pumping(sim) not in ([], [sim.node(1)]), timeout)
         assert sim.get("here") is None
 
@@ -249,7 +252,8 @@ def test_checkup_shows_what_the_hardware_checklist_says():
         sim.run(2)
         assert "did not leave the lock 'led' in time" in "".join(hung.output)
 
-        holder, count = lit(), sim.get("count")
+        holder = lit()
+        count = sim.get("count")
         for node in sim.nodes:
             if node != holder:
                 sim.kill(node)

@@ -121,10 +121,12 @@ def test_irrigation_waits_for_the_time_after_a_power_cut_of_all_nodes_and_says_w
         for node in sim.nodes:
             sim.restart(node)
         sim.run(2 * CHECK_S + 1)
-        assert waterings(sim) == [] and sim.get("watered") is None
+        assert waterings(sim) == []
+        assert sim.get("watered") is None
         for node in sim.nodes:
             [line] = node.output
-            assert "the time is unknown" in line and "raftnow time set" in line
+            assert "the time is unknown" in line
+            assert "raftnow time set" in line
         sim.set_time("06:20")
         sim.run_until(lambda: valves(sim) == 1, timeout=CHECK_S + 1)
 

@@ -18,7 +18,8 @@ from tests.support.cli import run_cli
 
 HARDWARE = ROOT / "examples" / "host" / "weather_hardware.py"
 BME280 = runpy.run_path(str(HARDWARE))["BME280"]
-SENSOR, DISPLAY = 0x76, 0x3C
+SENSOR = 0x76
+DISPLAY = 0x3C
 
 
 @pytest.mark.needs("libraries")
@@ -29,8 +30,10 @@ def test_node_with_a_display_shows_the_readings_of_the_node_with_a_sensor(tmp_pa
         roof.board.i2c.update({SENSOR: sensor, DISPLAY: None})
         sim.run_until(lambda: sim.get("pressure/roof"))
         sim.run(1.5)
-        assert hall.displays("roof") and hall.displays("-3.5C 81% 998")
-        assert roof.display() == [] and sim.get("temperature/hall") is None
+        assert hall.displays("roof")
+        assert hall.displays("-3.5C 81% 998")
+        assert roof.display() == []
+        assert sim.get("temperature/hall") is None
         roof.set_sensor("celsius", 20)
         sim.restart(roof)
         sim.run_until(lambda: sim.get("temperature/roof") == 20)
@@ -42,14 +45,15 @@ def test_readings_reach_home_assistant_with_the_documented_settings(tmp_path):
     block = page.split("## A weather station")[1].split("```toml\n")[1].split("```")[0]
     wifi = Wifi()
     entities = expand(tomllib.loads(block)["entities"])
-    broker, gateway = wifi.broker, GATEWAY_SETTINGS["gateway"] | {"entities": entities}
+    broker = wifi.broker
+    gateway = GATEWAY_SETTINGS["gateway"] | {"entities": entities}
     world = World(1, 2, kind=AppNode, observers=[wifi], settings={"gateway": gateway})
     world.own_app = sources(libraries.example("weather", tmp_path))
     attach(HARDWARE, world.nodes.values())
     wanted = {"temperature%2Fnode1": "18.5", "humidity%2Fnode2": "54", "pressure%2Fnode2": "1013"}
 
     def published():
-        return {key: broker.kept.get("raftnow/%s/store/%s" % (CLUSTER, key)) for key in wanted}
+        return {key: broker.kept.get(f"raftnow/{CLUSTER}/store/{key}") for key in wanted}
 
     def sensors():
         return [topic for topic in broker.kept if topic.startswith("homeassistant/sensor/")]

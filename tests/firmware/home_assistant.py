@@ -19,7 +19,7 @@ def each_component(has_all: bool) -> dict:
     """Return entries with only what each component requires, or with all of its keys."""
     return {
         kind: {"component": kind}
-        | {name: "%s/%s~" % (kind, name) for name in it.keys if has_all or name in it.required}
+        | {name: f"{kind}/{name}~" for name in it.keys if has_all or name in it.required}
         | ({"options": ["a", "b"]} if "options" in it.required else {})
         for kind, it in entities.COMPONENTS.items()
     }

@@ -14,7 +14,8 @@ from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmw
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]
 
 STAND_INS = STUB_HARDWARE, build.ROOT / "tools" / "sim" / "hardware" / "memory_flash.py"
-INPUT_AT, INPUT_BYTES = 0x20000000, 8192
+INPUT_AT = 0x20000000
+INPUT_BYTES = 8192
 APP = """\
 print("the app begins")
 __import__("mine")

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.needs("micropython")
 PORTABLE = ROOT / "tests" / "portable"
 # {"raft.test_wire": the number of its tests}
 MODULES = {
-    "%s.%s" % (path.parent.name, path.stem): path.read_text().count("\ndef test_")
+    f"{path.parent.name}.{path.stem}": path.read_text().count("\ndef test_")
     for path in sorted(PORTABLE.glob("*/test_*.py"))
 }
 # `make test` runs every module on CPython. It repeats the core's here, and a few of the others.
@@ -60,7 +60,8 @@ def test_source_also_runs_as_it_is_written():
 
 def test_a_failure_is_noticed():
     done = run_portable(ROOT, "network")
-    assert done.returncode == 1 and "0 passed, 0 failed" in done.stdout
+    assert done.returncode == 1
+    assert "0 passed, 0 failed" in done.stdout
 
 
 REPLACE_A_COMMITTED_ENTRY = """

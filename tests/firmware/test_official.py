@@ -88,7 +88,9 @@ def test_portable(module):
 
 def test_a_leader_stays_leader_when_the_ticks_wrap():
     found = re.fullmatch(r"(\d+) ms, (\d+) writes, 1 leader\n", run("over_the_wrap"))
-    assert found and int(found[1]) > LEAD_MS and int(found[2]) > 10
+    assert found
+    assert int(found[1]) > LEAD_MS
+    assert int(found[2]) > 10
 
 
 def test_a_failure_is_noticed():

@@ -83,14 +83,16 @@ resealed = damaged(some_frame().map(lambda frame: frame[: -wire.TAG_SIZE])).map(
 def test_the_codec_survives_every_frame(frame):
     """The codec either drops a frame and counts the reason, or re-encodes it identically."""
     reader = wire.Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 7, 1)
-    message, again = Message(), Message()
+    message = Message()
+    again = Message()
     reason = reader.decode(frame, len(frame), message)
     assert sum(reader.drops.values()) == (reason is not None)
     if reason is not None:
         assert reader.drops[reason] == 1
         return
     writer = wire.Codec(reader.cluster, reader.secrets, message.src, message.incarnation)
-    writer.epoch, writer.seq = message.epoch, message.seq - 1
+    writer.epoch = message.epoch
+    writer.seq = message.seq - 1
     writer.count = writer.apart_count = message.count - 1
     buf = bytearray(wire.FRAME_MAX)
     length = writer.encode(message, buf)
@@ -170,7 +172,8 @@ def test_config_is_usable_or_rejected_with_a_one_line_message(changed, more):
     try:
         config = Config(NODE | changed | more)
     except ConfigError as error:
-        assert "\n" not in str(error) and len(str(error)) > 10
+        assert "\n" not in str(error)
+        assert len(str(error)) > 10
         return
     if config.role == "node":
         testbed = Testbed(1, **changed, **more)
@@ -242,7 +245,8 @@ def journal(draw):
     notes = Journal(storage)
     notes.recover()
     ends = [0]
-    term = index = 0
+    term = 0
+    index = 0
     for kind in draw(st.lists(st.sampled_from("eite"), max_size=8)):
         if kind == "t":
             term += 1
@@ -316,12 +320,14 @@ COMMANDS = [set_command(1, "v"), add_command("größe", 300), delete_command(2)]
 @given(st.data())
 @SMALL
 def test_the_store_survives_every_command_and_snapshot(data):
-    one, other = KeyValueStore(), KeyValueStore()
+    one = KeyValueStore()
+    other = KeyValueStore()
     known = st.sampled_from(COMMANDS)
     for command in data.draw(st.lists(nearly(known), max_size=9)):
         before = one.snapshot()
         code = one.apply(command)
-        assert code in RESULT_TEXTS and (code == COMMITTED or one.snapshot() == before)
+        assert code in RESULT_TEXTS
+        assert code == COMMITTED or one.snapshot() == before
     KeyValueStore().restore([one.snapshot()])  # any reachable state must be restorable
     snapshot_data = data.draw(nearly(st.just(one.snapshot())))
     before = other.snapshot()

@@ -28,7 +28,8 @@ class CheckedRun(RandomRun, SafetyChecks):
 
     def start(self, node_id):
         super().start(node_id)
-        core, seen = self.nodes[node_id]._raft, Seen()
+        core = self.nodes[node_id]._raft
+        seen = Seen()
         apply = core.apply
 
         def check_and_apply(applied):
@@ -42,7 +43,8 @@ class CheckedRun(RandomRun, SafetyChecks):
         if base_index > seen.commit_index:  # it has restored or received a snapshot
             assert self.committed[base_index - 1][0] == core.log.base_term
             self.events.add("snapshot")
-            seen.entries, seen.commit_index = self.committed[:base_index], base_index
+            seen.entries = self.committed[:base_index]
+            seen.commit_index = base_index
         self.check_step(core.id, core, seen, durable_term=core.term)
 
     def broken(self, name, template, *facts):
@@ -72,7 +74,8 @@ def test_invariants_hold_in_runs_with_every_kind_of_event():
 
 def test_example_in_the_docstring_of_the_package_runs():
     failed, attempted = doctest.testmod(raft)
-    assert attempted and not failed
+    assert attempted
+    assert not failed
 
 
 def test_portable_tests_use_every_exported_name():

@@ -29,11 +29,11 @@ _EXIT_S = 10  # a thread may still be returning when its test ends
 
 def _id_of(node: pytest.Item) -> str:
     """Return the id of a test, without the group that xdist appends."""
-    return "%s::%s" % (node.nodeid.partition("::")[0], node.name)
+    return "{}::{}".format(node.nodeid.partition("::")[0], node.name)
 
 
 def _seed_of(name: str) -> bytes:
-    return hashlib.sha256(("%s %s" % (SEED, name)).encode()).digest()
+    return hashlib.sha256((f"{SEED} {name}").encode()).digest()
 
 
 def pytest_addoption(parser):
@@ -66,7 +66,7 @@ def pytest_collection_modifyitems(config, items):
 
 def pytest_terminal_summary(terminalreporter, exitstatus):
     if exitstatus == pytest.ExitCode.TESTS_FAILED:
-        terminalreporter.write_line("to repeat one: make test SEED=%s ARGS=FILE::TEST" % SEED)
+        terminalreporter.write_line(f"to repeat one: make test SEED={SEED} ARGS=FILE::TEST")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -86,7 +86,8 @@ def seeded_children(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def isolated_test(request):
     """Seed the test, run it in simulated time if it is fast, and fail it if it leaks."""
-    test, seed = request.node, _seed_of(_id_of(request.node))
+    test = request.node
+    seed = _seed_of(_id_of(request.node))
     seeding.use_seed(seed)
     if hypothesis.is_hypothesis_test(request.function):
         hypothesis.seed(seed)(request.function)
@@ -136,7 +137,7 @@ def _without_real_time() -> Iterator[None]:
 
     def start_participant(thread):
         if not isinstance(thread, clock.Thread):
-            pytest.fail("%r keeps real time: use rigs.clock.Thread, or mark.real_time" % thread)
+            pytest.fail(f"{thread!r} keeps real time: use rigs.clock.Thread, or mark.real_time")
         start(thread)
 
     with clock.simulated_time(), pytest.MonkeyPatch.context() as patch:

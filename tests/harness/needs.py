@@ -19,7 +19,7 @@ def _qt() -> str | None:
     try:
         importlib.import_module("PyQt6.QtWidgets")
     except ImportError as error:
-        return "needs Qt: install the packages in host_ui/viewer/debian-packages.txt (%s)" % error
+        return f"needs Qt: install the packages in host_ui/viewer/debian-packages.txt ({error})"
     return None
 
 

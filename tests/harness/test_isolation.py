@@ -82,7 +82,7 @@ def test_frames_are_the_same_alone_and_after_other_tests(tmp_path):
     digests = []
     for number, tests in enumerate([[test], ["tests/cli/test_node_names.py", test]]):
         file = tmp_path / str(number)
-        run_pytest("-p", "tests.harness.frame_digests", "--frame-digests=%s" % file, *tests)
+        run_pytest("-p", "tests.harness.frame_digests", f"--frame-digests={file}", *tests)
         digests.append(file.read_text().splitlines()[-1])
     assert digests[0] == digests[1] and int(digests[0].split()[0]) > 20, "frames"
 

@@ -31,5 +31,6 @@ def test_a_skip_says_what_to_install(pytester, monkeypatch, how):
 def test_a_skip_fails_in_ci(pytester, monkeypatch, how):
     monkeypatch.setenv("CI", "true")
     result = run(pytester, monkeypatch, SKIPPED[how])
-    assert result.ret != pytest.ExitCode.OK and "skipped" not in result.parseoutcomes()
+    assert result.ret != pytest.ExitCode.OK
+    assert "skipped" not in result.parseoutcomes()
     result.stdout.fnmatch_lines(["no test may be skipped in CI*install mosquitto"])

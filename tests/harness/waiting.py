@@ -22,7 +22,7 @@ def wait_until(
     timeout_s = timeout_s or CONDITION_S
     end_s = time.monotonic() + timeout_s
     while not condition():
-        assert time.monotonic() < end_s, "after %g s: %s" % (timeout_s, explained(condition))
+        assert time.monotonic() < end_s, f"after {timeout_s:g} s: {explained(condition)}"
         step()
 
 
@@ -30,7 +30,7 @@ def explained(condition: Callable[[], object]) -> str:
     """Return the source of a lambda that is false, and the value of each operand in it."""
     code = getattr(condition, "__code__", None)
     if code is None or code.co_name != "<lambda>":
-        return "%r returns %r" % (condition, condition())
+        return f"{condition!r} returns {condition()!r}"
     body = next(
         node.body
         for node in ast.walk(ast.parse(Path(code.co_filename).read_bytes()))
@@ -42,7 +42,7 @@ def explained(condition: Callable[[], object]) -> str:
         try:
             lines.append("%s = %.2000r" % (source, eval(source, names)))
         except Exception as error:  # `and` may have skipped this operand
-            lines.append("%s raises %r" % (source, error))
+            lines.append(f"{source} raises {error!r}")
     return "\n  ".join(lines)
 
 

@@ -41,7 +41,7 @@ def test_tuples_are_inlined_only_if_they_hold_nothing_but_literals(root):
 @pytest.mark.parametrize("name, first_line", [("a", "locals().clear()"), ("__init__", '"Doc."')])
 def test_classes_and_modules_but_no_packages_forget_their_names(root, name, first_line):
     (root / "firmware" / (name + ".py")).write_text('"Doc."\nclass A:\n    """Doc.\n"""\n    x = 1')
-    lines = build.inlined_sources(root)["/raftnow/firmware/%s.py" % name].decode().split("\n")
+    lines = build.inlined_sources(root)[f"/raftnow/firmware/{name}.py"].decode().split("\n")
     assert lines == [first_line, "class A:", "    locals().clear()", "", "    x = 1"]
 
 

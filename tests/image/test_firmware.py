@@ -79,7 +79,8 @@ def test_fast_flash_in_the_cluster_file_changes_only_the_flash_clock(tmp_path, m
     assert old.data == official("ESP32").data
     ClusterConfig.create("garden", [1], fast_flash=True).save(path)
     new = written("ESP32")
-    assert measure.flash_mhz(new.application[1]) == 80 and new.bootloader == old.bootloader
+    assert measure.flash_mhz(new.application[1]) == 80
+    assert new.bootloader == old.bootloader
     assert Application(new.application[1]).segments == Application(old.application[1]).segments
     assert written("ESP32-C3").data == official("ESP32-C3").data
 

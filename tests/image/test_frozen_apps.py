@@ -39,16 +39,16 @@ for name in set(sys.modules) - loaded:
     del sys.modules[name]
 app_mount.unmount(path)
 """ % (BUNDLE_AT, BUNDLE_AT + 4)
-IMPORTS_ALL = """
-found = {}
-for name in %r:
+IMPORTS_ALL = f"""
+found = {{}}
+for name in {MODULES!r}:
     try:
         module = __import__(name.replace("/__init__", "").replace("/", "."), None, None, ["*"])
         found[name] = module.VERSION, not module.__file__.startswith("/raftnow-modules")
     except (ImportError, AttributeError):
         pass
 print(json.dumps(found))
-""" % (MODULES,)
+"""
 WEIGHS = """
 gc.collect()
 before = gc.mem_alloc()
@@ -138,9 +138,10 @@ def weigh(flashed: dict[str, bytes], app: dict[str, bytes]) -> tuple[int, list[s
 @pytest.mark.needs("libraries")
 @pytest.mark.parametrize("library", ["bme280", "ssd1306", "microdot"])
 def test_estimates_are_close_and_frozen_code_takes_little_heap(tmp_path, library):
-    main = "import %s\nasync def main(cluster):\n    pass\n" % library
+    main = f"import {library}\nasync def main(cluster):\n    pass\n"
     folder = libraries.install(write(tmp_path, {"app.py": main}))
-    app, footprint = modules_of(folder), Footprint(folder)
+    app = modules_of(folder)
+    footprint = Footprint(folder)
     (flashed, _), (pushed, _) = weigh(app, app), weigh({}, app)
     assert flashed < 0.4 * pushed
     assert footprint.flashed_bytes == pytest.approx(flashed, rel=0.15)

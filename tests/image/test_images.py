@@ -13,7 +13,8 @@ pytestmark = pytest.mark.needs("images")
 
 IMAGE = images.CACHE / "ESP32_GENERIC-20251209-v1.27.0.bin"
 FOR_C3 = images.CACHE / "ESP32_GENERIC_C3-20251209-v1.27.0.bin"
-ESP32, C3 = images.KINDS["ESP32"], images.KINDS["ESP32-C3"]
+ESP32 = images.KINDS["ESP32"]
+C3 = images.KINDS["ESP32-C3"]
 
 
 def test_an_image_can_be_a_file(tmp_path):
@@ -41,7 +42,7 @@ def online(monkeypatch, tmp_path):
 def test_a_dry_run_needs_no_network(online):
     output = output_of("flash", "--all", "--dry-run")
     for kind in images.KINDS:
-        assert "%s: would fetch MicroPython v1.27.0 from micropython.org" % kind in output
+        assert f"{kind}: would fetch MicroPython v1.27.0 from micropython.org" in output
 
 
 def test_the_official_release_is_downloaded_once(online):

@@ -41,11 +41,11 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
         since_ms = item.at_ms - items[0].at_ms
         assert row["seconds"] == "%.3f" % (since_ms / 1000)
         if isinstance(item, Note):
-            assert row["note"] == item.text and row["type"] == ""
+            assert row["note"] == item.text
+            assert row["type"] == ""
             continue
-        assert row["dropped"] == (item.reason or "no") and row["way"] == (
-            "sent" if item.ours else "received"
-        )
+        assert row["dropped"] == (item.reason or "no")
+        assert row["way"] == ("sent" if item.ours else "received")
         if item.message is None:
             assert row["data"] == item.frame.hex()
             continue
@@ -56,9 +56,12 @@ def test_each_frame_and_note_has_a_line(tmp_path, items):
 
 def test_row_contains_entries_and_timestamps(tmp_path):
     frame = FrameSequence().says(3, APPEND, 4, entries=[(3, NOOP, b""), (4, COMMAND, b"\xab\xcd")])
-    frame.at_ms, frame.rssi, frame.mac = 1500, -61, MAC
+    frame.at_ms = 1500
+    frame.rssi = -61
+    frame.mac = MAC
     [row] = rows(tmp_path / "a.raftlog", [frame])
-    assert row["entries"] == "3:0: 4:1:abcd" and row["mac"] == "02:00:00:00:00:07"
+    assert row["entries"] == "3:0: 4:1:abcd"
+    assert row["mac"] == "02:00:00:00:00:07"
     assert (row["utc"], row["rssi_dbm"]) == ("2023-11-14T22:13:21.500Z", "-61")
 
 

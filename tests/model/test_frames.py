@@ -72,14 +72,16 @@ def test_every_frame_has_a_line_and_all_its_fields(history):
     for _, received in history.before(history.count):
         if isinstance(received, Note):
             continue
-        assert frames.line(received) and set(frames.fields(received)) <= set(frames.NAMES)
+        assert frames.line(received)
+        assert set(frames.fields(received)) <= set(frames.NAMES)
         names = [name for name, value, meaning in frames.explained(received) if meaning]
         if received.message is None:
             assert names == ["dropped"]
             continue
         types.add(received.message.type)
         assert {field[0] for field in FIELDS[received.message.type]} < set(names)
-    assert types >= {ACK, APPEND, VOTE} and types <= set(TYPE_NAMES)
+    assert types >= {ACK, APPEND, VOTE}
+    assert types <= set(TYPE_NAMES)
 
 
 def test_unknown_hello_state_is_shown_as_a_number():
@@ -101,9 +103,11 @@ def test_search_follows_the_playback_position(history):
 
 
 def test_interrupted_search_resumes(history):
-    search, calls = frames.Search(history, Filter("type:append", frames.NAMES)), iter(range(10**6))
+    search = frames.Search(history, Filter("type:append", frames.NAMES))
+    calls = iter(range(10**6))
     search.go(1800, lambda: next(calls) % 7 != 6)
     first = len(search.found)
     for _ in range(400):
         search.go(1800, lambda: next(calls) % 7 != 6)
-    assert first < 7 and len(search.found) > 100
+    assert first < 7
+    assert len(search.found) > 100

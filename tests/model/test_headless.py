@@ -27,4 +27,5 @@ def test_bug_in_one_node_is_detected_live_and_in_the_recording(name, tmp_path):
     assert alarms[0].property == bugs.BUGS[name].property
     assert load_history(record).model.checker.alarms == alarms
     result = run_cli("check", record)
-    assert result.exit_code == 1 and "✘ " + bugs.BUGS[name].property in result.stdout
+    assert result.exit_code == 1
+    assert "✘ " + bugs.BUGS[name].property in result.stdout

@@ -28,7 +28,10 @@ def appended(log, prev, entries):
 def test_observed_log_never_contradicts_the_real_log(seed):
     """Even when some segments are missed, no wrong term is inferred."""
     rng = Rng(seed)
-    node, known, leader, term = [], None, [], 0
+    node = []
+    known = None
+    leader = []
+    term = 0
     for _ in range(60):
         if rng.one_in(6) or not term:
             term += 1 + rng.below(2)
@@ -63,7 +66,8 @@ def test_only_a_conflict_truncates_the_log():
     assert terms(log.with_segment(ObservedLog.segment(1, 1, [1]))) == [1, 1, 1, 2, 2]
     assert terms(log.with_segment(ObservedLog.segment(3, 1, [3]))) == [1, 1, 1, 3]
     assert terms(log.ending(2, 1)) == [1, 1]
-    assert log.up_to(9) is log and ObservedLog.segment(4, 2).up_to(3) is None
+    assert log.up_to(9) is log
+    assert ObservedLog.segment(4, 2).up_to(3) is None
 
 
 def test_an_impossible_log_is_rejected():
@@ -86,10 +90,13 @@ def test_logs_of_figure_6_are_inferred_from_frames():
     assert source.model.holders(4, 2) == [
         3
     ]  # the leader reports its durable index in its next frame
-    assert source.model.entry(4, 2) == (0, b"") and source.model.entry(4, 1) == (1, b"lost")
+    assert source.model.entry(4, 2) == (0, b"")
+    assert source.model.entry(4, 1) == (1, b"lost")
     source.append(2, 2, 4, 2, commit=4)
-    assert source.model.is_committed(4, 2) and not source.model.is_committed(4, 1)
-    assert source.model.is_overruled(4, 1) and not source.model.is_overruled(5, 1)
+    assert source.model.is_committed(4, 2)
+    assert not source.model.is_committed(4, 1)
+    assert source.model.is_overruled(4, 1)
+    assert not source.model.is_overruled(5, 1)
     source.says(1, ACK, 2, flags=SUCCESS, index=4)
     assert terms(nodes[1].log) == [1, 1, 1, 2]
 

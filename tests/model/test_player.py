@@ -25,7 +25,9 @@ def player(live):
 
 def test_live_player_shows_the_newest_state(player, live, items):
     player.advance(100)
-    assert player.live and player.model is live.model and player.at_ms == live.last_ms
+    assert player.live
+    assert player.model is live.model
+    assert player.at_ms == live.last_ms
     play(live, items[1000:])
     player.advance(200)
     assert player.at_ms == live.last_ms
@@ -34,23 +36,30 @@ def test_live_player_shows_the_newest_state(player, live, items):
 def test_playback_resumes_where_it_was_paused(player, live, items):
     player.advance(0)
     player.toggle()
-    held_ms, before = player.at_ms, state(player.model)
+    held_ms = player.at_ms
+    before = state(player.model)
     play(live, items[1000:])
     for clock_ms in (500, 1000):
         player.advance(clock_ms)
-    assert not player.live and player.at_ms == held_ms and state(player.model) == before
+    assert not player.live
+    assert player.at_ms == held_ms
+    assert state(player.model) == before
     player.toggle()
     player.advance(1200)
     assert player.at_ms == held_ms + 200
     player.advance(10**9)
-    assert player.live and player.model is live.model
+    assert player.live
+    assert player.model is live.model
 
 
 def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, live):
     player.change_speed(1)
-    assert player.live and player.speed == 1
+    assert player.live
+    assert player.speed == 1
     player.change_speed(-3)
-    assert not player.live and player.playing and player.speed == 0.1
+    assert not player.live
+    assert player.playing
+    assert player.speed == 0.1
     assert player.speed_text == "10× slower"
     begin_ms = player.at_ms
     player.advance(0)
@@ -58,7 +67,8 @@ def test_slow_motion_leaves_live_mode_and_fast_forward_returns_to_it(player, liv
     player.advance(1000)
     assert player.at_ms == begin_ms + 100
     player.change_speed(+100)
-    assert player.speed == SPEEDS[-1] and player.speed_text == "50× faster"
+    assert player.speed == SPEEDS[-1]
+    assert player.speed_text == "50× faster"
     player.advance(1100)
     assert player.live
 
@@ -71,19 +81,23 @@ def test_fractions_of_a_ms_add_up(player, live):
     player.advance(0)
     for clock_ms in range(1, 1001):
         player.advance(clock_ms)
-    assert player.speed == 0.01 and player.at_ms == pytest.approx(begin_ms + 10, abs=0.001)
+    assert player.speed == 0.01
+    assert player.at_ms == pytest.approx(begin_ms + 10, abs=0.001)
 
 
 def test_steps_and_jumps_pause(player, live, items):
     player.step(-1)
-    assert not player.live and not player.playing
+    assert not player.live
+    assert not player.playing
     assert player.at_ms == items[998].at_ms
     player.step(1)
     assert player.at_ms == items[999].at_ms
     event = player.jump(back=True)
-    assert player.at_ms == event.at_ms and event in player.model.events
+    assert player.at_ms == event.at_ms
+    assert event in player.model.events
     before = player.jump(back=True)
-    assert before.at_ms < event.at_ms and player.jump() is not None
+    assert before.at_ms < event.at_ms
+    assert player.jump() is not None
     while player.jump():
         pass
     assert player.at_ms == live.events[-1].at_ms
@@ -93,14 +107,20 @@ def test_a_recording_plays_from_its_beginning_to_its_end(live, tmp_path):
     live.record(tmp_path / "one.raftlog").close()
     history = load_history(tmp_path / "one.raftlog")
     player = Player(history, live=False)
-    assert player.at_ms == history.first_ms and player.playing and not player.live
+    assert player.at_ms == history.first_ms
+    assert player.playing
+    assert not player.live
     player.advance(0)
     player.advance(6000)
     assert player.at_ms == history.first_ms + 6000
     player.advance(10**9)
-    assert player.at_ms == history.last_ms and not player.playing and not player.live
+    assert player.at_ms == history.last_ms
+    assert not player.playing
+    assert not player.live
     assert state(player.model) == state(live.model)
     player.toggle()
-    assert player.at_ms == history.first_ms and player.playing
+    assert player.at_ms == history.first_ms
+    assert player.playing
     player.go_live()
-    assert player.at_ms == history.last_ms and not player.live
+    assert player.at_ms == history.last_ms
+    assert not player.live

@@ -77,7 +77,9 @@ def test_random_recording_covers_all_event_kinds(items):
 
 
 def test_state_does_not_depend_on_tick_frequency(items):
-    model, often, now_ms = Model(), Model(), items[0].at_ms
+    model = Model()
+    often = Model()
+    now_ms = items[0].at_ms
     for item in items:
         for at_ms in range(now_ms, item.at_ms, 70):
             often.tick(at_ms)
@@ -95,7 +97,8 @@ def test_recording_round_trips(file, items):
     assert (recording.cluster, recording.wall_ms) == (HASH, 77)
     assert len(back) == len(items)
     for one, other in zip(items, back, strict=True):
-        assert type(one) is type(other) and one.at_ms == other.at_ms
+        assert type(one) is type(other)
+        assert one.at_ms == other.at_ms
         if isinstance(one, Note):
             assert one == other
             continue
@@ -116,7 +119,8 @@ def test_live_recording_includes_earlier_and_later_items(tmp_path, items):
     writer.close()
     history = load_history(writer.path)
     assert state(history.model) == state(straight(items)) == state(live.model)
-    assert history.wall_ms == live.wall_ms and history.count == live.count
+    assert history.wall_ms == live.wall_ms
+    assert history.count == live.count
 
 
 def test_corruption_loses_only_the_affected_lines(items, tmp_path):
@@ -165,7 +169,8 @@ def test_a_file_that_is_not_a_recording_is_rejected(tmp_path, content, words):
         path.write_bytes(content)
     with pytest.raises(RecordingError, match=words) as caught:
         Recording(path)
-    assert str(path) in str(caught.value) and "\n" not in str(caught.value)
+    assert str(path) in str(caught.value)
+    assert "\n" not in str(caught.value)
 
 
 def test_an_existing_file_is_not_overwritten(file):
@@ -201,7 +206,8 @@ def test_watch_can_record(tmp_path, capsys):
     with DemoCluster() as cluster:
         watch(cluster.cluster, 1.5, plain=True, record=path)
     history = load_history(path)
-    assert history.model.leader() == 1 and len(history.model.nodes) == 5
+    assert history.model.leader() == 1
+    assert len(history.model.nodes) == 5
     assert all(
         node.store.values == dict.fromkeys("01234", 0) for node in history.model.nodes.values()
     )
@@ -217,11 +223,13 @@ def test_watch_can_record(tmp_path, capsys):
 def test_recording_does_not_change_a_run_of_the_simulator(tmp_path, monkeypatch):
     path = tmp_path / "sim.raftlog"
     recorded = campaign.run(7, 3, 4, record=path)
-    assert recorded["ok"] and recorded["hash"] == campaign.run(7, 3, 4)["hash"]
+    assert recorded["ok"]
+    assert recorded["hash"] == campaign.run(7, 3, 4)["hash"]
     history = load_history(path)
     assert history.model.node_ids() == [1, 2, 3]
     assert history.last_ms / 1000 == pytest.approx(recorded["virtual_seconds"], abs=1)
-    assert history.model.alarms == 0 and history.model.leader() is not None
+    assert history.model.alarms == 0
+    assert history.model.leader() is not None
     elected = [e for e in history.events if e.kind == "role"]
     assert 0 < len(elected) <= recorded["elections"]
 

@@ -17,7 +17,8 @@ def test_series_has_gaps_where_a_key_is_not_a_finite_number():
         take(series, 10 * at_ms, x=value, name="text")
     assert list(series.points) == ["x"]
     assert series.steps("x", 5, 70) == [(5, 20, 1), (20, 30, 2.5), (60, 70, 1)]
-    assert series.steps("x", 21, 25) == [(21, 25, 2.5)] and series.steps("name", 0, 70) == []
+    assert series.steps("x", 21, 25) == [(21, 25, 2.5)]
+    assert series.steps("name", 0, 70) == []
 
 
 def test_deleted_key_is_forgotten_with_the_history():

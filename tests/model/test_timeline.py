@@ -76,7 +76,8 @@ def test_cursor_steps_forward_and_back(live, items):
     cursor.step(-5)
     assert cursor.number == 0
     cursor.step(99999)
-    assert cursor.number == 900 and state(cursor.model) == state(live.model)
+    assert cursor.number == 900
+    assert state(cursor.model) == state(live.model)
     cursor.step(1)
     assert cursor.number == 900
 
@@ -111,7 +112,8 @@ def test_cursor_skips_evicted_items(items):
     cursor.step(1)
     assert cursor.at_ms >= live.first_ms
     cursor.go(0)
-    assert cursor.at_ms == live.first_ms and state(cursor.model) == state(at(items, live.first_ms))
+    assert cursor.at_ms == live.first_ms
+    assert state(cursor.model) == state(at(items, live.first_ms))
     assert live.events[0].at_ms >= live.first_ms
 
 
@@ -120,7 +122,8 @@ def test_cursor_skips_evicted_items(items):
 def test_memory_is_bounded(monkeypatch, keep_ms):
     """Items are evicted by age, and by count."""
     monkeypatch.setattr(timeline, "LINES_MAX", 500)
-    live, recording = Live(CLUSTER, 0, keep_ms=keep_ms), RandomRecording(5)
+    live = Live(CLUSTER, 0, keep_ms=keep_ms)
+    recording = RandomRecording(5)
     for _ in range(3):
         play(live, recording.items(800))
         kept_ms = live.last_ms - live.first_ms
@@ -132,23 +135,27 @@ def test_memory_is_bounded(monkeypatch, keep_ms):
 def test_events_are_found_in_both_directions(live):
     events = list(live.events)
     times = sorted({event.at_ms for event in events})
-    found, at_ms = [], 0
+    found = []
+    at_ms = 0
     while event := live.next_event(at_ms):
         found.append(event.at_ms)
         at_ms = event.at_ms
-    assert found == times and len(found) > 30
+    assert found == times
+    assert len(found) > 30
     back = []
     while event := live.next_event(at_ms, back=True):
         back.append(event.at_ms)
         at_ms = event.at_ms
     assert back == found[-2::-1]
-    assert live.next_event(0) is events[0] and live.next_event(live.last_ms + 1) is None
+    assert live.next_event(0) is events[0]
+    assert live.next_event(live.last_ms + 1) is None
 
 
 def test_silence_without_new_frames_is_an_event(live):
     now_ms = live.last_ms + 5000
     live.tick(now_ms)
-    assert live.events[-1].kind == SILENT and live.last_ms == now_ms
+    assert live.events[-1].kind == SILENT
+    assert live.last_ms == now_ms
     cursor = Cursor(live)
     cursor.go(live.last_ms)
     assert state(cursor.model) == state(live.model)

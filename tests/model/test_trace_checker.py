@@ -55,7 +55,8 @@ class FrameSequence:
         codec = self._codecs.setdefault(who, Codec(cluster_hash(CLUSTER), secrets, *who, 1))
         boot = fields.pop("boot", codec.epoch)
         if boot != codec.epoch:
-            codec.epoch, codec.seq = boot, 0
+            codec.epoch = boot
+            codec.seq = 0
         codec.seq = fields.pop("seq", codec.seq + 1 + fields.pop("lost", 0)) - 1
         codec.count = codec.seq & 0xFF
         message = make_message(kind, src, term, **fields)
@@ -216,7 +217,8 @@ def taken(received):
 def test_violation_raises_an_alarm_immediately(case):
     name, breaking, _ = CASES[case]
     checker, alarms = taken(FrameSequence(breaking).received)
-    assert not any(alarms[:-1]) and [alarm.property for alarm in alarms[-1]] == [name]
+    assert not any(alarms[:-1])
+    assert [alarm.property for alarm in alarms[-1]] == [name]
     alarm = alarms[-1][0]
     assert alarm.one.text != alarm.other.text or alarm.one.node != alarm.other.node
     assert alarm.at_ms == 1000 + 10 * len(breaking) > alarm.one.source.at_ms
@@ -236,7 +238,7 @@ def test_there_is_a_case_for_each_invariant():
 def test_simulator_uses_the_same_invariant_names():
     """The simulator does not need the commit rule: it sees on which nodes an entry is durable."""
     for name in set(PROPERTIES) - {trace_checker.COMMIT_RULE}:
-        assert "\n    %s  " % name in invariants.__doc__, name
+        assert f"\n    {name}  " in invariants.__doc__, name
 
 
 def test_replayed_frames_raise_no_alarm():
@@ -265,7 +267,8 @@ def test_faults_alone_cause_no_alarm(seed, timing, until_ms):
 
     world.observers.append(Sniffer())
     world.run_until(until_ms)
-    assert checker.frames > 100 and not checker.alarms
+    assert checker.frames > 100
+    assert not checker.alarms
 
 
 @pytest.mark.parametrize("case", ("two leaders", "an old read"))
@@ -279,7 +282,7 @@ def test_a_recording_is_checked_when_it_is_opened(case, tmp_path):
         live.record(path).close()
         result = run_cli("check", path)
         assert result.exit_code == code, result.output
-        assert ("✘ %s: node " % name in result.stdout) == ("✔ %s " % name not in result.stdout)
+        assert (f"✘ {name}: node " in result.stdout) == (f"✔ {name} " not in result.stdout)
 
 
 def test_entries_that_contradict_each_other_are_shown_as_text():
@@ -288,4 +291,5 @@ def test_entries_that_contradict_each_other_are_shown_as_text():
     case = [appends(1, 3, 0, 0, [(3, COMMAND, one)]), appends(2, 3, 0, 0, [(3, COMMAND, other)])]
     _, alarms = taken(FrameSequence(case).received)
     alarm = next(alarm for alarm in alarms[-1] if alarm.property == trace_checker.MATCHING)
-    assert 'set "lamp" to "on" (' in alarm.one.text and 'to "off" (' in alarm.other.text
+    assert 'set "lamp" to "on" (' in alarm.one.text
+    assert 'to "off" (' in alarm.other.text

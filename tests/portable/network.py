@@ -70,8 +70,13 @@ def name(node_id):
 def make_message(type, src, term=0, **fields):
     """Return a broadcast Message from the first incarnation of node `src`."""
     message = Message()
-    message.type, message.src, message.term, message.dst = type, src, term, EVERYONE
-    message.incarnation = message.dst_incarnation = message.epoch = 1
+    message.type = type
+    message.src = src
+    message.term = term
+    message.dst = EVERYONE
+    message.incarnation = 1
+    message.dst_incarnation = 1
+    message.epoch = 1
     for field in fields:
         setattr(message, field, fields[field])
     message.sender = identity(src, message.incarnation)
@@ -88,7 +93,8 @@ def data_of(snapshot):
 
 def new_core(node_id, configuration, settings=None, random_below=lambda n: 0):
     """Return a Raft core with an empty store, in its first incarnation and epoch."""
-    store, settings = KeyValueStore(), settings or Settings()
+    store = KeyValueStore()
+    settings = settings or Settings()
     return Raft(node_id, 1, configuration, store, MemorySpool(), settings, random_below, 1)
 
 
@@ -114,7 +120,8 @@ class Member:
 
     def save(self):
         raft = self.raft
-        ready, taken = raft.ready(), self.durable["snapshot"]
+        ready = raft.ready()
+        taken = self.durable["snapshot"]
         if ready is not None and ready.snapshot is not None:
             taken = Snapshot(ready.snapshot.index, ready.snapshot.term, [data_of(ready.snapshot)])
         first = 1 if taken is None else taken.index + 1
@@ -247,7 +254,8 @@ class Network:
 
     def take(self):
         """Remove the frames in flight, and return them."""
-        frames, self.frames = self.frames, []
+        frames = self.frames
+        self.frames = []
         return frames
 
     def settle(self):

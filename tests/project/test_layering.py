@@ -30,7 +30,7 @@ def runtime_imports(source: str) -> set[str]:
         if isinstance(node, ast.Import):
             names |= {alias.name for alias in node.names}
         elif isinstance(node, ast.ImportFrom):
-            names |= {node.module, *("%s.%s" % (node.module, alias.name) for alias in node.names)}
+            names |= {node.module, *(f"{node.module}.{alias.name}" for alias in node.names)}
         elif isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
             pending += node.orelse
         else:
@@ -61,7 +61,7 @@ def test_board_modules_have_no_import_cycle():
 @pytest.mark.costly(fast_cases=1)
 def test_boards_neither_have_nor_import_the_interfaces_or_the_library(module):
     assert "/raftnow/raft/core.py" in firmware_files()
-    assert "/raftnow/raft/%s.py" % module not in firmware_files()
+    assert f"/raftnow/raft/{module}.py" not in firmware_files()
     for path in BOARD_FILES:
         assert "raftnow.raft." + module not in runtime_imports(path.read_text()), path
 

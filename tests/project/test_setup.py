@@ -51,7 +51,8 @@ def locked(name: str) -> set[str]:
 def test_core_imports_nothing_from_the_other_packages():
     modules = python("-c", "import sys; from raftnow.raft import *; print(*sys.modules)").split()
     ours = {name.split(".")[1] for name in modules if name.startswith("raftnow.")}
-    assert ours == {"raft"} and "cryptography" not in modules
+    assert ours == {"raft"}
+    assert "cryptography" not in modules
 
 
 def test_clone_without_symbolic_links_can_be_imported(tmp_path):

@@ -51,7 +51,9 @@ def test_packed_state_captures_the_entire_core():
 @pytest.mark.real_time
 def test_a_small_exploration_is_complete():
     result = run({"timeout": 1})
-    assert result["ok"] and result["complete"] and result["states"] > 50
+    assert result["ok"]
+    assert result["complete"]
+    assert result["states"] > 50
 
 
 @pytest.mark.slow
@@ -69,7 +71,8 @@ def test_a_forgotten_vote_is_found_with_its_path(monkeypatch):
     assert not result["ok"] and "lead term 1" in result["violation"], result
     path = result["path"]
     assert any("power off" in step or "crash" in step for step in path)
-    assert sum(step.startswith("timeout") for step in path) == 2 and len(path) <= 12
+    assert sum(step.startswith("timeout") for step in path) == 2
+    assert len(path) <= 12
 
 
 def caught(what, budget, **options):
@@ -118,7 +121,8 @@ def test_a_leader_brings_any_log_up_to_date(monkeypatch, free):
     """With small frames a retransmission takes several, and only the last requests an ack."""
     monkeypatch.setattr(replication, "APPEND_DATA_MAX", free)
     explored = StateSpace({})
-    leader, follower = explored.cores[1], explored.cores[2]
+    leader = explored.cores[1]
+    follower = explored.cores[2]
     for one, other in product(logs(), repeat=2):
         if match(one, other):
             nodes = []

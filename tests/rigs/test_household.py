@@ -22,7 +22,8 @@ def played(only, seed=1, seconds=5):
 @pytest.mark.slow
 def test_run_is_reproducible():
     first, again = (played("locks,add,rotate,push_app", seconds=15) for _ in range(2))
-    assert first["ok"] and (first["hash"], first["diary"]) == (again["hash"], again["diary"])
+    assert first["ok"]
+    assert (first["hash"], first["diary"]) == (again["hash"], again["diary"])
 
 
 @pytest.mark.slow
@@ -37,7 +38,8 @@ def test_rejected_command_with_an_effect_is_detected_and_shrunk(monkeypatch):
     seed, found = next((seed, one) for seed in range(20) if not (one := played("", seed, 15))["ok"])
     assert found["violation"]["property"] == "rejected command"
     house, command, failure, _, replay = shrink(seed, 1, 15, profile="household").splitlines()
-    assert house.endswith("features: none") and "raftnow backup" in command
+    assert house.endswith("features: none")
+    assert "raftnow backup" in command
     assert played(replay.partition("ONLY=")[2], seed, 15)["diary"] == [house, command, failure]
 
 
@@ -63,7 +65,9 @@ def test_campaign_fails_if_an_action_never_succeeds(monkeypatch):
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
     report = campaign.fuzz(200, profile="household")
-    assert not report["ok"] and report["rare"] == ["recover"] and report["actions"]["add"] == 200
+    assert not report["ok"]
+    assert report["rare"] == ["recover"]
+    assert report["actions"]["add"] == 200
 
 
 def test_final_write_is_repeated_if_its_node_restarts():

@@ -56,8 +56,10 @@ def test_mutant_survives_unless_every_killer_detects_it(given):
     killers = "figure_8_not_committed, first_start"
     given(HEAD % ("counted", killers) + COUNTED + "\n" + HEAD % ("sorted", "first_start") + NEUTRAL)
     result, lines = run_mutants("counted")
-    assert not result["ok"] and result["survivors"] == ["counted"]
-    assert "first_start: DID NOT NOTICE" in lines[0] and result["mutants"] == 1
+    assert not result["ok"]
+    assert result["survivors"] == ["counted"]
+    assert "first_start: DID NOT NOTICE" in lines[0]
+    assert result["mutants"] == 1
 
 
 @pytest.mark.slow
@@ -80,7 +82,8 @@ def test_mutant_that_hangs_is_killed(given, monkeypatch):
     monkeypatch.setattr(campaign, "LIMIT_S", 3)
     given(HEAD % ("endless", "stale_tail") + ENDLESS)
     result, lines = run_mutants()
-    assert result["ok"] and "hangs" in lines[0]
+    assert result["ok"]
+    assert "hangs" in lines[0]
 
 
 @pytest.mark.real_time
@@ -94,7 +97,8 @@ def test_killer_that_fails_on_the_unmodified_core_fails_the_campaign(given, monk
 
     monkeypatch.setattr(campaign, "_tried", tried)
     result, lines = run_mutants()
-    assert not result["ok"] and result["killed"] == 1
+    assert not result["ok"]
+    assert result["killed"] == 1
     assert lines[0] == "the real core: stale_tail: prints something else"
 
 

@@ -19,7 +19,8 @@ from tests.sim.test_scenarios import written
 from tests.support.broken import inject
 from tests.support.cli import run_cli
 
-NODES, SECONDS = 3, 5
+NODES = 3
+SECONDS = 5
 LIMIT_S = 60  # counts attempts, because of the fixture below
 
 
@@ -69,13 +70,15 @@ def test_the_command_line_shrinks_and_plays(votes_for_any_log, tmp_path):
     assert done.exit_code == 0, done.output
     path.write_text(done.stdout)
     broken = run_cli("play", path)
-    assert broken.exit_code == 1 and "broken: " in broken.stderr
+    assert broken.exit_code == 1
+    assert "broken: " in broken.stderr
 
 
 @pytest.mark.parametrize("words", [("play", "no-such-file"), ("play", ".")])
 def test_a_file_that_cannot_be_read_gives_an_error(words):
     rejected = run_cli(*words)
-    assert rejected.exit_code == 1 and "cannot read" in rejected.stderr
+    assert rejected.exit_code == 1
+    assert "cannot read" in rejected.stderr
 
 
 @pytest.mark.parametrize("seed", slow_except([1], range(1, 7)))

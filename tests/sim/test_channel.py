@@ -178,7 +178,8 @@ def test_frames_on_other_channels_do_not_count_as_lost():
     world.run(4000)
     collector.on = False
     world.run(4000)
-    table, message = Neighbours(), Message()
+    table = Neighbours()
+    message = Message()
     codec = Codec(cluster_hash(CLUSTER), SecretRing(SECRET), 0xE0, 1)
 
     def overhear(frame):
@@ -230,13 +231,15 @@ def test_only_a_holder_of_the_secret_can_move_a_cluster():
             attacker.send(overheard[world.events % len(overheard)])
             world.run(20)
     assert {node.channels.home for node in world.alive()} == {3}
-    assert len(overheard) > 20 and world.leader()
+    assert len(overheard) > 20
+    assert world.leader()
 
 
 def test_discover_is_answered_immediately():
     """A node that scans for its cluster listens for only 40 ms on each channel."""
     world = settled(1)
-    discovers, answers = [], []
+    discovers = []
+    answers = []
     world.add_listener(lambda frame: frame[1] == DISCOVER and discovers.append(frame))
     world.add_listener(lambda frame: frame[1] == ANNOUNCE and answers.append(world.now_ms))
     assert world.run_until_true(lambda: discovers, 20_000)
@@ -258,7 +261,8 @@ def test_channel_dwell_time_is_extended_only_once():
     node = world.nodes[1]
     channels = node.channels
     assert world.run_until_true(lambda: node.radio.channel != channels.home, 10_000)
-    visited, since_ms = node.radio.channel, world.now_ms
+    visited = node.radio.channel
+    since_ms = world.now_ms
     while node.radio.channel == visited:
         channels.extend_visit(node.driver.replica.now_ms())
         world.run(5)
@@ -267,7 +271,8 @@ def test_channel_dwell_time_is_extended_only_once():
 
 def test_collector_rate_limits_answers_to_a_replayed_discover():
     world = settled(1)
-    sent, discovers = [], []
+    sent = []
+    discovers = []
     world.add_listener(lambda frame: discovers.append(frame) if frame[1] == DISCOVER else None)
     assert world.run_until_true(lambda: discovers, 20_000)
     collector = FakeCollector(world, 1)
@@ -287,4 +292,5 @@ def test_move_causes_no_election_if_a_busy_leader_learns_of_its_commit_late():
     world.run(350)
     world.links.heal()
     world.run(2000)
-    assert channels(world) == {6} and len(world.checks.leaders) == 1
+    assert channels(world) == {6}
+    assert len(world.checks.leaders) == 1

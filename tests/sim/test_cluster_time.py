@@ -19,7 +19,8 @@ def running_for_a_while(seed, nodes, **options):
     """Return a World, and a function that checks that a node's cluster time has not jumped."""
     world = World(seed, nodes, **options)
     world.run(3000)
-    began_ms, first_ms = world.now_ms, time_at(world, 1)
+    began_ms = world.now_ms
+    first_ms = time_at(world, 1)
 
     def has_kept_time(node_id):
         return (
@@ -49,7 +50,8 @@ def test_survivor_that_was_cut_off_brings_the_time_back():
     for node_id in 1, 2, 3:
         world.reset(node_id)
     world.run(2000)
-    assert world.leader() and not has_kept_time(1)
+    assert world.leader()
+    assert not has_kept_time(1)
     world.links.heal()
     for _ in range(150):
         world.run(20)

@@ -52,15 +52,19 @@ def test_only_the_diverged_node_stops_until_it_is_repaired(seed):
     world.run(600)
     assert victim not in pumping(world)
     world.run(4000)
-    assert diverged(world) == [victim] and pumping(world) not in ([], [victim])
+    assert diverged(world) == [victim]
+    assert pumping(world) not in ([], [victim])
     store = world.nodes[victim].running.state_machine
-    assert store.get("damage") and store.leases()[LOCK + b"pump"]
+    assert store.get("damage")
+    assert store.leases()[LOCK + b"pump"]
 
     world.nodes[victim].service(CorruptionCheck).repair()
     assert world.run_until_true(lambda: not world.nodes[victim].alive, FOUND_MS)
     world.run(6000)
-    assert diverged(world) == [] and world.nodes[victim].running.replica.is_current()
-    assert "damage" not in world.stores()[victim] and world.stores()[victim]["count"]
+    assert diverged(world) == []
+    assert world.nodes[victim].running.replica.is_current()
+    assert "damage" not in world.stores()[victim]
+    assert world.stores()[victim]["count"]
 
 
 @pytest.mark.parametrize(("nodes", "voters"), [(2, 1), (2, 2), (3, 1), (3, 2), (4, 1)])

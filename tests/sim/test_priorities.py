@@ -14,8 +14,10 @@ from tests.sim.apps.test_deploy import settled
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
     """Let tasks on a node read without a pause for 5 s. Return the list of their results."""
-    world, codes = cluster.world, []
-    replica, end_ms = world.nodes[node_id].running.replica, world.now_ms + 5000
+    world = cluster.world
+    codes = []
+    replica = world.nodes[node_id].running.replica
+    end_ms = world.now_ms + 5000
 
     def done(code):
         codes.append(code)
@@ -37,29 +39,35 @@ def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:
 @pytest.mark.costly(fast_cases=1)
 def test_readers_cost_no_lock_and_no_write(nodes, on_leader, on_followers):
     cluster = BenchCluster(nodes)
-    world, node_id = cluster.world, cluster.followers()[0]
+    world = cluster.world
+    node_id = cluster.followers()[0]
     holder = Holder(world, world.nodes[node_id], (2000,))
-    holder.hold_mean_s, holder.write_share = 1e6, 0
+    holder.hold_mean_s = 1e6
+    holder.write_share = 0
     cluster.wait(lambda: holder.token)
     results = [keep_reading(cluster, cluster.leader(), on_leader)]
     results += [keep_reading(cluster, other, on_followers) for other in cluster.followers()]
     for _ in range(4):
         world.run(600)
         assert cluster.try_write(cluster.followers()[1]).code == COMMITTED
-    assert holder.token and not world.checks.counts["locks lost"]
+    assert holder.token
+    assert not world.checks.counts["locks lost"]
     assert set().union(*results) == {COMMITTED}
 
 
 @pytest.mark.slow
 def test_ten_returning_nodes_cost_a_healthy_voter_no_write():
     (row,) = catching_up.mass_return(repeats=1)
-    assert row["failed"] == 0 and row["write_p99"] < 600 and row["seconds"] < 4
+    assert row["failed"] == 0
+    assert row["write_p99"] < 600
+    assert row["seconds"] < 4
 
 
 @pytest.mark.costly
 def test_follower_catches_up_under_the_highest_load():
     (row,) = catching_up.loaded_catch_up(repeats=1, tasks=16)
-    assert row["failed"] == 0 and row["seconds"] < 15  # it is 15 if the follower never catches up
+    assert row["failed"] == 0
+    assert row["seconds"] < 15
 
 
 def overloaded() -> tuple[BenchCluster, int]:

@@ -23,9 +23,8 @@ def led_by(leader, nodes, **options):
     assert world.run_until_true(lambda: all_follow(world), 5000)
     world.run(300)
     if world.leader() != leader:
-        assert world.run_until_true(lambda: not is_busy(world), 1000) and world.admin.transfer(
-            leader
-        )
+        assert world.run_until_true(lambda: not is_busy(world), 1000)
+        assert world.admin.transfer(leader)
     world.run(500)
     assert world.leader() == leader
     return world
@@ -57,14 +56,16 @@ def writes(world, node_id):
 
 def test_far_node_writes_and_reads():
     world = in_a_row(1, 3)
-    assert world.relays() == {3: 2} and writes(world, 3)
+    assert world.relays() == {3: 2}
+    assert writes(world, 3)
     reading = world.read(3)
     assert world.run_until_true(lambda: reading.code, 500) == COMMITTED
 
 
 def test_frames_pass_through_two_relay_nodes():
     world = in_a_row(2, 5)
-    assert world.relays() == {4: 3, 5: 4} and writes(world, 5)
+    assert world.relays() == {4: 3, 5: 4}
+    assert writes(world, 5)
 
 
 def test_relay_node_that_the_leader_does_not_hear_uses_a_relay_node():
@@ -93,7 +94,8 @@ def test_another_node_takes_over_from_a_dead_relay_node():
     (first,) = relaying(world)
     world.crash(first)
     world.run(1000)
-    assert len(relaying(world)) == 1 and writes(world, 5)
+    assert len(relaying(world)) == 1
+    assert writes(world, 5)
 
 
 def test_far_nodes_share_a_relay_node():
@@ -111,14 +113,18 @@ def test_relaying_ends_when_the_leader_is_in_range_again_despite_loss():
     world.links.heal()
     world.links.lose(0.05)
     world.run(9000)
-    assert not relaying(world) and not world.relays() and writes(world, 3)
+    assert not relaying(world)
+    assert not world.relays()
+    assert writes(world, 3)
 
 
 def test_relaying_ends_when_the_relay_node_becomes_leader():
     world = in_a_row(1, 3)
     assert world.admin.transfer(2)
     world.run(400)
-    assert world.leader() == 2 and not relaying(world) and not world.relays()
+    assert world.leader() == 2
+    assert not relaying(world)
+    assert not world.relays()
 
 
 @pytest.mark.costly
@@ -142,7 +148,8 @@ def test_node_on_a_one_way_link_is_served_without_interruption(link, nodes):
     world.links.cut(*link)
     world.run(5000)
     for _ in range(12):
-        assert list(world.relays()) == [3] and writes(world, 3)
+        assert list(world.relays()) == [3]
+        assert writes(world, 3)
         world.run(1000)
     world.links.heal()
     world.run(11_000)
@@ -160,7 +167,8 @@ def test_busy_leader_is_not_taken_for_a_distant_one():
 
     world.nodes[1].radio.enqueue_frame = enqueue_late
     world.run(8000)
-    assert world.leader() == 1 and not any(frame[1] == RELAY_REQUEST for frame in world.sent)
+    assert world.leader() == 1
+    assert not any(frame[1] == RELAY_REQUEST for frame in world.sent)
 
 
 def test_new_node_that_the_leader_does_not_hear_joins():
@@ -192,7 +200,8 @@ def test_crowd_of_handshakes_postpones_a_request_for_a_relay():
     for _ in range(400):
         world.links.deliver(3, hello)
         world.run(15)
-    assert not world.relays() and sum(frame[1] == RELAY_REQUEST for frame in world.sent) <= 2
+    assert not world.relays()
+    assert sum(frame[1] == RELAY_REQUEST for frame in world.sent) <= 2
     assert world.run_until_true(world.relays, 6000)
 
 
@@ -206,7 +215,8 @@ def test_node_that_no_relay_can_help_backs_off():
     for _ in range(40):
         world.run(500)
         samples.append(len(relaying(world)))
-    assert max(samples) == 1 and sum(samples) < len(samples) / 2
+    assert max(samples) == 1
+    assert sum(samples) < len(samples) / 2
 
 
 @pytest.mark.costly
@@ -300,7 +310,8 @@ def test_row_elects_a_leader_although_its_middle_node_is_no_voter(change):
         world.reset(node.id)
     assert world.run_until_true(lambda: world.leader() and all_follow(world), 10_000)
     world.run(4000)
-    assert writes(world, 1) and writes(world, 3)
+    assert writes(world, 1)
+    assert writes(world, 3)
 
 
 @pytest.mark.slow
@@ -343,7 +354,8 @@ def test_votes_are_not_relayed_on_request():
     world.sent.clear()
     world.admin.touch(1, lambda raft: raft.set_election_timer(0))
     world.run(100)
-    assert 2 in relaying(world) and any(frame[1] == VOTE_REQUEST for frame in world.sent)
+    assert 2 in relaying(world)
+    assert any(frame[1] == VOTE_REQUEST for frame in world.sent)
     assert not any(frame[1] - COPY in (VOTE_REQUEST, VOTE) for frame in world.sent)
 
 
@@ -370,17 +382,20 @@ def test_far_node_joins_and_receives_a_snapshot():
     world.join(4)
     world.links.partition([[1, 2, 3], [3, 4]])
     assert world.run_until_true(world.checks.all_equal, 8000)
-    assert world.checks.counts["installed"] == 1 and writes(world, 4)
+    assert world.checks.counts["installed"] == 1
+    assert writes(world, 4)
     world.reset(4)  # a learner requests no votes, but it does request a relay
     world.run(5000)
-    assert world.relays() == {4: 3} and writes(world, 4)
+    assert world.relays() == {4: 3}
+    assert writes(world, 4)
 
 
 def test_far_node_follows_a_channel_change():
     world = in_a_row(1, 3)
     world.admin.touch(1, lambda _: world.nodes[1].channels.propose_move(6))
     world.run(1500)
-    assert {node.radio.channel for node in world.alive()} == {6} and writes(world, 3)
+    assert {node.radio.channel for node in world.alive()} == {6}
+    assert writes(world, 3)
 
 
 def test_two_relay_nodes_that_cannot_sense_each_other():
@@ -390,7 +405,8 @@ def test_two_relay_nodes_that_cannot_sense_each_other():
     for node_id, position in enumerate(positions, 1):
         world.links.place(node_id, *position)
     world.run(3000)
-    assert relaying(world) == [4, 5] and all(writes(world, node_id) for node_id in (6, 7, 6, 7))
+    assert relaying(world) == [4, 5]
+    assert all(writes(world, node_id) for node_id in (6, 7, 6, 7))
 
 
 @pytest.mark.parametrize("loss", [0, 0.05])
@@ -421,4 +437,5 @@ def test_disabled_node_neither_asks_nor_relays():
             node.driver.transport.relay.repeater.is_enabled = node.id != disabled
         world.links.row()
         world.run(1500)
-        assert not world.checks.counts["relayed"] and bool(world.relays()) == (disabled == 2)
+        assert not world.checks.counts["relayed"]
+        assert bool(world.relays()) == (disabled == 2)

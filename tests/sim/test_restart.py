@@ -28,7 +28,8 @@ def test_lone_node_restarts_only_if_its_radio_fails():
     for node_id in world.nodes.keys() - {node.id}:
         world.crash(node_id)
     world.run(70_000)
-    assert node.boots == 1 and node.time_of_day.unix_ms()
+    assert node.boots == 1
+    assert node.time_of_day.unix_ms()
     node.radio.is_silent = True
     world.run(1000)
     assert node.boots == 2

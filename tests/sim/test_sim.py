@@ -67,7 +67,8 @@ def test_a_seed_gives_the_same_run_in_any_process():
 def test_no_violation(nodes, runs):
     result = fuzz(runs, nodes, 15, first_seed=100)
     assert result["ok"], result
-    assert result["runs"] == runs and result["committed"] > runs
+    assert result["runs"] == runs
+    assert result["committed"] > runs
     assert nodes == 1 or result["elections"] > runs
 
 
@@ -82,7 +83,9 @@ def printed(code, *words):
 def test_an_event_that_is_too_rare_is_reported(monkeypatch):
     monkeypatch.setattr(campaign, "_COVERAGE_RUNS", 2)
     result = fuzz(2, 3, 0.5)
-    assert not result["ok"] and "installed" in result["rare"] and "violation" not in result
+    assert not result["ok"]
+    assert "installed" in result["rare"]
+    assert "violation" not in result
 
 
 @pytest.mark.real_time
@@ -93,7 +96,8 @@ def test_a_campaign_fails_if_a_timer_never_expires(monkeypatch):
     monkeypatch.setattr(campaign, "run", lambda seed, **options: result)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)
     report = fuzz(1000)
-    assert not report["ok"] and report["rare"] == [missed]
+    assert not report["ok"]
+    assert report["rare"] == [missed]
 
 
 def test_each_block_of_seeds_has_the_shares_of_the_profiles():
@@ -170,7 +174,8 @@ def test_a_full_receive_buffer_drops_the_newest():
     assert node.radio.rxbuf_drops == 100 - RXBUF_BYTES // 263
     radio = (ROOT / "firmware" / "board" / "espnow.py").read_text()
     assert "\nRXBUF_BYTES = const(%d)" % RXBUF_BYTES in radio
-    assert node.radio.receive() == 250 and node.radio.frame[0] == 0
+    assert node.radio.receive() == 250
+    assert node.radio.frame[0] == 0
 
 
 @pytest.mark.costly
@@ -180,7 +185,8 @@ def test_replay_attack_does_no_harm():
     world = replays.world
     faults = replays.faults
     world.run(20_000)
-    assert faults.kinds == ["replays"] and len(world.checks.leaders) == 1
+    assert faults.kinds == ["replays"]
+    assert len(world.checks.leaders) == 1
     assert all(
         proposal.code is not None and proposal.code != INDETERMINATE
         for proposal in world.history.proposals[:-5]
@@ -199,7 +205,8 @@ def test_replayed_requests_do_not_starve_writes(kind, mhz, apart_ms):
     Regression: this used to block a third or more of all writes. A chip gets only 50 frames per
     second, because just checking 250 takes all its time (docs/design/security.md).
     """
-    cluster, recorded = BenchCluster(5, seed=3, mhz=mhz), []
+    cluster = BenchCluster(5, seed=3, mhz=mhz)
+    recorded = []
     world = cluster.world
     world.add_listener(lambda frame: recorded.append(frame) if frame[1] == kind else None)
     cluster.warm_up()
@@ -232,7 +239,8 @@ def test_replayed_discover_gets_one_answer_from_the_entire_cluster():
 
 def test_replayed_old_command_is_not_appended_to_the_log():
     """Regression: once its result was evicted, 60 copies per second were written to flash."""
-    cluster, recorded = BenchCluster(3), []
+    cluster = BenchCluster(3)
+    recorded = []
     world = cluster.world
     cluster.warm_up()
     follower = world.leader() % 3 + 1

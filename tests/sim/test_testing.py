@@ -18,7 +18,7 @@ DICE = (
 @pytest.fixture
 def app(app_file):
     def write(*lines):
-        return app_file(_HEAD + "".join("    %s\n" % line for line in lines))
+        return app_file(_HEAD + "".join(f"    {line}\n" for line in lines))
 
     return write
 
@@ -45,7 +45,8 @@ def test_allowed_exception_restarts_the_app_and_pins_last_until_power_off(app):
         assert node.pin(2) == 1
         sim.run_until(lambda: node.output.count("up") == 2)
         sim.kill(node)
-        assert node.pin(2) == 0 and not node.alive
+        assert node.pin(2) == 0
+        assert not node.alive
 
 
 def test_always_sees_a_pulse_within_one_step(app):
@@ -99,7 +100,8 @@ def test_seed_determines_the_run_even_if_simulations_are_interleaved(app):
             for sim in (one, same, other):
                 sim.chaos(1)
     outputs = [[node.output for node in sim.nodes] for sim in (one, same, other)]
-    assert outputs[0] == outputs[1] != outputs[2] and outputs[0][0] != outputs[0][1]
+    assert outputs[0] == outputs[1] != outputs[2]
+    assert outputs[0][0] != outputs[0][1]
 
 
 def test_chaos_restarts_nodes_and_leaves_the_store_to_the_app(app):
@@ -174,7 +176,7 @@ def test_app_that_would_wear_out_the_flash_gets_a_warning(
     app_file, recwarn, pause_s, own_writes, is_worn
 ):
     source = "import asyncio\nasync def main(cluster):\n    while cluster.node.id == 1:\n"
-    source += "        await cluster.set('lamp', 1)\n        await asyncio.sleep(%s)\n" % pause_s
+    source += f"        await cluster.set('lamp', 1)\n        await asyncio.sleep({pause_s})\n"
     with Simulation(app_file(source)) as sim:
         sim.run(5)
         for value in range(own_writes):

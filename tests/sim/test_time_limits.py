@@ -39,7 +39,8 @@ def all_see_online(cluster: BenchCluster, node_ids: set[int]) -> bool:
 
 
 def test_new_leader_within_one_second_and_online_within_four(cluster):
-    world, dead = cluster.world, cluster.leader()
+    world = cluster.world
+    dead = cluster.leader()
     world.crash(dead)
     died_ms = world.now_ms
     assert is_true_within(cluster, 1000, world.leader)
@@ -52,7 +53,9 @@ def test_new_leader_within_one_second_and_online_within_four(cluster):
 
 
 def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard(cluster):
-    world, leader, mute = cluster.world, cluster.leader(), NODES_MAX
+    world = cluster.world
+    leader = cluster.leader()
+    mute = NODES_MAX
     for other in range(1, mute):
         world.links.cut(mute, other)
     assert is_true_within(cluster, 4000, lambda: not api(cluster, mute).has_quorum)
@@ -62,7 +65,8 @@ def test_quorum_is_lost_within_two_seconds_or_four_if_the_node_is_only_not_heard
 
 
 def test_ephemeral_keys_of_a_dead_learner_last_five_seconds_and_then_go_quickly(cluster):
-    world, count = cluster.world, 60
+    world = cluster.world
+    count = 60
     for key in range(count):
         cluster.write(NODES_MAX, world.nodes[NODES_MAX].leases.as_ephemeral(set_command(key, 1)))
     world.run(1000)

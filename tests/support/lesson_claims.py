@@ -75,7 +75,7 @@ class Picture(NamedTuple):
     def flies(self, sign: str, senders: list[int]) -> bool:
         """Return True if frames of `sign` are in flight, and only from `senders`."""
         flying = {node_id for one, node_id, _ in self.in_flight or () if one == sign}
-        return self.in_flight is None or bool(flying) and flying <= set(senders)
+        return self.in_flight is None or (bool(flying) and flying <= set(senders))
 
 
 def _each(check: Callable[..., bool]) -> Callable[..., bool]:
@@ -197,7 +197,8 @@ def _read(part: str, text: str | None) -> object:
 def disagreements(text: str, shown: Picture) -> list[str]:
     """Return what is wrong with `text` as a description of `shown`. Questions claim nothing."""
     statements = re.sub(r"[^.?]*\?", "", text)
-    unchecked, wrong = list(statements), []
+    unchecked = list(statements)
+    wrong = []
     for phrase, is_true in CLAIMS.items():
         pattern = _PART.sub(lambda part: _PARTS[part[0]], phrase)
         for found in re.finditer(pattern, statements, re.IGNORECASE):

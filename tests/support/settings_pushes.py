@@ -32,7 +32,8 @@ def push_settings(world: World, revision: int, own: dict[int, dict] | None = Non
 
 def revision_of(node: SimulatedNode) -> int:
     """Return the revision with which `node` has booted. Raises Violation if it has a mixture."""
-    config, revision = node.config, node.config.stamp[0]
+    config = node.config
+    revision = node.config.stamp[0]
     marks = config.ephemeral_s == 10 + revision, config.name == "push %d" % revision
     if marks != (revision > 0, revision > 0):
         facts = "node %d has only a part of revision %d" % (node.id, revision)
@@ -49,7 +50,8 @@ def demand_one_settings(world: World) -> None:
     def is_settled(node: SimulatedNode) -> bool:
         if not node.alive or not node.running.replica.is_current():
             return False
-        metadata, numbers = node.running.replica.metadata(), node.identity.numbers
+        metadata = node.running.replica.metadata()
+        numbers = node.identity.numbers
         trial = numbers.get(nvs.TRIAL)
         may_change = metadata[PREVIOUS_SETTINGS] & ON_TRIAL or numbers.get(nvs.TRIAL_BOOTS)
         is_excused = metadata[SETTINGS] == -trial != 0 and not may_change

@@ -100,14 +100,16 @@ async def test_everything_fits_in_80_by_24_characters(pilot, app, cluster):
     # A node's first frame does not always reveal its role.
     await until(pilot, lambda: " ".join(lines(app)[3:7]).count("follower") == 4)
     shown = lines(app)
-    assert len(shown) == 24 and "♛ node 1 leads term 1  ·  5 of 5 nodes follow" in shown[0]
+    assert len(shown) == 24
+    assert "♛ node 1 leads term 1  ·  5 of 5 nodes follow" in shown[0]
     heads = "node role term vote last flash commit apply [0] [1] [2] [3] [4]"
     assert shown[1].split() == heads.split()
     assert [row.split()[:3] for row in shown[2:4]] == [
         ["♛", "1", "leader"],
         ["●", "2", "follower"],
     ]
-    assert any("node 1 leads term 1" in row for row in shown[1:]) and "quit" in shown[-1]
+    assert any("node 1 leads term 1" in row for row in shown[1:])
+    assert "quit" in shown[-1]
     app.post_message(AppBlur())
     await pilot.pause()
     assert app.app_focus  # otherwise the key bindings vanish in a browser
@@ -203,7 +205,8 @@ async def test_silent_node_is_shown_and_filter_and_pause_work(pilot, app, cluste
     app._line.value = "node:4"
     await pilot.press("enter")
     shown = [row for row in lines(app)[8:-1] if "node" in row]
-    assert shown and all("node 4" in row for row in shown)
+    assert shown
+    assert all("node 4" in row for row in shown)
     await pilot.press("slash")
     app._line.value = "x:4"
     await pilot.press("enter")
@@ -234,7 +237,8 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
     command = [*RAFTNOW, "watch", "--cluster", demo.cluster.path]
     child = subprocess.Popen(command, cwd=ROOT, env=environment, stdin=its, stdout=its, stderr=its)
     os.close(its)
-    shown, end = b"", time.monotonic() + REAL_WAIT_S
+    shown = b""
+    end = time.monotonic() + REAL_WAIT_S
     while b"leads term" not in shown and time.monotonic() < end:
         if select.select([ours], [], [], 0.2)[0]:
             shown += os.read(ours, 65536)
@@ -246,7 +250,8 @@ def test_watch_shows_the_terminal_ui_until_a_quit_key(demo, key):
             except OSError:  # the terminal is closed
                 break
     assert child.wait(REAL_WAIT_S) == 0
-    assert b"leads term" in shown and b"\x1b[" in shown
+    assert b"leads term" in shown
+    assert b"\x1b[" in shown
     os.close(ours)
 
 

@@ -16,7 +16,9 @@ from tests.viewer.test_viewer import boxes, node_fact
 def drop(window, path):
     data = QMimeData()
     data.setUrls([QUrl.fromLocalFile(str(path))])
-    copy, left, none = Qt.DropAction.CopyAction, Qt.MouseButton.LeftButton, Qt.KeyboardModifier(0)
+    copy = Qt.DropAction.CopyAction
+    left = Qt.MouseButton.LeftButton
+    none = Qt.KeyboardModifier(0)
     window.dropEvent(QDropEvent(QPointF(9, 9), copy, data, left, none))
 
 
@@ -32,7 +34,7 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
         assert "count.py, line 1: SyntaxError" in boxes(window)[0]
         qtbot.waitUntil(lambda: node_fact(window, 1, "app") == "–")
         lines = "async def main(cluster):\n    await cluster.add(0, 1)\n"
-        app.write_text("DATA = %r\n" % bytes(6000) + lines)
+        app.write_text(f"DATA = {bytes(6000)!r}\n" + lines)
         drop(window, app)
         qtbot.waitUntil(lambda: "next:" in node_fact(window, 1, "app"))
         qtbot.waitUntil(lambda: getattr(window.model.nodes[1].store, "values", {}).get("0") == 3)
@@ -50,7 +52,8 @@ def test_dropped_app_runs_until_an_example_is_chosen(open_window, qtbot, tmp_pat
 @pytest.mark.parametrize("is_dropped_first", [False, True])
 def test_dropped_app_does_not_wait_in_silence_for_a_leader(is_dropped_first):
     with DemoCluster(nodes=3) as cluster, Watch(cluster.cluster) as watching:
-        link, texts = watching.link, []
+        link = watching.link
+        texts = []
         drop = AppDrop(link, lambda *_: ("a.py", b"a 1\n#", 7), texts.append)
 
         def run(seconds):

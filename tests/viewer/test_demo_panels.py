@@ -40,7 +40,8 @@ def switch(window, qtbot, node):
 def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
     controls = filter(is_seen, window.findChildren((QPushButton, QToolButton, QLineEdit, QMenuBar)))
     assert sorted(one.text() for one in controls) == ["Details", "Examples ▾", "Lessons ▾"]
-    assert ABOUT in window.demo.label.text() and EXAMPLES[FIRST].hint in window.demo.label.text()
+    assert ABOUT in window.demo.label.text()
+    assert EXAMPLES[FIRST].hint in window.demo.label.text()
     assert not any("session" in event.text for event in window.panels.events.model.rows)
     qtbot.waitUntil(lambda: not list(window.topology.marks_in_flight()))
     click(window, qtbot, 2, "button", 0)
@@ -50,7 +51,8 @@ def test_first_screen_says_one_thing_to_do_and_that_works(window, qtbot):
     qtbot.waitUntil(lambda: "4 of 5 nodes follow the leader" in window.header.label.text())
     switch(window, qtbot, leader)
     qtbot.waitUntil(lambda: "has restarted" in window.panels.output.toPlainText())
-    assert not window.panels.output.isVisible() and len(writes(window)[0]) == 2
+    assert not window.panels.output.isVisible()
+    assert len(writes(window)[0]) == 2
 
 
 @pytest.mark.costly
@@ -74,10 +76,8 @@ def test_a_student_needs_three_clicks_at_most(window, qtbot):
     assert all(map(is_seen, window.docks.buttons))
     qtbot.waitUntil(lambda: node_fact(window, 1, "term") == str(window.model.term))
     window.demo.choices[FIRST].trigger()
-    assert (
-        window.panels.form.result.text().startswith("Any node")
-        and not window.panels.form.value.text()
-    )
+    assert window.panels.form.result.text().startswith("Any node")
+    assert not window.panels.form.value.text()
 
 
 @pytest.mark.costly
@@ -138,11 +138,13 @@ def test_example_replaces_the_users_app_and_its_output(open_window, qtbot, tmp_p
         qtbot.waitUntil(
             lambda: "mine" in window.panels.output.toPlainText() and window.model.leader()
         )
-        assert is_seen(window.panels.output) and is_seen(window.panels.events)
+        assert is_seen(window.panels.output)
+        assert is_seen(window.panels.events)
         window.demo.choices[NO_APP].trigger()
         qtbot.waitUntil(lambda: window.demo.choices[NO_APP].isChecked())
         qtbot.wait(1500)  # time for old lines and answers to arrive
-        assert not window.panels.output.toPlainText() and not window.panels.output.isVisible()
+        assert not window.panels.output.toPlainText()
+        assert not window.panels.output.isVisible()
         assert not any("that app" in event.text for event in window.model.events)
 
 

@@ -64,7 +64,8 @@ def test_rejected_fault_is_not_shown_as_active(window, qtbot, cluster):
     rejected = re.compile(r"partition 4 / 1 2 3 5: node \d: rejected")
     matching_events = lambda: [e for e in window.model.events if rejected.match(e.text)]  # noqa: E731
     qtbot.waitUntil(lambda: len(matching_events()) == 5)
-    assert acts(window) == [] and window.topology.scene.groups == []
+    assert acts(window) == []
+    assert window.topology.scene.groups == []
 
 
 def test_faults_are_active_until_they_expire_or_are_ended():
@@ -85,14 +86,16 @@ def test_fault_needs_a_selected_node_if_there_is_no_leader(window, qtbot, cluste
     cluster.kill(1, 2, 3)
     qtbot.waitUntil(lambda: window.model.leader() is None)
     press(qtbot, window, "UP")
-    assert acts(window) == [] and len(boxes(window)) == 2
+    assert acts(window) == []
+    assert len(boxes(window)) == 2
     assert all("Select a node first" in text for text in boxes(window))
 
 
 def test_typing_in_a_field_does_not_trigger_shortcuts(window, qtbot):
     window.panels.form.value.setFocus()
     qtbot.keyClicks(window.panels.form.value, "k p")
-    assert acts(window) == [] and window.panels.form.value.text() == "k p"
+    assert acts(window) == []
+    assert window.panels.form.value.text() == "k p"
 
 
 def test_node_menu_has_six_actions_and_kill_crosses_the_node_out(window, qtbot, cluster, simulated):
@@ -186,7 +189,8 @@ def test_fault_dialog_accepts_typed_faults_and_stays_open_on_error(window, qtbot
     box = choice(window)
     box.line.setText("mutee 3")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
-    assert "no such fault" in box.wrong.text() and box.line.text() == "mutee 3"
+    assert "no such fault" in box.wrong.text()
+    assert box.line.text() == "mutee 3"
     box.line.setText("mute 3 for 5 s")
     qtbot.keyClick(box.line, Qt.Key.Key_Return)
     qtbot.waitUntil(lambda: acts(window) == ["mute 3 for 5 s"])
@@ -216,7 +220,8 @@ def test_action_in_the_past_says_why_it_does_nothing(window, qtbot):
     window.player.toggle()
     for name in ("power", "heal", "write", "menu"):
         window.commands.by_name[name].trigger()
-    assert ["press End" in text for text in boxes(window)] == [True] * 4 and acts(window) == []
+    assert ["press End" in text for text in boxes(window)] == [True] * 4
+    assert acts(window) == []
 
 
 @pytest.mark.slow

@@ -19,7 +19,8 @@ def deliver(window, frames):
 
 def test_missed_frame_raises_no_alarm(window):
     deliver(window, [appends(6, 90), appends(6, 90, lost=1)])
-    assert "invariants hold" in window.invariants.summary.text() and window.invariants.isHidden()
+    assert "invariants hold" in window.invariants.summary.text()
+    assert window.invariants.isHidden()
 
 
 def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
@@ -27,15 +28,19 @@ def test_each_alarm_shows_both_conflicting_claims_until_dismissed(window):
     invariants = window.invariants
     show, close = invariants.buttons.values()
     text = invariants.label.text()
-    assert invariants.isVisible() and "node 6 leads term 90, and node 7 leads term 90" in text
-    assert "node 6</b>" in text and "node 7</b>" in text
+    assert invariants.isVisible()
+    assert "node 6 leads term 90, and node 7 leads term 90" in text
+    assert "node 6</b>" in text
+    assert "node 7</b>" in text
     show.click()
-    assert not window.player.live and not window.player.playing
+    assert not window.player.live
+    assert not window.player.playing
     window.player.go_live()
     close.click()
     assert "node 8 has store" in invariants.label.text()
     close.click()
-    assert invariants.isHidden() and "violated: election safety" in invariants.summary.text()
+    assert invariants.isHidden()
+    assert "violated: election safety" in invariants.summary.text()
     invariants.summary.click()
     assert "node 7 leads term 90" in boxes(window)[0]
     assert "a confirmed change is never lost" in boxes(window)[0]
@@ -69,6 +74,8 @@ def test_strings_from_nodes_are_not_interpreted_as_html(window, qtbot):
 
     qtbot.waitUntil(hover)
     texts.append(QToolTip.text())
-    assert boxes(window) and {window.panels.form.result, window.invariants.label} <= set(labels)
+    assert boxes(window)
+    assert {window.panels.form.result, window.invariants.label} <= set(labels)
     for text in texts:
-        assert "&lt;img" in text and "<img" not in text
+        assert "&lt;img" in text
+        assert "<img" not in text

@@ -91,7 +91,8 @@ def test_every_shortcut_triggers_its_action(open_window, cluster, simulated, qtb
 
 def test_shortcuts_work_while_their_menu_is_open(window, qtbot):
     """Left and Right are exempt: they open the adjacent menu."""
-    pressed, wanted = [], []
+    pressed = []
+    wanted = []
     for title, menu in window.commands.menus.items():
         for action in menu.actions():
             keys = [

@@ -30,7 +30,9 @@ def next_step(window, qtbot):
 
 def picture(window):
     """Read the panels and the topology view, and check what does not depend on the text."""
-    logs, store, nodes = window.panels.logs, window.panels.store, {}
+    logs = window.panels.logs
+    store = window.panels.store
+    nodes = {}
     for one in filter(is_seen, (store, logs)):
         assert one.horizontalScrollBar().maximum() == one.verticalScrollBar().maximum() == 0
     for at, (node_id, seen) in enumerate(window.topology.scene.nodes.items()):
@@ -49,9 +51,13 @@ def picture(window):
 @pytest.mark.parametrize("name", LESSONS)
 @pytest.mark.costly(fast_cases=1)
 def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
-    scenario, window = Scenario(found(name)), open_lesson(name, open_window)
-    assert scenario.title == LESSONS[name] and scenario.question.endswith("?")
-    banner, heights, texts = window.lesson, set(), []
+    scenario = Scenario(found(name))
+    window = open_lesson(name, open_window)
+    assert scenario.title == LESSONS[name]
+    assert scenario.question.endswith("?")
+    banner = window.lesson
+    heights = set()
+    texts = []
     _, yes, _, resume, following = banner.buttons.values()
     for number in range(1, len(banner.lesson.steps) + 1):
         next_step(window, qtbot)
@@ -62,24 +68,30 @@ def test_viewer_shows_what_each_step_says(name, open_window, qtbot):
         assert yes.isVisible() == (text == scenario.question)
         heights.add(window.topology.height())
         if not banner.lesson.is_over:
-            assert window.focusWidget() in (yes, resume) and not following.isVisible()
+            assert window.focusWidget() in (yes, resume)
+            assert not following.isVisible()
             window.focusWidget().click()
     verdict = "✓ Right." if scenario.answer == "Yes" else "✗ Not quite."
     assert f"<b>{verdict}</b> The answer is {scenario.answer.lower()}. {scenario.moral}" in texts
-    assert window.model.alarms == 0 and len(heights) == 1 and not resume.isVisible()
+    assert window.model.alarms == 0
+    assert len(heights) == 1
+    assert not resume.isVisible()
     assert following.isVisible() == (name != list(LESSONS)[-1])
     assert is_seen(window.panels.logs) == (name != "split_vote")
 
 
 def test_text_is_shown_only_at_its_step_and_the_question_cannot_be_skipped(open_window, qtbot):
     window = open_lesson("split_vote", open_window)
-    lesson, player = window.lesson.lesson, window.player
+    lesson = window.lesson.lesson
+    player = window.player
     first = lesson.text
     player.go(player.at_ms + 1)
-    assert lesson.text != first and not lesson.asks
+    assert lesson.text != first
+    assert not lesson.asks
     player.go_live()
     next_step(window, qtbot)
-    assert lesson.asks and window.model.leader() is None
+    assert lesson.asks
+    assert window.model.leader() is None
     player.toggle()
     next_step(window, qtbot)
     assert lesson.asks
@@ -109,10 +121,12 @@ def test_back_shows_each_earlier_step_as_it_was_and_asks_again(open_window, qtbo
 
 
 def test_saved_lesson_keeps_the_state_of_its_nodes(tmp_path):
-    history, path = run_scenario("missed_change"), tmp_path / "lesson.raftlog"
+    history = run_scenario("missed_change")
+    path = tmp_path / "lesson.raftlog"
     path.write_bytes(b"".join(history.written()))
     assert load_history(str(path)).model.nodes == history.model.nodes
-    assert history.model.nodes[1].is_off and b"".join(frames_csv(history))
+    assert history.model.nodes[1].is_off
+    assert b"".join(frames_csv(history))
 
 
 @pytest.mark.costly
@@ -128,17 +142,21 @@ def test_lessons_open_from_the_menu_and_link_to_the_next_one(open_window, cluste
     qtbot.waitUntil(first.isActiveWindow)
     for key in (Qt.Key.Key_Tab, Qt.Key.Key_Space):  # from Yes to No
         qtbot.keyClick(first.focusWidget(), key)
-    assert first.lesson.lesson.guessed == "No" and first.player.playing
+    assert first.lesson.lesson.guessed == "No"
+    assert first.player.playing
     first.lesson.buttons["Ne&xt lesson"].click()
     second = Window.others[-1]
-    assert second is not first and not first.isVisible() and second.isVisible()
+    assert second is not first
+    assert not first.isVisible()
+    assert second.isVisible()
     live.close()
     assert not second.isVisible()
 
 
 def test_lesson_timeline_shows_successive_leaders(open_window):
     window = open_lesson("minority_heals", open_window)
-    lanes, nodes = window.panels.timeline.lanes, window.history.model.nodes
+    lanes = window.panels.timeline.lanes
+    nodes = window.history.model.nodes
     leads = [part[2:] for node in nodes for part in lanes.segments(node) if part[2] == LEADER]
     assert len(set(leads)) > 1
 
@@ -148,4 +166,5 @@ def test_custom_scenario_plays_without_a_question(tmp_path, open_window, qtbot):
     path.write_text("# Mine\n\nnodes 3\nelect 2\ncheck\n----\n")
     window = open_lesson(str(path), open_window)
     qtbot.waitUntil(lambda: window.model.leader() == 2)
-    assert window.windowTitle() == "Mine" and not window.lesson.buttons["&Yes"].isVisible()
+    assert window.windowTitle() == "Mine"
+    assert not window.lesson.buttons["&Yes"].isVisible()

@@ -45,7 +45,7 @@ def test_status_names_the_holder_and_the_owners(demo):
     assert found["locks"] == {"pump": pumping(demo)}
     assert found["ephemeral_keys"] == {"up/house": 1, "up/shed": 2, "up/gate": 3}
     lines = list(status.lines(found))
-    assert "%s holds the lock pump" % NAMES[pumping(demo) - 1] in lines
+    assert f"{NAMES[pumping(demo) - 1]} holds the lock pump" in lines
     assert "ephemeral keys of shed: up/shed" in lines
 
 
@@ -58,11 +58,12 @@ def test_views_follow_a_lock_to_its_next_holder(demo):
         assert live.model.lock_holders() == {"pump": first}
         demo.kill(first)
         link.run(lambda: len(live.model.ephemeral_owners()) == 2, 15)
-        holder, dead = NAMES[pumping(demo) - 1], NAMES[first - 1]
-        assert "%s holds pump" % holder in terminal._state(live, link)
+        holder = NAMES[pumping(demo) - 1]
+        dead = NAMES[first - 1]
+        assert f"{holder} holds pump" in terminal._state(live, link)
         link.run(lambda: False, 1)
         rows = {row.head: row.cells for row in store_table(live.model, link.now_ms())}
-    assert "up/%s (owner: %s)" % (holder, holder) in rows
+    assert f"up/{holder} (owner: {holder})" in rows
     expected = [dead + " (old)" if name == dead else holder for name in NAMES]
     assert [cell.text for cell in rows["lock pump"]] == expected
 
@@ -78,7 +79,8 @@ def test_views_show_the_ttl_of_a_key(demo):
 def test_new_key_is_a_string_if_its_entity_needs_one(demo, tmp_path):
     entities = {"mode/*": {"component": "select", "options": ["off", "heat"]}}
     gateway = {"wifi": "a", "broker": "10.0.0.1", "entities": entities}
-    cluster, live = replace(demo.cluster, gateway=gateway), Live(demo.cluster.name, 0)
+    cluster = replace(demo.cluster, gateway=gateway)
+    live = Live(demo.cluster.name, 0)
     cluster.save(tmp_path / "cluster.toml")
     with Link.to(cluster, lambda received: live.take((received,))) as link:
         for words in ["mode/a"], ["mode/b", "--if", "nothing"], ["plain"]:

@@ -47,11 +47,9 @@ def test_the_window_remembers_its_layout_and_settings(open_window, qtbot, cluste
     again = open_window(cluster, look=None, preferences=kept())
     assert open_panels(again) == {"store", "nodes", "events"}
     assert again.docks.docks["events"].isFloating()
-    assert (
-        theme.look == theme.LIGHT
-        and again.appearance.percent == 110
-        and again.header.buttons["Details"].isChecked()
-    )
+    assert theme.look == theme.LIGHT
+    assert again.appearance.percent == 110
+    assert again.header.buttons["Details"].isChecked()
     again.commands.by_name["layout"].trigger()
     assert open_panels(again) == AT_FIRST
 
@@ -61,7 +59,8 @@ def test_corrupt_preferences_are_ignored(open_window, cluster, kept):
     with open(memory._settings.fileName(), "wb") as file:
         file.write(b"[General]\nlayout=\x00\xff[[[\ngeometry={{\nletters=x")
     window = open_window(cluster, preferences=kept())
-    assert open_panels(window) == AT_FIRST and window.appearance.percent == 100
+    assert open_panels(window) == AT_FIRST
+    assert window.appearance.percent == 100
 
 
 def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
@@ -73,13 +72,16 @@ def test_click_on_a_log_entry_shows_its_frame(window, qtbot):
     assert "set key 2 to 34\ncommitted" in window.panels.logs.item(4, last).toolTip()
     window.panels.logs.cellClicked.emit(4, last)
     message = window.panels.frames.received.message
-    assert [entry[0] for entry in message.entries] == [1] and message.prev_index == 4
+    assert [entry[0] for entry in message.entries] == [1]
+    assert message.prev_index == 4
     fields = window.panels.frames.fields.toPlainText().split("\n")
     assert fields[fields.index("entry 5") + 1] == "set key 2 to 34"
 
 
 def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
-    history, read, now_s = Live(CLUSTER, 0), [], count(0, 0.001)
+    history = Live(CLUSTER, 0)
+    read = []
+    now_s = count(0, 0.001)
     history.take(one for one in RandomRecording(3).items(900) if isinstance(one, ReceivedFrame))
     item = history.item
     monkeypatch.setattr(history, "item", lambda number: read.append(number) or item(number))
@@ -87,7 +89,8 @@ def test_frame_search_after_a_click_is_time_limited(qtbot, monkeypatch):
     panel = events.Frames(history)
     qtbot.addWidget(panel)
     panel.show_only("src:99", 800)
-    assert read[0] == 800 and 100 < len(read) < 300
+    assert read[0] == 800
+    assert 100 < len(read) < 300
 
 
 def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
@@ -95,7 +98,8 @@ def test_invalid_filter_shows_an_error_and_valid_filter_applies(window, qtbot):
     for name, panel in (("events", window.panels.events), ("frames", window.panels.frames.list)):
         window.docks.show(name)
         panel.line.setText("colour:red")
-        assert "no field" in panel.wrong.text() and panel.wrong.isVisible()
+        assert "no field" in panel.wrong.text()
+        assert panel.wrong.isVisible()
         panel.line.clear()
         assert panel.wrong.isHidden()
     window.docks.show("events")
@@ -109,7 +113,8 @@ def test_node_health_is_shown_and_recorded(window, qtbot, cluster, tmp_path):
     cluster.nodes[3].storage.years = lambda uptime_s: 1
     qtbot.waitUntil(lambda: node_fact(window, 3, "flash, years") == "1")
     qtbot.waitUntil(lambda: node_fact(window, 3, "app") not in (None, "·"))
-    assert int(node_fact(window, 3, "signal, dBm")) < 0 and node_fact(window, 3, "lost, %") == "0"
+    assert int(node_fact(window, 3, "signal, dBm")) < 0
+    assert node_fact(window, 3, "lost, %") == "0"
     assert node_fact(window, 3, "free heap, KB") == "·", "a simulated node cannot tell"
     cluster.nodes[3].driver.transport._status._free_heap = lambda: (9000, 2100)
     qtbot.waitUntil(lambda: node_fact(window, 3, "lowest, KB") == "⚠ 2")
@@ -146,7 +151,8 @@ def test_mouse_and_keyboard_select_nodes_and_keys(window, qtbot):
     assert (window.topology.selected, window.panels.form.key.text()) == (
         2,
         "1",
-    ) and window.player.live
+    )
+    assert window.player.live
     assert window.panels.form.node.text() == "2"
 
 
@@ -187,7 +193,8 @@ def assert_nothing_is_cut_off(window):
             assert shown.height() >= wants.height() - 2, (one.text(), shown, wants)
     for table in (window.panels.store, window.panels.nodes, window.panels.logs):
         if table.isVisible():
-            assert table.rowCount() and table.verticalScrollBar().maximum() == 0
+            assert table.rowCount()
+            assert table.verticalScrollBar().maximum() == 0
             assert table is window.panels.logs or table.horizontalScrollBar().maximum() == 0
     assert window.panels.events.view.minimumHeight() >= window.panels.events.view.sizeHintForRow(0)
     if window.panels.frames.isVisible():
@@ -220,7 +227,8 @@ def test_nothing_is_cut_off_on_a_small_laptop(open_window, cluster, qtbot):
 
 def test_a_new_window_fits_on_the_screen_with_its_title_bar(window):
     space, title_bar = window.screen().availableSize(), 40  # px, typical of desktops
-    assert window.height() + title_bar <= space.height() and window.width() < space.width()
+    assert window.height() + title_bar <= space.height()
+    assert window.width() < space.width()
 
 
 def test_a_button_opens_its_panel_in_place_of_the_others_in_its_group(window, qtbot):

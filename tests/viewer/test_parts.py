@@ -5,7 +5,8 @@ from PyQt6.QtCore import Qt
 
 from raftnow.tools.demo.demo import Demo
 
-LEFT, SHIFT = Qt.MouseButton.LeftButton, Qt.KeyboardModifier.ShiftModifier
+LEFT = Qt.MouseButton.LeftButton
+SHIFT = Qt.KeyboardModifier.ShiftModifier
 ALL_PARTS = b"""
 import asyncio, dht, neopixel
 from machine import ADC, I2C, PWM, Pin
@@ -60,7 +61,8 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
     click(window, qtbot, 2, "button", 0, modifier=SHIFT)
     qtbot.waitUntil(lamp)
     qtbot.wait(500)
-    assert lamp() and not shown(window, 1, "lamp", 2, "level")
+    assert lamp()
+    assert not shown(window, 1, "lamp", 2, "level")
     click(window, qtbot, 2, "button", 0)
     qtbot.waitUntil(lambda: not lamp())
     window.navigation.select(3)
@@ -71,8 +73,10 @@ def test_a_click_presses_a_button_and_shift_keeps_it_pressed(window, qtbot):
 @pytest.mark.costly
 def test_display_shows_its_pixels_and_app_reads_the_value_of_a_slider(window, qtbot):
     def is_lit(across, down):
-        picture, box = window.topology.grab().toImage(), areas(window)[1, "display", 21][0]
-        x, y = box.left() + across * box.width(), box.top() + down * box.height()
+        picture = window.topology.grab().toImage()
+        box = areas(window)[1, "display", 21][0]
+        x = box.left() + across * box.width()
+        y = box.top() + down * box.height()
         return picture.pixelColor(round(x), round(y)).lightness() > 127
 
     qtbot.waitUntil(lambda: is_lit(0.25, 0.1) and not is_lit(0.75, 0.1) and not is_lit(0.25, 0.9))

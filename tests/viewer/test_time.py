@@ -26,20 +26,21 @@ def recorded(window, qtbot):
 def test_space_pauses_and_end_returns_to_live(recorded, qtbot, cluster):
     qtbot.keyClick(recorded, Key.Key_Space)
     qtbot.waitUntil(lambda: recorded.topology.past is not None)
-    at_ms, before = recorded.player.at_ms, state(recorded.model)
-    assert (
-        recorded.panels.timeline.isVisible()
-        and recorded.commands.by_name["pause"].text() == "&Play"
-    )
+    at_ms = recorded.player.at_ms
+    before = state(recorded.model)
+    assert recorded.panels.timeline.isVisible()
+    assert recorded.commands.by_name["pause"].text() == "&Play"
     cluster.kill(1)
     qtbot.waitUntil(lambda: recorded.history.model.leader() == 2)
-    assert recorded.player.at_ms == at_ms and state(recorded.model) == before
-    assert "Node 1 leads" in recorded.header.label.text() and not recorded.panels.form.isEnabled()
+    assert recorded.player.at_ms == at_ms
+    assert state(recorded.model) == before
+    assert "Node 1 leads" in recorded.header.label.text()
+    assert not recorded.panels.form.isEnabled()
     qtbot.keyClick(recorded, Key.Key_End)
     qtbot.waitUntil(lambda: "Node 2 leads" in recorded.header.label.text())
-    assert (
-        recorded.player.live and recorded.panels.form.isEnabled() and recorded.topology.past is None
-    )
+    assert recorded.player.live
+    assert recorded.panels.form.isEnabled()
+    assert recorded.topology.past is None
     assert not recorded.panels.timeline.isVisible()
 
 
@@ -57,14 +58,17 @@ def test_timeline_shows_leaders_and_click_seeks(recorded, qtbot, cluster):
     qtbot.keyClick(lanes, Key.Key_Up)
     parts = list(lanes.segments(1))
     roles = [part[2:] for part in parts]
-    assert (LEADER, 1) in roles and (lanes._roles.SILENT, None) in roles
-    assert roles[-1] == (FOLLOWER, 2) and list(lanes.segments(2))[-1][2:] == (LEADER, 2)
+    assert (LEADER, 1) in roles
+    assert (lanes._roles.SILENT, None) in roles
+    assert roles[-1] == (FOLLOWER, 2)
+    assert list(lanes.segments(2))[-1][2:] == (LEADER, 2)
     start_ms, end_ms, _, _ = parts[roles.index((LEADER, 1))]
     top, high = lanes._lane(0)
     point = QPointF((lanes.x_of(start_ms) + lanes.x_of(end_ms)) / 2, top + high / 2)
     assert "node 1: leader in term 1" in lanes.describe(point)
     qtbot.mouseClick(lanes, Qt.MouseButton.LeftButton, pos=point.toPoint())
-    assert not recorded.player.live and recorded.player.model.leader() == 1
+    assert not recorded.player.live
+    assert recorded.player.model.leader() == 1
 
 
 def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
@@ -73,7 +77,8 @@ def test_click_on_an_event_seeks_to_its_time(recorded, qtbot):
     qtbot.waitUntil(lambda: len(rows.rows) > 3)
     row = next(at for at, event in enumerate(rows.rows) if "leads term 1" in event.text)
     recorded.panels.events.view.clicked.emit(rows.index(row))
-    assert recorded.player.at_ms == rows.rows[row].at_ms and recorded.topology.selected == 1
+    assert recorded.player.at_ms == rows.rows[row].at_ms
+    assert recorded.topology.selected == 1
 
 
 @pytest.mark.slow
@@ -84,7 +89,8 @@ def test_saved_recording_replays_the_same_state(
     monkeypatch.setattr(QFileDialog, "getSaveFileName", lambda *_, **options: (next(chosen), ""))
     for _ in range(3):
         recorded.commands.by_name["save"].trigger()
-    assert len(boxes(recorded)) == 1 and "exists already" in boxes(recorded)[0]
+    assert len(boxes(recorded)) == 1
+    assert "exists already" in boxes(recorded)[0]
     one = open_window(replay=load_history(tmp_path / "one.raftlog"))
     qtbot.keyClick(one, Key.Key_End)
     qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
@@ -108,9 +114,11 @@ def test_a_recording_is_opened_from_the_menu(recorded, qtbot, tmp_path, monkeypa
     monkeypatch.setattr(QFileDialog, "getOpenFileName", lambda *_: (str(next(chosen)), ""))
     for _ in range(3):
         recorded.commands.by_name["open"].trigger()
-    assert len(boxes(recorded)) == 1 and "not a recording" in boxes(recorded)[0]
+    assert len(boxes(recorded)) == 1
+    assert "not a recording" in boxes(recorded)[0]
     one = recorded.others[-1]
-    assert one.isVisible() and one.windowTitle() == "one.raftlog"
+    assert one.isVisible()
+    assert one.windowTitle() == "one.raftlog"
     qtbot.waitUntil(lambda: one._is_read)
     one.commands.by_name["live"].trigger()
     qtbot.waitUntil(lambda: column(one, 0).get("2") == "34")
@@ -126,13 +134,15 @@ def test_only_the_first_alarm_saves_a_recording(recorded, qtbot, tmp_path):
     recorded.history.model.alarms += 1
     qtbot.wait(200)
     [path] = (tmp_path / "recordings").iterdir()
-    assert notes() == [f"alarm: recorded in {path}"] and load_history(path).model.leader() == 1
+    assert notes() == [f"alarm: recorded in {path}"]
+    assert load_history(path).model.leader() == 1
 
 
 def test_replay_without_a_display_suggests_text_output(monkeypatch, tmp_path):
     monkeypatch.setattr(view, "has_screen", lambda: False)
     ended = run_cli("replay", tmp_path / "x")
-    assert ended.exit_code == 1 and "--plain" in ended.stderr
+    assert ended.exit_code == 1
+    assert "--plain" in ended.stderr
 
 
 def test_menu_sets_the_time_of_day(recorded, qtbot):

@@ -81,12 +81,14 @@ def test_cards_do_not_touch_and_no_frame_crosses_one(qtbot, nodes, size):
     topology.moving.start(marks, lambda node: ())
     flight = [topology.moving.at(ms, topology.boxes) for ms in range(0, HOP_MS, 30)]
     points = [point for moment in flight for _, point, *_ in moment]
-    assert points and not any(box.contains(point) for box in boxes for point in points)
+    assert points
+    assert not any(box.contains(point) for box in boxes for point in points)
 
 
 def test_frames_and_roles_are_distinguishable_without_colour():
     assert len({sign[1:] for sign in FRAME_SIGNS.values()}) == len(FRAME_SIGNS)
-    model, roles = Model(), (LEADER, FOLLOWER, CANDIDATE, PRE_CANDIDATE)
+    model = Model()
+    roles = (LEADER, FOLLOWER, CANDIDATE, PRE_CANDIDATE)
     model.nodes = {n: NodeState(n, 0, role=role) for n, role in enumerate(roles, 1)}
     model.nodes[9] = NodeState(9, 0, silent=True)
     assert len({seen.sign for seen in SceneBuilder().show(model, 0).nodes.values()}) == 5
@@ -95,7 +97,8 @@ def test_frames_and_roles_are_distinguishable_without_colour():
 @pytest.mark.parametrize("is_dead, title", [(False, "2 of 3 votes: a"), (True, "1 of 3 votes: no")])
 def test_group_title_counts_live_voters(is_dead, title):
     """Three of five nodes are not a majority if only one of them is a voter."""
-    model, builder = Model(), SceneBuilder()
+    model = Model()
+    builder = SceneBuilder()
     for node, leader in enumerate((1, 2, 2, 1, 1), 1):
         model.nodes[node] = NodeState(node, 0, leader=leader, votes=node < 4, role=FOLLOWER)
     for now_ms in (0, 1500):
@@ -122,12 +125,15 @@ def test_unicast_mark_arrives_and_broadcast_mark_fades():
 
     one, all_2, all_3 = at(HOP_MS / 2)
     assert (one[0].seq, all_2[0].seq, all_3[0].seq) == (7, 8, 8)
-    assert (one[1] - QPointF(100, -100)).manhattanLength() < 10 and one[2] == 1
+    assert (one[1] - QPointF(100, -100)).manhattanLength() < 10
+    assert one[2] == 1
     assert all_3.direction == QPointF(0, 1)
     (_, arrived, *_), (_, faded, left, _), _ = at(HOP_MS - 1)
-    arrived, faded = arrived - boxes[1].center(), faded - boxes[2].center()
+    arrived = arrived - boxes[1].center()
+    faded = faded - boxes[2].center()
     assert arrived.manhattanLength() < 40 < faded.manhattanLength()
-    assert left < 0.1 and at(HOP_MS) == []
+    assert left < 0.1
+    assert at(HOP_MS) == []
     flood = (Mark(0, ACK, 2, 1, seq, 1, True) for seq in range(9999))
     moving.start(flood, lambda node: boxes)
     assert len(at(1)) == MARKS_MAX

@@ -99,11 +99,10 @@ def test_form_supports_add_and_compare_and_set(window, qtbot):
 def test_form_highlights_and_explains_an_invalid_field(window, node, index, value, field, words):
     fill(window, node, index, value)
     window.panels.form.submit()
-    assert words in window.panels.form.result.text() and window.panels.form.command is None
-    assert (
-        getattr(window.panels.form, field).property("wrong")
-        and window.panels.form.key.text() == index
-    )
+    assert words in window.panels.form.result.text()
+    assert window.panels.form.command is None
+    assert getattr(window.panels.form, field).property("wrong")
+    assert window.panels.form.key.text() == index
 
 
 @pytest.mark.costly
@@ -131,7 +130,8 @@ def test_form_handles_named_keys_strings_and_a_full_store(open_window, qtbot):
         ):
             fill(one, 3, key, value)
             one.panels.form.submit()
-            assert words in one.panels.form.result.text() and wrong.property("wrong")
+            assert words in one.panels.form.result.text()
+            assert wrong.property("wrong")
 
 
 @pytest.mark.costly
@@ -154,7 +154,8 @@ def test_dead_node_is_shown_as_silent_with_stale_values(window, qtbot, cluster):
     cluster.kill(1)
     qtbot.waitUntil(lambda: re.search("Node 2 leads.*4 of 5 nodes", window.header.label.text()))
     qtbot.waitUntil(lambda: node_fact(window, 1, "role") == "✕ silent")
-    assert node_fact(window, 2, "role") == "♛ leader" and node_fact(window, 3, "term") == "2"
+    assert node_fact(window, 2, "role") == "♛ leader"
+    assert node_fact(window, 3, "term") == "2"
     do(window, qtbot, "set", 0, 9)
     qtbot.waitUntil(lambda: column(window, 0)["0"] == "0 (old)")
     cell = window.panels.store.item(0, 0)
@@ -173,10 +174,8 @@ def test_write_after_leader_failure_goes_to_another_node(window, qtbot, cluster)
     fill(window, "", 2, 34)
     window.panels.form.submit()
     qtbot.waitUntil(lambda: window.panels.form.command.finished)
-    assert (
-        window.panels.form.command.state == "committed"
-        and window.panels.form.command.elapsed_ms < 3000
-    )
+    assert window.panels.form.command.state == "committed"
+    assert window.panels.form.command.elapsed_ms < 3000
 
 
 @pytest.mark.slow
@@ -237,7 +236,8 @@ def test_frame_loss_is_blamed_on_a_busy_host_or_a_serial_line(counter, cause):
     node = SimpleNamespace(node_id=1, frames=0, missed=0, app_error="")
     for second in range(10):
         status.tick(SimpleNamespace(nodes={1: node}), 1000 * second)
-        node.frames, node.missed = node.frames + 1, node.missed + 1
+        node.frames = node.frames + 1
+        node.missed = node.missed + 1
         setattr(subscription, counter, second)
     assert cause in status.diagnosis()
 

@@ -38,7 +38,8 @@ def test_write_typed_into_the_form_appears_on_all_nodes(tmp_path):
         check=True,
     )
     image = QImage(str(path))
-    assert image.width() >= 1100 and image.height() >= 700
+    assert image.width() >= 1100
+    assert image.height() >= 700
     colours = {image.pixel(x, y) for x in range(0, 1100, 7) for y in range(0, 700, 7)}
     assert len(colours) > 20, "an empty window has few colours"
 
@@ -74,5 +75,6 @@ def test_demo_exits_when_its_window_closes(how):
         command, cwd=ROOT, env=ENVIRONMENT, capture_output=True, text=True, timeout=REAL_WAIT_S
     )
     assert done.returncode == 0, done.stderr
-    assert "Traceback" not in done.stderr and "QBackingStore" not in done.stderr
+    assert "Traceback" not in done.stderr
+    assert "QBackingStore" not in done.stderr
     assert not is_running(CLUSTER_FILE)

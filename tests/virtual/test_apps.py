@@ -71,7 +71,8 @@ def test_app_that_raises_is_restarted():
         running.commits(1, 2, 34)
         assert running.boots() == [1]
         log = running.crash_log(1)
-        assert "app.py: ValueError(" in log and 'File "app.py", line 2, in main' in log
+        assert "app.py: ValueError(" in log
+        assert 'File "app.py", line 2, in main' in log
         assert running.console(1).count(", up") == 2, "logs() waits until the node is up again"
 
 
@@ -305,7 +306,8 @@ def test_apps_join_the_router_and_take_the_cluster_to_its_channel():
     with ClusterWithApp(JOINS, nodes=3, wifi=router, settings={"app_wifi": True}) as running:
         for node in 1, 2, 3:
             running.wait_for(node, "JOINED 3 0")
-        assert running.boots() == [1, 1, 1] and "blocked" not in running.console(1)
+        assert running.boots() == [1, 1, 1]
+        assert "blocked" not in running.console(1)
 
 
 def test_connect_names_the_setting_that_it_needs():
@@ -324,7 +326,8 @@ def test_examples_run_on_micropython(name):
         link.wait_leader(WAIT_S)
         link.run(lambda: False, 2.5)
         console = running.console(1)
-    assert ", up" in console and "Error" not in console
+    assert ", up" in console
+    assert "Error" not in console
 
 
 def test_time_from_the_host_reaches_the_app_and_the_rtc():

@@ -143,8 +143,8 @@ def test_a_port_that_is_in_use_is_reported_in_one_line():
         )
     assert done.returncode == 1
     assert done.stderr == (
-        "raftnow: UDP port %s is in use, perhaps by another demo: choose another port "
-        "with --port\n" % port
+        f"raftnow: UDP port {port} is in use, perhaps by another demo: choose another port "
+        "with --port\n"
     )
 
 

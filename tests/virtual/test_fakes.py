@@ -151,7 +151,7 @@ def test_a_poll_sees_every_frame_in_the_receive_buffer(boards):
     boards.ask("B", "import select; p=select.poll(); p.register(e, select.POLLIN); p.poll(0)")
     boards.ask("A", "[e.send(BC, b'%d' % i) for i in range(10)]")
     seen = "[int(e.recv(0)[1]) for i in range(10) if p.poll(5000)], p.poll(50)"
-    assert answer(boards, "B", seen) == "(%s, [])" % list(range(10))
+    assert answer(boards, "B", seen) == f"({list(range(10))}, [])"
 
 
 def test_board_code_cannot_access_the_host(boards, tmp_path):
@@ -164,4 +164,4 @@ def test_board_code_cannot_access_the_host(boards, tmp_path):
     assert answer(boards, "A", "import _chip").startswith("ImportError")
     settings = tmp_path / "A" / "settings.json"
     assert settings.exists()
-    assert answer(boards, "A", "open(%r)" % str(settings)) == "OSError: [Errno 2] ENOENT"
+    assert answer(boards, "A", f"open({str(settings)!r})") == "OSError: [Errno 2] ENOENT"

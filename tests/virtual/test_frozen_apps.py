@@ -48,7 +48,8 @@ class Site(VirtualCluster):
 
     def flash(self, node: int, folder: Path) -> None:
         """Do what `raftnow flash --app` does to a board of the cluster."""
-        name, files = self.board(node), provision.compiled_app(folder)
+        name = self.board(node)
+        files = provision.compiled_app(folder)
         self.kill(node)
         self.boards.write_files(name, files)
         self.boards.flash(name, build.modules() | firmware.app_modules(provision.modules_of(files)))
@@ -78,7 +79,8 @@ def test_no_node_ever_runs_a_mixture_of_apps(tmp_path):
             site.flash(node, random.choice(folders))
         pushed = random.sample(range(len(folders)), 3)
         for chosen in [*pushed, pushed[-2]]:  # the last step is a rollback
-            app, absent = packing.load(folders[chosen]), random.choice(nodes)
+            app = packing.load(folders[chosen])
+            absent = random.choice(nodes)
             site.kill(absent)
             send(link, app, {node: VOTER for node in nodes if node != absent})
             admin.request(link, ADMIN_RUN, app.number, WAIT_S)
@@ -103,7 +105,8 @@ def test_node_that_cannot_hold_the_app_reports_that_it_needs_usb(tmp_path):
         done = run_cli("app", "push", tmp_path, on=site)
         assert done.exit_code == 1 and "the code of main.py takes about" in done.output, done.output
         assert re.search(r"node 2: .* main.py needs USB \('raftnow flash --app'\)", done.output)
-        assert "VERSION 2 5000" in site.console(1) and "VERSION" not in site.console(2)
+        assert "VERSION 2 5000" in site.console(1)
+        assert "VERSION" not in site.console(2)
         write(tmp_path, {"main.py": main % 1})
         site.flash(2, tmp_path)
         site.boards.wait_for(site.board(2), "VERSION 2 5000")

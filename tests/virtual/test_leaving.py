@@ -103,7 +103,8 @@ def test_restart_by_radio_switches_the_output_off():
     with Pumps(with_work("await forever()")) as pumps:
         output_of("fault", "reboot", "1", on=pumps)
         console = pumps.console_after_restart()
-        assert LATE not in console and LEFT_ON not in console
+        assert LATE not in console
+        assert LEFT_ON not in console
 
 
 @pytest.mark.parametrize(
@@ -116,12 +117,14 @@ def test_restart_by_radio_switches_the_output_off():
     ids=["reset by the app", "crash of the node", "node out of memory"],
 )
 def test_output_is_off_before_the_chip_is_reset(statement):
-    work = "await asyncio.sleep(0.5); %s; await forever()" % statement
+    work = f"await asyncio.sleep(0.5); {statement}; await forever()"
     with Pumps(with_work(work)) as pumps:
         wait_until(lambda: pumps.boards.boots("node1") > 1)
         pause = "restarts in 2 s" if "reset" in statement else "has crashed repeatedly"
         console = pumps.boards.wait_for("node1", pause)
-        assert LATE not in console and LEFT_ON not in console and not pumps.on()
+        assert LATE not in console
+        assert LEFT_ON not in console
+        assert not pumps.on()
 
 
 def test_holder_whose_node_hangs_is_ended_by_force():

@@ -39,8 +39,9 @@ def test_owner_follows_the_output_sees_a_traceback_and_pushes_a_fix(tmp_path):
         assert 'node 3: crash log:   File "app.py", line 7, in main' in shown
         assert [line for line in shown.splitlines() if "node 3" in line][-1] == "node 3: share 6"
         raftnow("app", "restart", "1")
-        again = "".join("node 1: %s\n" % text for text in ("share 6", "starts", "share 1"))
-        assert again in raftnow("logs", "1") and running.boots() == [1, 1, 1]
+        again = "".join(f"node 1: {text}\n" for text in ("share 6", "starts", "share 1"))
+        assert again in raftnow("logs", "1")
+        assert running.boots() == [1, 1, 1]
         raftnow("restart", "2")
         assert "restarts: requested by a client" in raftnow("logs", "2")
         assert running.boots() == [1, 2, 1]

@@ -164,7 +164,8 @@ def test_no_app_disables_a_node_permanently(site):
 def test_push_succeeds_although_an_earlier_one_has_died(site, monkeypatch, dies):
     """It dies in the middle of the transfer, and then when it activates the app."""
     monkeypatch.setattr(apps, "FAILS_S", 0.2)
-    send, left = Client._send, []
+    send = Client._send
+    left = []
 
     def send_and_die(client, message, now_ms):
         length = send(client, message, now_ms)

@@ -52,7 +52,7 @@ def test_the_radio_uses_the_power_of_the_config(boards):
 )
 def test_the_radio_uses_the_rate_of_the_config_if_the_chip_can(boards, rate, has_eui64, sent_at):
     start(boards, "A", has_eui64=bool(has_eui64))
-    boards.ask("A", "r=EspNowRadio(6, rate=%r); r.send(f); time.sleep_ms(50)" % rate)
+    boards.ask("A", f"r=EspNowRadio(6, rate={rate!r}); r.send(f); time.sleep_ms(50)")
     (station,) = boards.air.call("stats")["stations"].values()
     assert station["airtime_us"] == airtime_us(40, sent_at)
 
@@ -74,7 +74,8 @@ def test_sending_a_burst_never_blocks(boards):
         "t=time.ticks_ms(); n=sum([r.send(f) for i in range(200)]); n, (r.sent, r.busy, r.failed)"
     )
     taken, counts = eval(answer(boards, "A", burst))
-    assert 24 <= taken < 200 and counts == (taken, 200 - taken, 0)
+    assert 24 <= taken < 200
+    assert counts == (taken, 200 - taken, 0)
     answer(boards, "A", "time.sleep_ms(300)")
     assert answer(boards, "A", "r.send(f)") == "True"
 
@@ -138,7 +139,8 @@ def foreign(boards, frames, pause_s=0.02):
 
     Yields a Counter of the frames sent.
     """
-    over, sent = threading.Event(), Counter()
+    over = threading.Event()
+    sent = Counter()
 
     def play():
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as air:
@@ -185,5 +187,6 @@ def test_a_foreign_board_at_full_rate_does_no_harm():
             frames = 5 * [forged, os.urandom(100), real[:20], real] + [bytes(300)]
             with foreign(demo.boards, [(b"\x02ALIEN", f) for f in frames], 0.003):
                 written = [link.set(before[1], 0, value, WAIT_S).state for value in range(100)]
-            assert link.client.leader == before and set(written) == {"committed"}
+            assert link.client.leader == before
+            assert set(written) == {"committed"}
             assert link.client.wrong_secret_frames > 50, "the collector has received them too"

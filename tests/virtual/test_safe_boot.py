@@ -72,14 +72,14 @@ def in_step(text):
     source = (ROOT / "firmware/node/driver.py").read_text()
     head = "        frames = self.transport.read_frames()\n"
     assert source.count(head) == 1
-    planted = "        if self.raft.role == codes.LEADER:\n            %s\n" % text
+    planted = f"        if self.raft.role == codes.LEADER:\n            {text}\n"
     return {"firmware/node/driver.py": source.replace(head, planted + head)}
 
 
 def raising(text):
     """Return a module that runs `text` when it is imported."""
     path = "firmware/board/espnow.py"
-    return {path: (ROOT / path).read_text() + "\n%s\n" % text}
+    return {path: (ROOT / path).read_text() + f"\n{text}\n"}
 
 
 BROKEN = {
@@ -96,15 +96,14 @@ def test_broken_firmware_restarts_three_times_and_then_stays_at_the_prompt(board
     start(boards, planted)
     console = prompt(boards)
     assert boards.boots("board") == CRASHES_MAX + 1
-    assert (
-        console.count(why) >= CRASHES_MAX
-        and "safe mode: %d crashes in a row" % CRASHES_MAX in console
-    )
+    assert console.count(why) >= CRASHES_MAX
+    assert "safe mode: %d crashes in a row" % CRASHES_MAX in console
     assert "raftnow logs" in console
     entries = log(boards)
     assert entries.count(why) >= CRASHES_MAX
     for n, cause in enumerate(["power on"] + ["reset"] * (CRASHES_MAX - 1), 1):
-        assert "start %d, " % n in entries and "after %s: " % cause in entries
+        assert "start %d, " % n in entries
+        assert f"after {cause}: " in entries
     repair_and_restart(boards)
 
 
@@ -118,7 +117,8 @@ def test_three_crashes_end_pushed_settings_instead_of_the_firmware(boards, name,
     text += "    nvs.set_i32(%r, 7)\n    nvs.commit()\nassert nvs.get_i32(%r) == %d"
     start(boards, raising(text % (name, name, given_up)), files)
     boards.wait_for("board", "node 1, up", WAIT_S)
-    assert boards.boots("board") == CRASHES_MAX + 1 and "without the last change" in log(boards)
+    assert boards.boots("board") == CRASHES_MAX + 1
+    assert "without the last change" in log(boards)
 
 
 def test_restarts_are_delayed_and_a_reset_leaves_safe_mode(boards):
@@ -146,7 +146,9 @@ def test_a_board_without_its_supervisor_stays_at_the_prompt(boards, broken, why)
     boards.flash("board", broken and frozen(broken))
     boards.start("board")
     console = prompt(boards)
-    assert "safe mode" in console and "raftnow flash" in console and why in console
+    assert "safe mode" in console
+    assert "raftnow flash" in console
+    assert why in console
     assert boards.boots("board") == 1
     assert boards.ask("board", "safe_mode") == "True\n", "boot.py ran to completion"
     boards.kill("board")
@@ -189,7 +191,8 @@ def test_a_crash_is_reported_even_if_the_flash_is_full(boards, is_log_there):
     boards.write_files("board", start_files(), ["/main.py"])
     boards.start("board")
     console = prompt(boards, begin)
-    assert console.count("ZeroDivisionError") == CRASHES_MAX and "safe mode: 3 crashes" in console
+    assert console.count("ZeroDivisionError") == CRASHES_MAX
+    assert "safe mode: 3 crashes" in console
     assert ("could not write" in console) != is_log_there
     if is_log_there:
         assert log(boards).count("ZeroDivisionError(") == CRASHES_MAX
@@ -215,7 +218,7 @@ def test_safe_mode_button_pin_is_configurable(boards):
     }
     for name, pin in names.items():
         asked = (
-            "from raftnow.firmware.board.button import default_button; default_button(%r)" % name
+            f"from raftnow.firmware.board.button import default_button; default_button({name!r})"
         )
         output = boards.ask("board", asked)
         assert output == "%d\n" % pin, name
@@ -306,7 +309,8 @@ def test_a_crash_for_lack_of_memory_is_logged(boards):
                     size //= 2"""
     start(boards, in_step(grab), watchdog_s=10)
     console = prompt(boards)
-    assert "safe mode: %d crashes" % CRASHES_MAX in console and "triggered" not in console
+    assert "safe mode: %d crashes" % CRASHES_MAX in console
+    assert "triggered" not in console
     entries = log(boards)
     assert entries.count("MemoryError(") == CRASHES_MAX
     locations = re.findall(r'driver\.py", line \d+, in step\n', entries)

@@ -18,7 +18,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 def test_sleeping_apps_cause_no_election_and_keep_their_locks():
     with VirtualCluster("sleeping", nodes=3, app=sleeping.APP % 750) as running:
-        boards, names = running.boards, [running.board(node) for node in running.cluster.nodes]
+        boards = running.boards
+        names = [running.board(node) for node in running.cluster.nodes]
         for name in names:
             boards.wait_for(name, "enters")
         with Link.to(running.cluster) as link:
@@ -29,7 +30,8 @@ def test_sleeping_apps_cause_no_election_and_keep_their_locks():
         console = "".join(boards.log(name).read_text() for name in names)
         slept_ms = [int(ms) for ms in re.findall(r"slept (\d+)\s", console)]
         assert 750 <= min(slept_ms) <= max(slept_ms) < 800
-        assert "leaves" not in console and "blocked" not in console
+        assert "leaves" not in console
+        assert "blocked" not in console
         assert running.boots() == [1, 1, 1]
 
 
@@ -65,7 +67,8 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
         wait_until(lambda: holder not in pumps.on())
         left_ms = clock_ms()
         wait_until(pumps.on)
-        assert clock_ms() - left_ms >= 300 and pumps.boards.boots(holder) == 1
+        assert clock_ms() - left_ms >= 300
+        assert pumps.boards.boots(holder) == 1
         pumps.boards.wait_for(holder, "lost")
 
 
@@ -74,7 +77,8 @@ def test_correct_holder_is_not_ended_by_force_because_another_task_sleeps():
         [holder] = pumps.on()
         pumps.boards.air.partition([[name for name in pumps.boards.names if name != holder]])
         wait_until(lambda: set(pumps.on()) - {holder})
-        assert holder not in pumps.on() and pumps.boards.boots(holder) == 1
+        assert holder not in pumps.on()
+        assert pumps.boards.boots(holder) == 1
 
 
 def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
@@ -82,7 +86,8 @@ def test_holder_that_blocks_runs_its_finally_before_it_is_ended_by_force():
     with Pumps(source) as pumps:
         console = pumps.boards.wait_for("node1", "app.py restarts in 1 s")
         line = lock_apps.line_of(lock_apps.BLOCK, "blocks")
-        assert "FINALLY" in console and "app.py line %d did not leave" % line in console
+        assert "FINALLY" in console
+        assert "app.py line %d did not leave" % line in console
         assert not pumps.on()
 
 
@@ -131,7 +136,8 @@ async def main(cluster):
 """
     with VirtualCluster("sleeping", nodes=1, app=source) as running:
         console = running.boards.wait_for("node1", "has crashed repeatedly")
-        assert "FINALLY" in console and "CAUGHT" not in console
+        assert "FINALLY" in console
+        assert "CAUGHT" not in console
 
 
 def test_holder_whose_handler_sleeps_is_ended_before_the_next_enters():

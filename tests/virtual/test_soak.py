@@ -35,11 +35,12 @@ def test_short_soak_passes(monkeypatch):
     ended = CliRunner().invoke(rigs.group, words)
     result = json.loads(ended.stdout.strip().split("\n")[-1])
     assert ended.exit_code == 0 and result["ok"], (result, ended.stderr)
-    assert result["changes_committed"] > 10 and result["leader_changes"] > 0
+    assert result["changes_committed"] > 10
+    assert result["leader_changes"] > 0
     assert set(result["faults"]) >= set(FAULTS) - set(ADMIN_OPERATIONS), "which need a leader"
     lines = soak.HISTORY.read_text().splitlines()
     assert sum(".." in line.split()[0] for line in lines) == result["operations"]
-    assert all(any(" %s read" % level in line for line in lines) for level in ("lease", "stale"))
+    assert all(any(f" {level} read" in line for line in lines) for level in ("lease", "stale"))
     assert sum(" final: " in line for line in lines) >= 10
 
 

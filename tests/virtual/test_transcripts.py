@@ -66,7 +66,7 @@ def test_virtual_board_matches_the_transcript(path, tmp_path):
                 boards.ask(name, line)
         for board, line, expected in typed:
             if re.match("(for|def) ", line):
-                answer = boards.ask(board, "exec(%r)" % line)  # or the REPL waits for more lines
+                answer = boards.ask(board, f"exec({line!r})")  # or the REPL waits for more lines
             else:
                 answer = boards.ask(board, line.replace("[Ctrl-D]", "\x04"))
             assert fits(expected, normal(answer.splitlines())), (board, line, expected, answer)

@@ -44,7 +44,9 @@ def test_programming_clears_bits_and_erasing_sets_them_in_steps(tmp_path, monkey
     """If the process dies during an erase, the sector is torn, as on a chip."""
     image.create(tmp_path / "flash")
     flash = nor.NorFlash(tmp_path / "flash", erase_us=16)
-    at, sector, seen = JOURNAL.address, bytearray(4096), []
+    at = JOURNAL.address
+    sector = bytearray(4096)
+    seen = []
 
     def sleep(_):
         flash.read(at, sector)
@@ -76,7 +78,8 @@ def test_boot_order(boards):
         },
     )
     assert console.splitlines()[:3] == ["boot {'id': 3}", "lib lib_of_mine", "main 5"]
-    assert "ValueError: bad" in console and boards.ask("board", "shared") == "5\n"
+    assert "ValueError: bad" in console
+    assert boards.ask("board", "shared") == "5\n"
 
 
 def test_stdin_delivers_every_byte_except_ctrl_c(boards):
@@ -90,7 +93,8 @@ def test_main_is_skipped_when_boot_raises(boards):
     console = boards.boot_to_repl(
         "board", files={"boot.py": "1/0\n", "main.py": "print('never')\n"}
     )
-    assert "ZeroDivisionError" in console and "never" not in console
+    assert "ZeroDivisionError" in console
+    assert "never" not in console
     assert 'File "boot.py", line 1' in console
 
 
@@ -133,7 +137,8 @@ while True:
     run_main(boards, main)
     boards.wait_for("board", "ready")
     boards.kill("board")
-    assert boards.state("board") == "off" and boards.pid("board") is None
+    assert boards.state("board") == "off"
+    assert boards.pid("board") is None
     assert boards.read_file("board", "closed") == b"closed" * 100
     assert boards.read_file("board", "flushed") == b"kept" * 100
     assert boards.read_file("board", "written") == b""
@@ -217,7 +222,8 @@ pin.on()
 """
     run_main(boards, main)
     console = boards.wait_for("board", "cause 4 level 0")
-    assert "cause 2 level 1" in console and "cause 5 level 1" in console
+    assert "cause 2 level 1" in console
+    assert "cause 5 level 1" in console
 
 
 # --- nothing outlives its parent ---

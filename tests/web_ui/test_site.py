@@ -51,7 +51,8 @@ def test_lamps_stay_on_when_the_leader_dies(page, address, folder):
     page.goto(address)
     size = json.loads((folder / "source.json").read_text())["bytes"]
     first = leader(page)
-    assert size < MB_MAX * 1e6 and "%.1f MB" % (size / 1e6) in page.text_content("#size")
+    assert size < MB_MAX * 1e6
+    assert "%.1f MB" % (size / 1e6) in page.text_content("#size")
     lit = page.get_by_role("button", name="lamp on")
     lit.nth(4).wait_for()
     page.locator("#log-table .committed", has_text="lamp = true").nth(4).wait_for()
@@ -110,7 +111,8 @@ def test_app_from_a_link_runs_only_after_a_click(page, address):
     page.goto("about:blank")
     page.goto(link)
     leader(page)
-    assert "täglich" in page.inner_text(EDITOR) and page.is_visible("#untrusted-app")
+    assert "täglich" in page.inner_text(EDITOR)
+    assert page.is_visible("#untrusted-app")
     assert page.text_content(".edited") == "Lamps", "the user's own text is still there"
     page.get_by_role("button", name="lamp on").nth(4).wait_for()  # the first example runs instead
     assert page.text_content("#printed") == ""
@@ -138,7 +140,8 @@ def test_lesson_waits_for_a_guess_and_history_can_be_replayed(page, address):
     second = leader(page, first)
     event = page.locator("#events li", has_text="node %d leads term 1" % first)
     event.get_by_role("button").click()
-    assert leader(page, second) == first and page.is_enabled("#live")
+    assert leader(page, second) == first
+    assert page.is_enabled("#live")
     page.click("#live")
     leader(page, first)
 
@@ -150,7 +153,8 @@ def test_nodes_restart_when_an_app_blocks_the_worker(page, address):
     page.get_by_text("The nodes are restarting").wait_for()
     page.wait_for_selector("body:not(.gone)")
     leader(page)
-    assert "10**15" in page.inner_text(EDITOR) and page.inner_text("#app-status")
+    assert "10**15" in page.inner_text(EDITOR)
+    assert page.inner_text("#app-status")
 
 
 def test_failing_line_is_marked_and_edits_are_never_lost(page, address):

@@ -55,7 +55,7 @@ class Target(NamedTuple):
 
     def __str__(self) -> str:
         if self.may_be_gateway:
-            return "an %s that may be the gateway" % self.model
+            return f"an {self.model} that may be the gateway"
         return "an " + self.model + " with app_wifi" * self.app_wifi
 
 
@@ -115,7 +115,7 @@ class Footprint:
             groups.setdefault(tuple(self.describe(Target.of(cluster, node))), []).append(node)
         for lines, group in groups.items():
             whose = node_names(group, len(nodes), cluster.names)
-            yield from ("%s: %s" % (whose, line) for line in lines)
+            yield from (f"{whose}: {line}" for line in lines)
 
     def describe(self, target: Target) -> Iterator[str]:
         """Yield what the code takes on `target`, and warnings."""
@@ -141,10 +141,11 @@ class Footprint:
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
         yield from self._files.describe()
         yield from (WARNING + text for text in self._suspicions)
-        size_kb, (ordinary_kb, worst_kb) = sum(sizes.values()) / 1024, target.app_kb
+        size_kb = sum(sizes.values()) / 1024
+        (ordinary_kb, worst_kb) = target.app_kb
         if size_kb > ordinary_kb:
             largest = sorted(sizes, key=sizes.__getitem__, reverse=True)[:_LARGEST]
-            listed = ", ".join("%s.py (%s)" % (name, _kb(sizes[name])) for name in largest)
+            listed = ", ".join(f"{name}.py ({_kb(sizes[name])})" for name in largest)
             advice = "use fewer modules, or a chip with more memory"
             if self.flashed_bytes <= 1024 * ordinary_kb:
                 advice = "'raftnow flash --app' reduces that to " + _kb(self.flashed_bytes)
@@ -180,4 +181,4 @@ def _count_functions(code: tuple) -> int:
 
 
 def _kb(size: int) -> str:
-    return "%.1f KB" % max(0.1, size / 1024)
+    return f"{max(0.1, size / 1024):.1f} KB"

@@ -8,7 +8,8 @@ from typing import NamedTuple
 
 from raftnow.tools.app import modules, source
 
-_DATA, _LIB = "data/", "lib/"
+_DATA = "data/"
+_LIB = "lib/"
 _CODE = (".py", ".mpy", ".pyc")  # also keeps an app from replacing boot.py, main.py or app.py
 _SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")  # as in a cluster file
 _BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")  # where `raftnow flash` saves a board's files
@@ -32,11 +33,11 @@ class AppFiles(NamedTuple):
         """Yield what is sent, and what is not."""
         if self.sent:
             size_kb = sum(map(len, self.sent.values())) / 1024
-            yield "its files (%.1f KB): %s" % (max(0.1, size_kb), ", ".join(self.sent))
+            yield "its files ({:.1f} KB): {}".format(max(0.1, size_kb), ", ".join(self.sent))
         if self.left_out:
             more = len(self.left_out) - _LISTED
             listed = ", ".join(self.left_out[:_LISTED]) + " and %d more" % more * (more > 0)
-            yield "left out: %s. To send a file, name it in a string, or put it in data/" % listed
+            yield f"left out: {listed}. To send a file, name it in a string, or put it in data/"
 
 
 def find(path: Path, found: list[modules.AppModule]) -> AppFiles:
@@ -83,5 +84,5 @@ def _walk(folder: Path, named: Collection[str]) -> Iterator[str]:
             folders[:] = names[:] = []
         folders[:] = [name for name in folders if _may_enter(Path(root, name))]
         for name in names:
-            if not (name.endswith(_CODE) or name[0] == "." and prefix + name + "/" not in named):
+            if not (name.endswith(_CODE) or (name[0] == "." and prefix + name + "/" not in named)):
                 yield prefix + name

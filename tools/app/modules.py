@@ -23,7 +23,9 @@ _LIB = "lib"
 _SUFFIXES = (".py", ".mpy")
 _INIT = "__init__"
 # The .mpy format of MicroPython 1.23 and later (py/persistentcode.h).
-_MPY_VERSION, _MPY_SUB_VERSION, _SMALL_INT_BITS = 6, 3, 31
+_MPY_VERSION = 6
+_MPY_SUB_VERSION = 3
+_SMALL_INT_BITS = 31
 _ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # of the ESP32 chips
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
@@ -192,13 +194,13 @@ def _main_module(path: Path) -> AppModule:
     mains = _mains(path)
     if len(mains) != 1:
         what = "more than one" if mains else "no"
-        raise UserError("%s has %s 'async def main(cluster)'" % (path, what))
+        raise UserError(f"{path} has {what} 'async def main(cluster)'")
     ((file, function),) = mains.items()
     if not re.fullmatch(r"[\w-]+\.py", file.name):
-        raise UserError("%s: rename it: use letters and digits, and .py at the end" % file)
+        raise UserError(f"{file}: rename it: use letters and digits, and .py at the end")
     _check_name(file.stem, file)
     if path.is_dir() and _locate(path / file.stem) != file:
-        raise UserError("%s: the package of the same name would hide it: rename one" % file)
+        raise UserError(f"{file}: the package of the same name would hide it: rename one")
     for node, context in _walk(source.parsed(file)):
         if isinstance(node, ast.Call) and _starts_event_loop(node) and not context & _FUNCTIONS:
             text = "remove `%s`: the node runs the event loop, and calls `async def main(cluster)`"
@@ -215,7 +217,7 @@ def _starts_event_loop(call: ast.Call) -> bool:
 
 def _check_name(name: str, file: Path) -> None:
     if _is_on_board(name):
-        raise UserError("%s: boards already have a module of this name: rename yours" % file)
+        raise UserError(f"{file}: boards already have a module of this name: rename yours")
 
 
 def _is_on_board(name: str) -> bool:
@@ -345,7 +347,8 @@ def _checked_mpy(file: Path) -> bytes:
     """Read an .mpy file, and check its header as MicroPython does (py/persistentcode.c)."""
     data = source.read(file)
     magic, version, features, int_bits = data[:4].ljust(4, b"\0")
-    architecture, sub_version = features >> 2 & 0x0F, features & 3
+    architecture = features >> 2 & 0x0F
+    sub_version = features & 3
     if magic != ord("M"):
         problem = "it is not an .mpy file"
     elif version != _MPY_VERSION or (architecture and sub_version != _MPY_SUB_VERSION):
@@ -356,16 +359,18 @@ def _checked_mpy(file: Path) -> bytes:
         problem %= " or ".join(_ARCHITECTURES.values())
     else:
         return data
-    raise UserError("%s: %s: install it again, with 'mip install --no-mpy'" % (file, problem))
+    raise UserError(f"{file}: {problem}: install it again, with 'mip install --no-mpy'")
 
 
 def _names_in_mpy(data: bytes) -> set[str]:
     """Return the names in the qstr table of .mpy `data`, except MicroPython's built-in ones."""
-    file, names = io.BytesIO(data[4:]), set()
+    file = io.BytesIO(data[4:])
+    names = set()
     with contextlib.suppress(ValueError):  # the file is truncated
         if data[2] & 0x40:
             mpy.read_number(file)  # architecture flags
-        count, _ = mpy.read_number(file), mpy.read_number(file)
+        count = mpy.read_number(file)
+        _ = mpy.read_number(file)
         for _ in range(count):
             size, is_built_in = divmod(mpy.read_number(file), 2)
             if not is_built_in:

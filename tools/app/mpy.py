@@ -34,11 +34,12 @@ class Module:
         self._file = io.BytesIO(data)
         magic, version, features, _ = self._file.read(4)
         if (magic, version) != (ord("M"), 6):
-            raise ValueError("%s is not bytecode for MicroPython 1.27" % path)
+            raise ValueError(f"{path} is not bytecode for MicroPython 1.27")
         if features >> 2:  # the architecture of its native code
-            raise ValueError("%s has machine code, which cannot be frozen" % path)
+            raise ValueError(f"{path} has machine code, which cannot be frozen")
         self.texts = {path}  # an import interns it, for `__file__`
-        strings, constants = read_number(self._file), read_number(self._file)
+        strings = read_number(self._file)
+        constants = read_number(self._file)
         self.strings = [self._string() for _ in range(strings)]
         self.constants = [self._constant() for _ in range(constants)]
         self.code = self._code()
@@ -56,7 +57,7 @@ class Module:
         if kind in (1, 2, 3):
             return (None, False, True)[kind - 1]
         if kind not in (5, 6, 7, 8, 10):
-            raise ValueError("%s has `...` or a complex number, which cannot be frozen" % self.path)
+            raise ValueError(f"{self.path} has `...` or a complex number, which cannot be frozen")
         size = read_number(self._file)
         if kind == 10:
             return tuple([self._constant() for _ in range(size)])

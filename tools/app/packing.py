@@ -74,11 +74,11 @@ def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedAp
     advice = "shorten its strings and tables, or remove some code"
     if len(found) > 1:
         largest = sorted(found, key=lambda module: -len(compiled[module.name]))[:3]
-        sizes = ["%s (%.1f KB)" % (one.file, len(compiled[one.name]) / 1024) for one in largest]
+        sizes = [f"{one.file} ({len(compiled[one.name]) / 1024:.1f} KB)" for one in largest]
         advice += ". Its largest modules are " + ", ".join(sizes)
     if sent:
         names = sorted(sent, key=lambda name: -len(sent[name]))[:3]
-        sizes = ["%s (%.1f KB)" % (name[1:], len(sent[name]) / 1024) for name in names]
+        sizes = [f"{name[1:]} ({len(sent[name]) / 1024:.1f} KB)" for name in names]
         advice += ". Its files count too, and the largest are " + ", ".join(sizes)
     text = "%s: it has %.1f KB when compiled, and boards accept %d KB: %s"
     raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024, advice))

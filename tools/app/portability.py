@@ -52,7 +52,8 @@ def check(
         UserError: A board would certainly fail. The message names the file and line.
     """
     trees = {file: source.parsed(file) for file in files}
-    assigned, defined = set(other_names), set(dir(Cluster))
+    assigned = set(other_names)
+    defined = set(dir(Cluster))
     for node in (node for tree in trees.values() for node in ast.walk(tree)):
         match node:
             case ast.Attribute(attr=name, ctx=ast.Store()):
@@ -94,7 +95,7 @@ def _limit(node: ast.AST, field: str, functions: Reach) -> Reach:
         return Reach.GUARDED
     if isinstance(node, _FUNCTIONS) and field == "body":
         return functions
-    if isinstance(node, ast.BoolOp) or isinstance(node, ast.If | ast.IfExp) and field != "test":
+    if isinstance(node, ast.BoolOp) or (isinstance(node, ast.If | ast.IfExp) and field != "test"):
         test = node if isinstance(node, ast.BoolOp) else node.test
         # An app has its branches and functions in order to run them. A library may have others.
         return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else functions
@@ -195,7 +196,7 @@ class _Scope:
         built_in = [owner for owner in subset.HOST_TYPES.values() if owner in reasons]
         if not (built_in and all(reasons.values())):
             return None
-        return "`.%s()` will probably fail: %s" % (method, reasons[built_in[0]])
+        return f"`.{method}()` will probably fail: {reasons[built_in[0]]}"
 
     def _use(self, node: ast.AST) -> tuple[str, str] | None:
         """Return (module or class, name) if it is known what `node` looks up on a board."""

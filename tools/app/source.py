@@ -38,7 +38,7 @@ def read(path: Path) -> bytes:
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise UserError("cannot read %s: %s" % (path, error.strerror)) from None
+        raise UserError(f"cannot read {path}: {error.strerror}") from None
     # Some editors on Windows write a byte order mark, which MicroPython takes for part of a name.
     return data.removeprefix(codecs.BOM_UTF8) if path.suffix == ".py" else data
 
@@ -76,7 +76,7 @@ def parsed(path: Path) -> ast.Module:
             warnings.simplefilter("ignore")
             return parse(source)
     except SyntaxError as error:
-        raise error_at(path, error.lineno, "%s: %s" % (type(error).__name__, error.msg)) from None
+        raise error_at(path, error.lineno, f"{type(error).__name__}: {error.msg}") from None
     except ValueError as error:  # a zero byte
         raise error_at(path, None, str(error)) from None
 
@@ -102,7 +102,7 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
 
 def error_at(path: Path, line: int | None, what: str) -> UserError:
     """Return the error `what`, with its file and, if known, its line."""
-    return UserError("%s%s: %s" % (path, ", line %s" % line if line else "", what))
+    return UserError("{}{}: {}".format(path, f", line {line}" if line else "", what))
 
 
 def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
@@ -115,23 +115,24 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
         functions = [outer for outer in _ancestors(node, parents) if isinstance(outer, _FUNCTIONS)]
         if not _is_cluster(node.value, functions) or node.attr.startswith("_"):
             continue
-        name, call = ast.unparse(node), parents[node]
+        name = ast.unparse(node)
+        call = parents[node]
         if node.attr not in known:
             hint = _HINTS.get(node.attr, "use one of " + ", ".join(_NAMES))
-            yield node, "there is no `%s`: %s" % (name, hint)
+            yield node, f"there is no `{name}`: {hint}"
         elif not isinstance(call, ast.Call) or call.func is not node:
             continue
         elif node.attr == "watch":
             if isinstance(parents[call], ast.Expr | ast.Await | ast.For):
-                yield node, "`%s(...)` needs `async for key, value in`" % name
+                yield node, f"`{name}(...)` needs `async for key, value in`"
         elif node.attr == "lock":
             use = parents[call]
             match parents[use] if isinstance(use, ast.withitem) else use:
                 case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
-                    yield node, "`%s(...)` needs `async with`" % name
+                    yield node, f"`{name}(...)` needs `async with`"
         elif node.attr in _COROUTINES and _is_never_awaited(call, functions[0], parents):
             if isinstance(functions[0], ast.AsyncFunctionDef):
-                yield node, "`%s(...)` needs `await`" % name
+                yield node, f"`{name}(...)` needs `await`"
             else:
                 text = "`%s(...)` does nothing here: use `asyncio.create_task(%s(...))`"
                 yield node, text % (name, name)

@@ -17,7 +17,8 @@ from pathlib import Path
 
 TABLE = Path(__file__).with_name("subset.txt")
 MODULE, TYPE, ALIAS, VERSION = "module", "type", "alias", "version"  # the kinds of its lines
-POSITIONAL, UNKNOWN = "/", "*"
+POSITIONAL = "/"
+UNKNOWN = "*"
 BUILTINS = "builtins"
 RADIO_MODULES = ("espnow", "_espnow", "aioespnow")  # boards have them, but not for apps
 # The libraries in the image that the firmware does not use, so an app may bring its own version.
@@ -164,7 +165,7 @@ def methods_of_hosts_only() -> dict[str, list[str]]:
 
 def path_of(owner: str, name: str) -> str:
     """Return a name as a program spells it, like "time.sleep" or "print"."""
-    return name if owner == BUILTINS else "%s.%s" % (owner, name)
+    return name if owner == BUILTINS else f"{owner}.{name}"
 
 
 def replacement(path: str) -> str | None:
@@ -175,7 +176,7 @@ def replacement(path: str) -> str | None:
 def why_missing(owner: str, name: str) -> str:
     """Return the error for a name that `lacks` has found."""
     path = path_of(owner, name)
-    return ": ".join(filter(None, ["MicroPython has no `%s`" % path, replacement(path)]))
+    return ": ".join(filter(None, [f"MicroPython has no `{path}`", replacement(path)]))
 
 
 def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[str]) -> str | None:
@@ -193,10 +194,10 @@ def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[
     allowed = _KEYWORDS.get(path, () if names_in(owner).get(name) else keywords)
     for keyword in keywords:
         if keyword == "signed" and owner == "int":
-            return "MicroPython's `%s` has no `signed`: use `struct.pack` or `unpack`" % path
+            return f"MicroPython's `{path}` has no `signed`: use `struct.pack` or `unpack`"
         if keyword not in allowed:
             advice = "remove it" if allowed else "pass its arguments by position"
-            return "MicroPython's `%s` does not take `%s=`: %s" % (path, keyword, advice)
+            return f"MicroPython's `{path}` does not take `{keyword}=`: {advice}"
     return None
 
 
@@ -205,4 +206,4 @@ def why_bad_struct_format(layout: str) -> str | None:
     if not (rest := _STRUCT_FORMAT.sub("", layout, count=1)):
         return None
     advice = {"?": "use `B`", "c": "use `s`", "=": "use `<`", " ": "remove it"}.get(rest[0])
-    return ": ".join(filter(None, ["MicroPython's `struct` has no format %r" % rest[0], advice]))
+    return ": ".join(filter(None, [f"MicroPython's `struct` has no format {rest[0]!r}", advice]))

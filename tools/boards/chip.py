@@ -87,7 +87,7 @@ class Chip:
             size = self._call(esptool.detect_flash_size)
             self.flash_bytes = flash_size_bytes(size) or 0
             if self.flash_bytes < partitions.MIN_FLASH_BYTES:
-                self._reject("%s of flash, and 4MB are needed" % size)
+                self._reject(f"{size} of flash, and 4MB are needed")
             on_failure.pop_all()
 
     @property
@@ -127,7 +127,7 @@ class Chip:
         """Start esptool's flasher on the chip, at 115200 baud."""
         self._esp = self._enter_bootloader()
         if self._esp.CHIP_NAME not in images.KINDS:
-            self._reject("an %s, which raftnow does not support" % self._esp.CHIP_NAME)
+            self._reject(f"an {self._esp.CHIP_NAME}, which raftnow does not support")
         self.kind = images.KINDS[self._esp.CHIP_NAME]
         self._port.check_board(self.mac())
         self._esp = esptool.run_stub(self._esp)
@@ -270,7 +270,7 @@ class Chip:
         except esptool.FatalError as error:
             first = str(error).strip().splitlines()[0]
             advice = _NO_STUB if "write to target RAM" in first else "run this again"
-            raise BoardError("the board at %s: %s; %s" % (self.port, first, advice)) from None
+            raise BoardError(f"the board at {self.port}: {first}; {advice}") from None
         except _LOST:
             raise BoardError(gone(self.port)) from None
 

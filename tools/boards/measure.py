@@ -99,7 +99,7 @@ def _compare_flash(board: SerialBoard) -> dict:
 
 
 def _side_by_side(measured_us: float, model_us: float) -> str:
-    return "%.2f ms measured, %.2f ms in the model" % (measured_us / 1000, model_us / 1000)
+    return f"{measured_us / 1000:.2f} ms measured, {model_us / 1000:.2f} ms in the model"
 
 
 def listen(sender: Port, receiver: Port) -> dict:
@@ -142,6 +142,6 @@ def _prepare(board: SerialBoard) -> dict:
 def _ask(board: SerialBoard, call: str) -> Any:
     """Evaluate the expression `call` on the board. If that fails, return the error message."""
     try:
-        return ast.literal_eval(board.run("print((%s))" % call).strip())
+        return ast.literal_eval(board.run(f"print(({call}))").strip())
     except (BoardError, ValueError, SyntaxError) as error:
-        return "failed: %s" % error
+        return f"failed: {error}"

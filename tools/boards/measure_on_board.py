@@ -94,7 +94,9 @@ class _Identity:
 class _Loopback:
     """A radio whose frames reach only `peer`, on the same board."""
 
-    rate, rssi, channel = FAST, -50, 1
+    rate = FAST
+    rssi = -50
+    channel = 1
 
     def __init__(self) -> None:
         self.frame = bytearray(250)
@@ -149,7 +151,10 @@ class _Hardware:
     """The hardware of a node that has neither an app nor a gateway."""
 
     identity = _Identity()
-    files = restart = set_rtc = read_log = None
+    files = None
+    restart = None
+    set_rtc = None
+    read_log = None
 
     def __init__(self, radio: _Loopback, clock_ms: "Callable[[], int]") -> None:
         self.radio = radio
@@ -176,8 +181,10 @@ def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
     """
     gc.threshold(GARBAGE_MAX)
     now_ms = 0
-    first, second = _Loopback(), _Loopback()
-    first.peer, second.peer = second, first
+    first = _Loopback()
+    second = _Loopback()
+    first.peer = second
+    second.peer = first
     drivers = _new_driver(1, first, lambda: now_ms), _new_driver(2, second, lambda: now_ms)
     stopwatches = [_Stopwatch(driver.raft) for driver in drivers]
     for driver, stopwatch in zip(drivers, stopwatches):  # noqa: B905  MicroPython has no `strict`
@@ -237,7 +244,8 @@ def flash_us(size: int) -> "tuple[int, int]":
 
 def start_radio() -> None:
     global radio, dropped
-    radio, dropped = EspNowRadio(1, _RXBUF_BYTES), 0
+    radio = EspNowRadio(1, _RXBUF_BYTES)
+    dropped = 0
 
 
 def send(name: str, count: int, size: int) -> int:
@@ -270,7 +278,8 @@ def receive() -> "tuple[int, int, int]":
         in dBm).
     """
     global dropped
-    count = dbm = 0
+    count = 0
+    dbm = 0
     while radio.espnow.any():
         if radio.receive() and radio.frame[: len(_MARK)] == _MARK:
             count += 1

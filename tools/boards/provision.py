@@ -31,12 +31,12 @@ _PUSHED = "/" + APP_FOLDER
 _LOGS = ("/raftnow-boot.log", "/raftnow-logs/crash.old", "/raftnow-logs/crash.log")
 _UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
 
-_IDENTIFY = """
+_IDENTIFY = f"""
 import binascii, esp32, json, network, os
 raft = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="raft")
 try:
     import raftnow
-    is_ours = ".frozen" in raftnow.__path__ and raft[0].info()[:4] == %r
+    is_ours = ".frozen" in raftnow.__path__ and raft[0].info()[:4] == {partitions.JOURNAL[:4]!r}
     is_ours = is_ours and os.statvfs("/")[0] > 0
 except (ImportError, IndexError):
     is_ours = False
@@ -46,7 +46,7 @@ def number(name):
     except OSError:
         return 0
 try:
-    frozen = " ".join(__import__(%r).DIGESTS)
+    frozen = " ".join(__import__({app_files.FROZEN!r}).DIGESTS)
 except ImportError:
     frozen = ""
 head = bytearray(16)
@@ -59,9 +59,9 @@ print(json.dumps([
     head[12] if head[0] == 0xE9 else None,
     any(region[0] > 1000000 for region in esp32.idf_heap_info(esp32.HEAP_DATA)),
     frozen,
-    number(%r),
+    number({nvs.APP!r}),
 ]))
-""" % (partitions.JOURNAL[:4], app_files.FROZEN, nvs.APP)
+"""
 _END = """
 import binascii, esp32
 end = bytearray(32)
@@ -134,7 +134,7 @@ def identify(board: SerialBoard) -> BoardIdentity:
             return identity
     except (ValueError, TypeError):
         pass
-    raise BoardError("the board at %s did not identify itself: run this again" % board.port)
+    raise BoardError(f"the board at {board.port} did not identify itself: run this again")
 
 
 def runs(board: SerialBoard, application: bytes) -> bool:
@@ -164,14 +164,14 @@ def _table(board: SerialBoard, path: str) -> dict:
 def forget(board: SerialBoard) -> None:
     """Wipe a board's cluster state: config, apps, pushed settings, journal and "joined" flag."""
     # The config is deleted first: without it, the firmware does not start after an interruption.
-    board.run(_DELETE % ("== %r" % CONFIG))
+    board.run(_DELETE % (f"== {CONFIG!r}"))
     board.run(_DELETE % ("in %r" % [_APP, _PUSHED]) + _ERASE_JOURNAL)
     erase_integers(board, "joined", nvs.DIVERGED, *_PUSHED_KEYS)
 
 
 def delete_files(board: SerialBoard) -> None:
     """Delete all files except the config, and so all code and settings that an app could leave."""
-    board.run(_DELETE % ("!= %r" % CONFIG))
+    board.run(_DELETE % (f"!= {CONFIG!r}"))
     erase_integers(board, *_PUSHED_KEYS)
 
 
@@ -194,7 +194,7 @@ def compiled_app(path: Path) -> Files:
 
 def app_on(board: SerialBoard) -> Files:
     """Return the app that was flashed on a board, like `compiled_app`, or {} if there is none."""
-    has_app = board.run("import os; print(%r in os.listdir('/'))" % app_files.FLASHED)
+    has_app = board.run(f"import os; print({app_files.FLASHED!r} in os.listdir('/'))")
     return {_APP: board.read(_APP)} if has_app.strip() == "True" else {}
 
 

@@ -39,7 +39,7 @@ class ConsoleReporter:
 
     def info(self, port: str, text: str) -> None:
         with self._lock:
-            self._bars.console.print(printable("%s: %s" % (port, text)), markup=False)
+            self._bars.console.print(printable(f"{port}: {text}"), markup=False)
 
     def progress(self, port: str, done: int, of: int) -> None:
         """Show that `done` out of `of` steps are complete. The last step hides the bar."""

@@ -77,9 +77,9 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
             on_progress("the collector restarts")
             link.wait_leader(BACK_S)
             continue
-        on_progress("%s restarts" % link.client.label(node))
+        on_progress(f"{link.client.label(node)} restarts")
         _wait_for(link, node, boots.get(node), committed)
-        on_progress("%s is back, and has caught up" % link.client.label(node))
+        on_progress(f"{link.client.label(node)} is back, and has caught up")
         done.append(node)
 
 

@@ -57,8 +57,8 @@ class ImageWriter:
             return True
         if not file and identity.machine.encode() not in image.data:
             self._reporter.confirm(
-                "The board at %s has another MicroPython (%s), which only --image can keep."
-                " Replace it with the usual one?" % (board.port, identity.machine)
+                f"The board at {board.port} has another MicroPython ({identity.machine}), which only --image can keep."
+                " Replace it with the usual one?"
             )
         return False
 
@@ -66,7 +66,8 @@ class ImageWriter:
         """Return the image file of this run as the cluster file stores it, or "" if it has none."""
         if not self._file:
             return ""
-        file, folder = self._file.resolve(), self._path.resolve().parent
+        file = self._file.resolve()
+        folder = self._path.resolve().parent
         return (file.relative_to(folder) if file.is_relative_to(folder) else file).as_posix()
 
     def _file_for(self, chip: str) -> pathlib.Path | None:
@@ -78,7 +79,7 @@ class ImageWriter:
                 file = self._path.resolve().parent / board.image
                 if not file.is_file():
                     text = "this board was flashed with %s, which is gone: pass one with --image"
-                    raise BoardError(text % file + ", or delete its `image` in %s" % self._path)
+                    raise BoardError(text % file + f", or delete its `image` in {self._path}")
                 return file
         return None
 
@@ -131,12 +132,12 @@ class ImageWriter:
             )
             if not may_erase:
                 raise BoardError(
-                    "the board at %s %s, so it cannot be updated: save the data with 'raftnow"
-                    " backup', then let 'raftnow flash' erase the board" % (port.name, problem)
+                    f"the board at {port.name} {problem}, so it cannot be updated: save the data with 'raftnow"
+                    " backup', then let 'raftnow flash' erase the board"
                 )
             lost = "" if is_saved else " Its files could not be read: there is no copy of them."
             self._reporter.confirm(
-                "The board at %s %s.%s Erase all of its data?" % (port.name, problem, lost)
+                f"The board at {port.name} {problem}.{lost} Erase all of its data?"
             )
         what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
         self._reporter.info(port.name, "writing MicroPython: " + what)
@@ -158,14 +159,14 @@ class ImageWriter:
             image = images.get(*self._written.pop(port))
             with Chip(port, partial(self._reporter.info, port.name)) as chip:
                 chip.write(image, True, partial(self._reporter.progress, port.name))
-            name = "port-%s.txt" % pathlib.Path(port.name).name  # Windows 10 reserves COM3.txt
+            name = f"port-{pathlib.Path(port.name).name}.txt"  # Windows 10 reserves COM3.txt
             folder = self._archive("console", {name: output.encode()})
             advice = "please attach that to a bug report"
             if self._has_fast_flash():
-                advice = "remove fast_flash from %s, and run this again" % self._path
+                advice = f"remove fast_flash from {self._path}, and run this again"
             raise BoardError(
-                "our firmware does not run on the board at %s, which has the official MicroPython"
-                " again. Its console output is in %s: %s" % (port.name, folder, advice)
+                f"our firmware does not run on the board at {port.name}, which has the official MicroPython"
+                f" again. Its console output is in {folder}: {advice}"
             ) from None
 
     def save(self, board: SerialBoard, identity: BoardIdentity) -> bool:
@@ -179,7 +180,8 @@ class ImageWriter:
         """Save files from a board, {path: bytes}, in a new folder, and return the folder."""
         parent = self._path.absolute().parent / SAVED / name
         stamp = time.strftime("%Y-%m-%d-%H%M%S")
-        folder, count = parent / stamp, 1
+        folder = parent / stamp
+        count = 1
         while folder.exists():  # a script may run the command twice in a second
             count += 1
             folder = parent / ("%s-%d" % (stamp, count))
@@ -188,8 +190,8 @@ class ImageWriter:
                 files.save(folder, path, data)
         except (ValueError, OSError) as error:
             raise BoardError(
-                "cannot save %r from the board (%s): free some space or, if you do not need its"
-                " files, erase the board with 'esptool erase-flash'" % (path, error)
+                f"cannot save {path!r} from the board ({error}): free some space or, if you do not need its"
+                " files, erase the board with 'esptool erase-flash'"
             ) from None
         return folder
 

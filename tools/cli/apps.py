@@ -48,7 +48,7 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
     if context.invoked_subcommand is not None:
         if cluster:
             words = context.invoked_subcommand, cluster
-            fail("put the option after the subcommand: raftnow app %s --cluster %s" % words)
+            fail("put the option after the subcommand: raftnow app {} --cluster {}".format(*words))
         return
     with connect(find_cluster(cluster)) as link:
         reports = read_running(link, list(link.present()))
@@ -115,7 +115,7 @@ def rollback(cluster: ClusterFile = "") -> None:
         try:
             admin.request(link, ADMIN_RUN, status.before, ANSWER_S)
         except LinkError as error:
-            fail("%s. If the leader lacks the previous app, use 'raftnow app push'" % error)
+            fail(f"{error}. If the leader lacks the previous app, use 'raftnow app push'")
         await_switch(link, members, [node for node in members if reports[node]], status.before)
 
 
@@ -125,12 +125,13 @@ def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
     with connect(cluster) as link:
         chosen = node_ids(link, nodes) or list(link.present())
         link.wait_node(ANSWER_S)
-        client, now_ms = link.client, link.now_ms()
+        client = link.client
+        now_ms = link.now_ms()
         requests = [client.admin_request(node, ADMIN_RESTART_APP, 0, now_ms) for node in chosen]
         link.run(lambda: all(request.finished for request in requests), ANSWER_S)
         failed = [request for request in requests if request.state != DONE]
         for request in failed:
-            progress("%s: %s" % (client.label(request.node or 0), request.text))
+            progress(f"{client.label(request.node or 0)}: {request.text}")
         link.run(lambda: False, FAILS_S)
         reports = read_running(link, chosen)
     echo("\n".join(lines(reports, link.client.names)))
@@ -207,7 +208,7 @@ def lines(reports: dict[int, AppStatus | None], names: dict[int, str]) -> Iterat
     for node, status in reports.items():
         label = labels[node].ljust(width)
         if status is None:
-            yield "%s  does not answer" % label
+            yield f"{label}  does not answer"
             continue
         minutes, seconds = divmod(status.since_s, 60)
         name = status.name or "no app"

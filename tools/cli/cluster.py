@@ -67,7 +67,7 @@ def transfer(node: Node, cluster: ClusterFile = "") -> None:
     with connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
         admin.transfer(link, node_id, ADMIN_TIMEOUT_S)
-    echo("%s is the leader" % link.client.label(node_id))
+    echo(f"{link.client.label(node_id)} is the leader")
 
 
 @group.command()
@@ -79,7 +79,7 @@ def restart(node: Node, cluster: ClusterFile = "") -> None:
     with connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
         admin.restart(link, node_id, RESTART_TIMEOUT_S)
-    echo("%s has restarted" % link.client.label(node_id))
+    echo(f"{link.client.label(node_id)} has restarted")
 
 
 @clock.command("set")
@@ -120,9 +120,9 @@ def repair(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
     with connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
         label = link.client.label(node_id)
-        ConsoleReporter(yes).confirm("Replace the data of %s with the leader's?" % label)
+        ConsoleReporter(yes).confirm(f"Replace the data of {label} with the leader's?")
         admin.repair(link, node_id, REPAIR_TIMEOUT_S)
-    echo("%s is repaired" % label)
+    echo(f"{label} is repaired")
 
 
 @members.command()
@@ -140,7 +140,7 @@ def set_channel(
         )
     with connect(cluster) as link:
         admin.request(link, ADMIN_MOVE, channel, ADMIN_TIMEOUT_S)
-    echo("the leader begins to %s" % ADMIN_TEXTS[ADMIN_MOVE])
+    echo(f"the leader begins to {ADMIN_TEXTS[ADMIN_MOVE]}")
 
 
 @members.command()

@@ -33,12 +33,12 @@ def find_cluster(named: str) -> str:
         if not sys.stderr.isatty():
             text = "a demo is running: add --cluster %s for it, or --cluster %s for your own boards"
             fail(text % (CLUSTER_FILE, nearest))
-        progress("using the running demo; for your own boards, add --cluster %s" % nearest)
+        progress(f"using the running demo; for your own boards, add --cluster {nearest}")
     return str(CLUSTER_FILE)
 
 
 def _cluster_option(callback: Callable[[str], str] | None) -> typer.models.OptionInfo:
-    default = "the running demo's, otherwise the nearest %s" % PATH
+    default = f"the running demo's, otherwise the nearest {PATH}"
     return typer.Option(
         "--cluster", callback=callback, show_default=default, help="The cluster file."
     )
@@ -64,7 +64,7 @@ Yes = Annotated[bool, typer.Option("--yes", help="Answer yes to all prompts.")]
 
 def fail(why: object) -> NoReturn:
     """Print an error message and exit with code 1."""
-    echo("raftnow: %s" % why, sys.stderr)
+    echo(f"raftnow: {why}", sys.stderr)
     sys.exit(1)
 
 
@@ -95,11 +95,11 @@ def import_extra(name: str, extra: str = "flash") -> ModuleType:
     try:
         return importlib.import_module(name)
     except ImportError as error:
-        fail("%s is not installed: %s" % (error.name, how_to_install(extra)))
+        fail(f"{error.name} is not installed: {how_to_install(extra)}")
 
 
 def how_to_install(extra: str) -> str:
     """Return the instructions for installing an `extra`."""
     if pathlib.Path(sys.prefix).resolve() == (ROOT / "build" / "venv").resolve():
-        return "run 'make setup FOR=%s', then try again" % extra
-    return "install raftnow again, with its extra '%s'" % extra
+        return f"run 'make setup FOR={extra}', then try again"
+    return f"install raftnow again, with its extra '{extra}'"

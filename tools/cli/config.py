@@ -50,7 +50,7 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
 
 def _show(config: ClusterConfig, found: settings.Plan, changes: dict[str, list[int]]) -> None:
     for text, nodes in changes.items():
-        echo("%s  (%s)" % (text, settings.labels(config, nodes, len(found.members))))
+        echo(f"{text}  ({settings.labels(config, nodes, len(found.members))})")
 
 
 def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
@@ -72,6 +72,6 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     if state is None:
         fail("the leader does not report on the gateway: see 'raftnow status'")
     if state["what"]:
-        echo("! %(what)s: %(do)s" % state)
+        echo("! {what}: {do}".format(**state))
         raise typer.Exit(EXIT_CODES[DEGRADED])
     echo(gateway_status.line(state, config.names.get(state["active"])))

@@ -53,19 +53,20 @@ def fault(
         except FaultError as error:
             fail(error)
         if wanted.kind == "start" and _has_switched(simulated, wanted):
-            echo("%s: already on; 'raftnow status' shows which nodes are off" % wanted)
+            echo(f"{wanted}: already on; 'raftnow status' shows which nodes are off")
         elif wanted.kind in POWER:
             if not link.run(lambda: _has_switched(simulated, wanted), WAIT_S):
-                fail("the demo has not confirmed '%s': it may or may not be in effect" % wanted)
-            echo("%s: %s" % (wanted, KINDS[wanted.kind][0]))
+                fail(f"the demo has not confirmed '{wanted}': it may or may not be in effect")
+            echo(f"{wanted}: {KINDS[wanted.kind][0]}")
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
     for command in commands:
         is_one_of_several = len(commands) > 1 and command.fault is None  # faults name their node
-        echo("%s: %s" % (command.words, command.text) if is_one_of_several else command.text)
+        echo(f"{command.words}: {command.text}" if is_one_of_several else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
 
 
 def _has_switched(simulated: SimulationControl, fault: Fault) -> bool:
     """Return whether the demo reports the power that `fault`, a kill or a start, asks for."""
-    state, is_off = simulated.state, fault.kind == "kill"
+    state = simulated.state
+    is_off = fault.kind == "kill"
     return state is not None and all((state.nodes[node] is None) == is_off for node in fault.nodes)

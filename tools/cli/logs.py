@@ -96,7 +96,7 @@ def _read_kept(
 
 def _show(link: Link, lines: list[Line]) -> None:
     for line in lines:
-        text = "%s: %s" % (link.client.label(line.node), printable(line.text))
+        text = f"{link.client.label(line.node)}: {printable(line.text)}"
         echo(text if line.is_crash_log else with_time(text, line.at_ms, link.now_ms()), sys.stdout)
 
 
@@ -107,6 +107,6 @@ def _read_by_usb(port: list[str] | None, every: bool, cluster: str) -> None:
     progress("the boards restart now, one after another, so that the cluster keeps working")
     for board in chosen:
         found = provision.logs(board)
-        echo("== %s: %s" % (board.name, "" if found else "this board has never crashed"))
+        echo("== {}: {}".format(board.name, "" if found else "this board has never crashed"))
         for text in found.values():
             echo(text)

@@ -92,7 +92,7 @@ def get(
         value = read(lambda store: store.get(key, stale=stale))
         if value is None:
             keys = [name for name, _ in run(cluster, node, lambda store: store.items(stale=True))]
-            fail("there is no key %s: %s" % (value_text(key), _other_keys(key, keys)))
+            fail(f"there is no key {value_text(key)}: {_other_keys(key, keys)}")
         echo(json.dumps(value, default=to_json) if as_json else format_text(value))
         return
     values = dict(read(lambda store: store.items(stale=stale)))
@@ -111,7 +111,7 @@ def _other_keys(missing: str, keys: list[str]) -> str:
     if below := [printable(key) for key in keys if key.startswith(missing)]:
         return "these begin with it: " + ", ".join(below[:SHOWN] + ["..."] * (len(below) > SHOWN))
     if close := difflib.get_close_matches(missing, keys, 1):
-        return "did you mean %s?" % value_text(close[0])
+        return f"did you mean {value_text(close[0])}?"
     return "'raftnow get' shows all keys"
 
 

@@ -47,13 +47,14 @@ def _parse_nodes(nodes: str, learners: str) -> tuple[list[str], list[str]]:
     for option, text in ("--nodes", nodes), ("--learners", learners):
         is_number = re.fullmatch(r"-?[0-9]{1,9}", text)
         given = [] if is_number else [name.strip() for name in text.split(",")]
-        count, first = len(given) or int(text), len(names)
+        count = len(given) or int(text)
+        first = len(names)
         try:
             check_size(first + count if count >= 0 else count)
             named = {node_id: name for node_id, name in enumerate(names, 1) if name}
             check_names(named | dict(enumerate(given, first + 1)))
         except ValueError as error:
-            fail("%s: %s" % (option, error))
+            fail(f"{option}: {error}")
         names += given or [""] * count
     return names[:first], names[first:]
 
@@ -94,7 +95,10 @@ def demo(
         ),
     ] = None,
     example: Annotated[
-        str, typer.Option(help="The example to run if there is no --app: %s." % ", ".join(EXAMPLES))
+        str,
+        typer.Option(
+            help="The example to run if there is no --app: {}.".format(", ".join(EXAMPLES))
+        ),
     ] = FIRST,
     seed: Annotated[
         int,
@@ -139,11 +143,11 @@ def demo(
     from raftnow.tools.sim.board.hardware import attach
 
     if example not in EXAMPLES:
-        fail("there is no example '%s': choose one of %s" % (example, ", ".join(EXAMPLES)))
+        fail("there is no example '{}': choose one of {}".format(example, ", ".join(EXAMPLES)))
     make = Demo
     if bug:
         if bug not in BUGS:
-            fail("there is no bug '%s': choose one of %s" % (bug, ", ".join(BUGS)))
+            fail("there is no bug '{}': choose one of {}".format(bug, ", ".join(BUGS)))
         make = partial(BrokenDemo, bug)
         example = NO_APP  # the bugs are shown with the five integers
     given = _given_options(context)
@@ -159,7 +163,8 @@ def demo(
     footprint = Footprint(app) if app else None
     forecast = list(footprint.forecast(bool(gateway))) if footprint else []
     voters, sleepers = _parse_nodes(nodes, learners)
-    count, names = len(voters + sleepers), voters + sleepers
+    count = len(voters + sleepers)
+    names = voters + sleepers
     links = [_parse_link(text, count, names) for text in cut or ()]
     running = make(
         nodes=len(voters),
@@ -190,10 +195,10 @@ def demo(
         progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))
         command = _own_command() + " " + SUGGESTIONS.get("" if app else example, "status")
         if cluster.path != CLUSTER_FILE:
-            command += " --cluster %s" % cluster.path
+            command += f" --cluster {cluster.path}"
         hints = [*forecast, "try in another terminal: " + command]
         if isinstance(running, BrokenDemo):
-            hints.append("node 3 has a bug: it %s" % running.bug.says)
+            hints.append(f"node 3 has a bug: it {running.bug.says}")
         progress("\n".join(hints))
         if viewer is None:
             show(cluster, seconds, plain, with_output=True, hints=hints)
@@ -381,7 +386,7 @@ def check(file: Recording) -> None:
 
     history = load_history(file)
     if not history.model.checker.frames:
-        fail("nothing was checked, because %s has no frame from a node: record it again" % file)
+        fail(f"nothing was checked, because {file} has no frame from a node: record it again")
     echo("\n".join(invariant_report(history)))
     raise typer.Exit(history.model.alarms > 0)
 
@@ -399,7 +404,7 @@ def lesson(
     if name not in LESSONS and not os.path.isfile(name):
         echo("\n".join("%-16s %s" % pair for pair in LESSONS.items()))
         if name:
-            fail("there is no lesson %s, and no file of that name: choose one of these" % name)
+            fail(f"there is no lesson {name}, and no file of that name: choose one of these")
         raise typer.Exit()
     try:
         code = _window("play " + name).teach(name, run_scenario)
@@ -432,7 +437,7 @@ def play(
         fail(str(error))
     except (OSError, UnicodeDecodeError) as error:
         why = getattr(error, "strerror", None) or error
-        fail("cannot read %s: %s; 'raftnow play' lists the lessons" % (name, why))
+        fail(f"cannot read {name}: {why}; 'raftnow play' lists the lessons")
 
 
 @group.command()

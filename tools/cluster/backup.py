@@ -64,9 +64,9 @@ def save(backup: dict, path: str | PathLike) -> None:
         with open_private(path) as file:
             file.write(text.encode())
     except FileExistsError:
-        raise UserError("the file %s already exists: choose another name" % path) from None
+        raise UserError(f"the file {path} already exists: choose another name") from None
     except OSError as error:
-        raise UserError("cannot write %s: %s" % (path, error.strerror)) from None
+        raise UserError(f"cannot write {path}: {error.strerror}") from None
 
 
 def load(path: str | PathLike) -> Values:
@@ -76,7 +76,7 @@ def load(path: str | PathLike) -> Values:
         values = {key: _from_json(value) for key, value in values.items()}
         changes({}, values)
     except OSError as error:
-        raise UserError("cannot read %s: %s" % (path, error.strerror)) from None
+        raise UserError(f"cannot read {path}: {error.strerror}") from None
     except (AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
         text = "%s is not a backup, or is damaged: %s"
         raise UserError(text % (path, error)) from None
@@ -113,7 +113,7 @@ def _read_store(link: Link) -> tuple[int, KeyValueStore]:
         if reading.values is not None:
             return reading.applied_index, store_of(reading.mirror.snapshot())
         why = reading.reason
-    raise UserError("the store could not be read: %s" % why)
+    raise UserError(f"the store could not be read: {why}")
 
 
 def _durable_values(store: KeyValueStore) -> Values:
@@ -201,4 +201,4 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
                 on_progress()
             else:
                 why = command.text
-    raise UserError("the store does not have all values of the backup: %s. Try again" % why)
+    raise UserError(f"the store does not have all values of the backup: {why}. Try again")

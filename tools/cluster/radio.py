@@ -51,7 +51,8 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
     with Link.to(cluster, count) as link:
         nodes = list(link.present())
         first = {node: _table(link, node) for node in nodes}
-        used_us, since_ms = 0, link.now_ms()
+        used_us = 0
+        since_ms = link.now_ms()
         link.run(lambda: False, seconds)
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         second = {node: _table(link, node) for node in nodes}
@@ -85,7 +86,8 @@ def _links(
             continue
         _, received_before, missed_before = (before or {}).get(sender, (0, 0, 0))
         if received < received_before:  # the node has restarted, or its counter has wrapped
-            received_before = missed_before = 0
+            received_before = 0
+            missed_before = 0
         received -= received_before
         missed = max(0, missed - missed_before)
         if missed and not received:
@@ -121,7 +123,7 @@ def advice(
     strong = [item for item in bad if item[2] > LOUD_DBM]
     if len(strong) > len(bad) / 2:
         others = [str(item) for item in (1, 6, 11) if channel is None or abs(item - channel) > 3]
-        yield "strong frames are lost to interference on channel %s: move to channel %s" % (
+        yield "strong frames are lost to interference on channel {}: move to channel {}".format(
             "-" if channel is None else channel,
             " or ".join(others),
         )
@@ -136,11 +138,13 @@ def advice(
 
 def lines(found: dict) -> Iterator[str]:
     """Format the result of `listen`, with a row per receiver and a column per sender."""
-    yield "radio channel %s: the cluster uses %.1f %% of it" % (
+    yield "radio channel {}: the cluster uses {:.1f} % of it".format(
         found["channel"] or "-",
         100 * found["airtime"],
     )
-    yield "the fastest rate that works here is '%(allows)s'; cluster.toml sets '%(rate)s'" % found
+    yield "the fastest rate that works here is '{allows}'; cluster.toml sets '{rate}'".format(
+        **found
+    )
     yield ""
     by = {(sender, to): (rssi, loss) for sender, to, rssi, loss in found["links"]}
     label = _labeller(found.get("names", ()))
@@ -152,7 +156,7 @@ def lines(found: dict) -> Iterator[str]:
     yield ""
     relays = found.get("relays", ())
     for far, via in relays:
-        yield "%s has no good link to the leader, and is served via %s" % (label(far), label(via))
+        yield f"{label(far)} has no good link to the leader, and is served via {label(via)}"
     yield from found["advice"] or ["all direct links are good" if relays else "all links are good"]
 
 

@@ -95,7 +95,7 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
     fixed = [node for node in configs if reports[node].usb_digest != configs[node]["usb_digest"]]
     found = []
     if pushable:
-        what = "the settings of %s differ from the cluster file" % labels(cluster, pushable)
+        what = f"the settings of {labels(cluster, pushable)} differ from the cluster file"
         do = "'raftnow config push' shows the differences, and applies them"
         if failed := [node for node in reports if reports[node].trial < 0]:
             what += ", and a push has failed on " + labels(cluster, failed)
@@ -123,7 +123,7 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
     try:
         members = link.present()
     except LinkError as error:
-        raise LinkError("%s. A new secret or cluster name cannot be pushed: it needs USB" % error)
+        raise LinkError(f"{error}. A new secret or cluster name cannot be pushed: it needs USB")
     found = Plan(members, read_reports(link, members, ANSWER_S))
     if text := cluster.lacks(found.reports):
         raise UserError(text + ": use the file with which that was flashed")
@@ -163,11 +163,11 @@ def warnings(cluster: ClusterConfig, found: Plan) -> Iterator[str]:
         yield "the cluster cannot spare a voter, so writes pause and locks are lost in each restart"
     able = _may_vote(cluster, found.members)
     if len(able) < min(len(voters), 3):
-        yield "only %s may vote, so the cluster stops if one voter fails" % labels(cluster, able)
+        yield f"only {labels(cluster, able)} may vote, so the cluster stops if one voter fails"
     for node in found.with_less_heap:
         target = Target.of(cluster, node)
         facts = target.app_kb, target, labels(cluster, [node])
-        yield "an app may then hold only %s on %s  (%s)" % facts
+        yield "an app may then hold only {} on {}  ({})".format(*facts)
 
 
 def _may_vote(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:
@@ -210,9 +210,9 @@ def _differences(old: dict, new: dict) -> Iterator[tuple[str, str]]:
         if old.get(name) == new.get(name):
             continue
         if name in _SECRETS:
-            yield name, "%s: %s" % (name, "a new password" if name in new else "removed")
+            yield name, "{}: {}".format(name, "a new password" if name in new else "removed")
         else:
-            yield name, "%s: %s -> %s" % (name, shown(old, name), shown(new, name))
+            yield name, f"{name}: {shown(old, name)} -> {shown(new, name)}"
 
 
 def push(
@@ -241,7 +241,7 @@ def push(
     try:
         return _follow(link, cluster, found, packed.number, on_progress)
     except LinkError as error:
-        raise LinkError("%s. The nodes continue on their own: see 'raftnow status'" % error)
+        raise LinkError(f"{error}. The nodes continue on their own: see 'raftnow status'")
 
 
 def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
@@ -274,7 +274,9 @@ def _follow(
     voters = {node for node in found.reports if found.members[node] == VOTER}
     reports: dict[int, SettingsStatus] = {}
     announced = {0}  # the nodes whose restart has been reported; 0 is nobody's turn
-    desired, turn, progress_ms = number, 0, link.now_ms()
+    desired = number
+    turn = 0
+    progress_ms = link.now_ms()
     while link.now_ms() - progress_ms < 1000 * STALLED_S:
         answers = read_reports(link, found.members, POLL_S)
         reports |= answers
@@ -290,8 +292,9 @@ def _follow(
             for node in (*(one for one in answers if answers[one].running == number), current.turn):
                 if node not in announced:
                     announced.add(node)
-                    on_progress("%s restarts" % labels(cluster, [node]))
-            desired, turn = current.desired, current.turn
+                    on_progress(f"{labels(cluster, [node])} restarts")
+            desired = current.desired
+            turn = current.turn
             able = [node for node in answers if not 0 < desired == -answers[node].trial]
             if not turn and voters <= answers.keys() and not _late(able, answers, desired):
                 break
@@ -309,7 +312,8 @@ def _late(nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int
 
 def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
     """Wait for an active gateway. Return the last result of `gateway_status.described`."""
-    end_ms, last = link.now_ms() + 1000 * GATEWAY_S, None
+    end_ms = link.now_ms() + 1000 * GATEWAY_S
+    last = None
     while link.now_ms() < end_ms:
         leader = link.leader()
         reply = leader and link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)

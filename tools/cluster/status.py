@@ -172,10 +172,10 @@ def time_line(found: dict, names: dict[int, str]) -> str:
     label = node_label(found["node"] or 0, names.get(found["node"]))
     source = {"host": "a host", "app": "the app of " + label}.get(found["source"])
     age = timedelta(seconds=round(found["age_s"]))
-    text = "the time is %s, set by %s %s ago" % (found["local"], source or found["source"], age)
+    text = "the time is {}, set by {} {} ago".format(found["local"], source or found["source"], age)
     if abs(found["ahead_s"]) > CLOSE_S:
         side = "ahead of" if found["ahead_s"] > 0 else "behind"
-        text += ", and %s %s this host's" % (timedelta(seconds=abs(found["ahead_s"])), side)
+        text += ", and {} {} this host's".format(timedelta(seconds=abs(found["ahead_s"])), side)
     return text
 
 
@@ -272,8 +272,7 @@ def build_summary(  # noqa: C901
         node
         for node in reachable
         if node["id"] in distant
-        or model.nodes[node["id"]].leader in (leader, None)
-        and node not in odd
+        or (model.nodes[node["id"]].leader in (leader, None) and node not in odd)
     ]
     majority = len(voters) // 2 + 1
     problems = []
@@ -282,11 +281,11 @@ def build_summary(  # noqa: C901
     elif leader is None:
         problems.append(_no_leader(voters, reachable, majority))
     elif not voters:
-        what = "%s is the leader, but did not report the membership" % _label(nodes, leader)
+        what = f"{_label(nodes, leader)} is the leader, but did not report the membership"
         problems.append((what, "run this again in a moment"))
     for node in nodes:
         if node["id"] in switched_off:
-            what = "%s is switched off" % _label(nodes, node["id"])
+            what = "{} is switched off".format(_label(nodes, node["id"]))
             problems.append((what, "'raftnow fault start %d' switches it on" % node["id"]))
         elif agreed and node in odd:
             problems.append(_other_settings(node, agreed))
@@ -301,7 +300,7 @@ def build_summary(  # noqa: C901
         problems += [_no_member(node_id, names or {}) for node_id in sorted(unlisted)]
     for each in counts.get("waiting", ()):
         if each["id"] not in [node["id"] for node in odd]:
-            problems.append(("%s %s" % (_label(nodes, each["id"]), each["what"]), each["do"]))
+            problems.append(("{} {}".format(_label(nodes, each["id"]), each["what"]), each["do"]))
     if agreed and agreed["bytes_max"] != counts.get("bytes_max", agreed["bytes_max"]):
         what = "the cluster file has bytes_max = %d, but the store was created with %d"
         advice = "it cannot be changed: correct the file, or no new node can join"
@@ -318,7 +317,7 @@ def build_summary(  # noqa: C901
         advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
         problems.append((printable(what), advice))
     if leader and len(voters) == 1 and len(nodes) > 1:
-        what = "only %s can vote, so everything depends on it" % _label(nodes, leader)
+        what = f"only {_label(nodes, leader)} can vote, so everything depends on it"
         problems.append(
             (what, "wait: after a minute, two more nodes become voters if they may vote")
         )
@@ -459,11 +458,11 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
             do = "check its power, or move it closer"
             if leader:
                 do += "; if it is permanently lost: 'raftnow cluster remove %d'" % node["id"]
-            yield "%s, a %s, is silent" % (name, node["member"]), do
+            yield "{}, a {}, is silent".format(name, node["member"]), do
         return
     if leader and not node["is_led"]:
         # A node follows a leader only after a two-way handshake (firmware.node.peers).
-        what = "%s follows no leader: its frames do not reach the others" % name
+        what = f"{name} follows no leader: its frames do not reach the others"
         yield what, "move it closer, or restart it"
     if node["behind"] is not None and node["behind"] > BEHIND:
         yield "%s is %d entries behind" % (name, node["behind"]), "if that persists, move it closer"
@@ -494,7 +493,7 @@ def lines(status: dict) -> Iterator[str]:
     leader = status["leader"]
     text = "%s: %s, term %s, %d of %d voters reachable" % (
         status["state"],
-        "no leader" if leader is None else "%s leads" % _label(status["nodes"], leader),
+        "no leader" if leader is None else "{} leads".format(_label(status["nodes"], leader)),
         status["term"] or "-",
         status["voters_reachable"],
         status["voters"],
@@ -520,14 +519,14 @@ def lines(status: dict) -> Iterator[str]:
     if status["locks"] or status["ephemeral_keys"]:
         yield ""
     for name, holder in status["locks"].items():
-        yield "%s holds the lock %s" % (_label(status["nodes"], holder), printable(name))
+        yield "{} holds the lock {}".format(_label(status["nodes"], holder), printable(name))
     for owner in sorted(set(status["ephemeral_keys"].values())):
         keys = ", ".join(key for key, node in status["ephemeral_keys"].items() if node == owner)
-        yield "ephemeral keys of %s: %s" % (_label(status["nodes"], owner), printable(keys))
+        yield "ephemeral keys of {}: {}".format(_label(status["nodes"], owner), printable(keys))
     if status["problems"]:
         yield ""
     for problem in status["problems"]:
-        yield "! %s: %s" % (problem["what"], problem["do"])
+        yield "! {}: {}".format(problem["what"], problem["do"])
 
 
 # {column heading: (field of a node's status, formatter)}
@@ -550,7 +549,7 @@ def _row(node: dict, nodes: list[dict]) -> list:
     if node["name"]:
         columns["node"] = "id", lambda node_id: "%d %s" % (node_id, _label(nodes, node_id))
     if node.get("app") and not node["silent"]:
-        columns["role"] = "role", lambda role: "%s %s" % (role, APP_ERROR)
+        columns["role"] = "role", lambda role: f"{role} {APP_ERROR}"
     if node.get("via"):
         columns["signal"] = "via", lambda via: "via " + _label(nodes, via)
     cells = [(node.get(name), formatter) for name, formatter in columns.values()]

@@ -122,7 +122,7 @@ class LiveCluster(Observer[DemoNode]):
         world.at(1000 * spread_ms, self._set_time_of_host)
 
     def hardware_failed(self, node: DemoNode, error: Exception) -> None:
-        node.announce("its simulated inputs are disconnected: one raised %r" % error)
+        node.announce(f"its simulated inputs are disconnected: one raised {error!r}")
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
         # A client polls a node's store only after their handshake: then it trusts its frames.
@@ -211,7 +211,8 @@ class LiveCluster(Observer[DemoNode]):
 
         `codes` has the result of the last attempt, because a user may have deleted its keys since.
         """
-        values, leader = EXAMPLES[name].values, self.world.leader()
+        values = EXAMPLES[name].values
+        leader = self.world.leader()
         is_written = not values or any(
             values.keys() & store for store in self.world.stores().values()
         )
@@ -219,7 +220,8 @@ class LiveCluster(Observer[DemoNode]):
             return
         if name != self._example[0] or self.world.own_app != self._example[1]:
             return
-        wait_ms, codes = STEP_MS, []
+        wait_ms = STEP_MS
+        codes = []
         if leader is not None and not self.awaits_client:
             codes = self._propose(leader, update_command(values, expect=dict.fromkeys(values)))
             wait_ms = _RETRY_MS

@@ -36,7 +36,7 @@ class DemoNode(AppNode):
             ends = ["for %g s" % (ms / 1000)] if ms else []
             ends += ["until pin %d wakes it" % pin for pin in self.circuit.wake_pins()]
             awake_s = (self.world.now_us - self.circuit.woke_us) / 1e6
-            self._boot_message = "was awake for %.1f s, and then slept " % awake_s + " or ".join(
+            self._boot_message = f"was awake for {awake_s:.1f} s, and then slept " + " or ".join(
                 ends
             )
         super().sleep(ms)

@@ -21,4 +21,4 @@ class ImageError(UserError):
         instead: str = "raftnow works with the official images of MicroPython v1.27.0 for the"
         " ESP32, S2, S3, C3, C5 and C6, from micropython.org/download",
     ) -> None:
-        super().__init__("%s: %s" % (why, instead))
+        super().__init__(f"{why}: {instead}")

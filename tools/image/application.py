@@ -88,4 +88,4 @@ class Application:
         for segment in self._image.segments:
             if 0 <= address - segment.addr <= len(segment.data) - size:
                 return segment.data, address - segment.addr
-        raise ImageError("a table in this image points to 0x%08x, where there is no data" % address)
+        raise ImageError(f"a table in this image points to 0x{address:08x}, where there is no data")

@@ -39,7 +39,8 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
     Raises:
         ImageError: The image is unsupported, or the result does not fit its partition.
     """
-    kind, (start, application) = official.kind, official.application
+    kind = official.kind
+    (start, application) = official.application
     begin = {"inisetup.py": build.compiled("inisetup.py", BLANK.encode())}
     frozen = freeze(application, begin | (build.modules() if modules is None else modules))
     before = official.data[: start - kind.offset]
@@ -68,14 +69,14 @@ def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
     digests = packing.freezable(app)
     if not digests:
         return {}
-    index, source = FROZEN + "/__init__.py", "DIGESTS = %r" % (tuple(sorted({*digests.values()})),)
-    modules = {"%s/%s/%s.py" % (FROZEN, digests[name], name): app[name] for name in digests}
+    index, source = FROZEN + "/__init__.py", f"DIGESTS = {tuple(sorted({*digests.values()}))!r}"
+    modules = {f"{FROZEN}/{digests[name]}/{name}.py": app[name] for name in digests}
     return modules | {index: build.compiled(index, source.encode())}
 
 
 def file_name(start: str, kind: images.Kind) -> str:
     """Return the image file name for chip model `kind`, with the prefix `start`."""
-    return "%s-%s.bin" % (start, kind.name.lower())
+    return f"{start}-{kind.name.lower()}.bin"
 
 
 def describe_dry_run() -> Iterator[str]:
@@ -103,7 +104,7 @@ def main(arguments: list[str]) -> None:
         for kind in KINDS.values():
             Path(file_name(prefix, kind)).write_bytes(firmware_image(images.get(kind)).data)
     except (ImageError, OSError) as error:
-        sys.exit("error: %s" % error)
+        sys.exit(f"error: {error}")
 
 
 if __name__ == "__main__":

@@ -41,7 +41,7 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
         ValueError: A module cannot be frozen.
     """
     for path in modules.keys() & {"boot.py", "main.py"}:
-        raise ValueError("%s must stay a file, so that users can change it" % path)
+        raise ValueError(f"{path} must stay a file, so that users can change it")
     image = Application(application)
     found = Interpreter(image)
     parsed = [Module(path, data) for path, data in modules.items()]
@@ -106,7 +106,8 @@ class Interpreter:
         self.region = self._find_region()
 
     def _find_strings(self) -> tuple[int, list[str]]:
-        pool, strings = 0, []
+        pool = 0
+        strings = []
         for _ in range(3):  # MicroPython has three qstr pools
             header = _words(pool, len(strings) | (_SORTED if strings else 0), _POOL_CAPACITY)
             pools = [(at, self._read_pool(at)) for at in self._application.find(header)]
@@ -136,7 +137,9 @@ class Interpreter:
         The builtins table stores a type's name followed by its address. A type object starts with
         the address of `type`, flags, and the qstr of its name.
         """
-        application, number, found = self._application, self.strings.index(name), set()
+        application = self._application
+        number = self.strings.index(name)
+        found = set()
         for at in application.find(_words(_string(number))):
             (address,) = self._read(at + 4, "<I")
             if application.start <= address < application.end:
@@ -173,7 +176,9 @@ class Interpreter:
         Its fields are start, end, size, buses, memory types and capabilities. Its addresses have 25
         bits.
         """
-        start, end, found = self._application.start, self._application.end, []
+        start = self._application.start
+        end = self._application.end
+        found = []
         for at in range(start, end - 24, 4):
             first, behind, size, _, memories, _ = self._read(at, "<6I")
             if first <= start & 0x1FFFFFF < behind == first + size and (first | size) % _PAGE == 0:
@@ -199,7 +204,8 @@ def _redirect(image: Application, old: int, new: int) -> None:
 
 def _loads(address: int, register: int) -> tuple[bytes, bytes]:
     """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
-    high, low = address + 0x800 & 0xFFFFF000, address & 0xFFF
+    high = address + 0x800 & 0xFFFFF000
+    low = address & 0xFFF
     return _words(high | register << 7 | 0x37), _words(low << 20 | register * 0x8080 | 0x13)
 
 
@@ -287,7 +293,7 @@ class Tables:
 
 def _only(found: Collection[_Found], what: str) -> _Found:
     if len(found) != 1:
-        raise ImageError("we do not know this version of MicroPython, as its %s differ" % what)
+        raise ImageError(f"we do not know this version of MicroPython, as its {what} differ")
     return next(iter(found))
 
 

@@ -85,13 +85,13 @@ class Image:
 
     def __init__(self, kind: Kind, data: bytes, source: object = "this file") -> None:
         if len(data) < 0x20000 or data[0] != MAGIC:
-            raise ImageError("%s is not an image of MicroPython for the ESP32" % source)
+            raise ImageError(f"{source} is not an image of MicroPython for the ESP32")
         number = struct.unpack_from("<H", data, 12)[0]
         if number != kind.number:
             other = BY_NUMBER[number].name if number in BY_NUMBER else "chip %d" % number
             raise ImageError(
-                "%s is for the %s, and this board has an %s" % (source, other, kind.name),
-                "download %s from micropython.org/download" % kind.release,
+                f"{source} is for the {other}, and this board has an {kind.name}",
+                f"download {kind.release} from micropython.org/download",
             )
         version = re.search(rb"v(\d+)\.(\d+)\.[^ \0]* on \d{4}-", data)
         if version is None or tuple(map(int, version.groups())) < OLDEST:
@@ -99,8 +99,9 @@ class Image:
         table = data[partitions.TABLE_ADDRESS - kind.offset :][: partitions.TABLE_BYTES]
         applications = [one for one in partitions.unpack(table) if one.type == partitions.TYPE_APP]
         if applications not in ([partitions.STOCK_APPLICATION], [partitions.APPLICATION]):
-            raise ImageError("%s has its application at another offset" % source)
-        start, size = partitions.APPLICATION.address, partitions.APPLICATION.size
+            raise ImageError(f"{source} has its application at another offset")
+        start = partitions.APPLICATION.address
+        size = partitions.APPLICATION.size
         self.version = version[0].split()[0].decode(errors="replace")
         self.kind = kind
         self.data = data
@@ -123,7 +124,7 @@ def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
     try:
         return Image(kind, pathlib.Path(file).read_bytes(), file)
     except OSError as error:
-        raise ImageError("cannot read %s" % file, str(error.strerror))
+        raise ImageError(f"cannot read {file}", str(error.strerror))
 
 
 def psram_variant(kind: Kind, psram: str) -> str:
@@ -143,7 +144,7 @@ def is_cached(kind: Kind) -> bool:
 
 def cache_path(kind: Kind) -> pathlib.Path:
     """Return the file in which the official image for `kind` is cached."""
-    return CACHE / ("%s-%s.bin" % (kind.release, RELEASE))
+    return CACHE / (f"{kind.release}-{RELEASE}.bin")
 
 
 def _official(kind: Kind) -> bytes:
@@ -155,14 +156,15 @@ def _official(kind: Kind) -> bytes:
         with urllib.request.urlopen(URL + path.name, timeout=30) as answer:
             data = answer.read()
     except (OSError, http.client.HTTPException) as error:
-        data, why = b"", str(error)
+        data = b""
+        why = str(error)
     if not _is_official(kind, data):
         advice = "go online"
         # Python from python.org has no root certificates on a Mac by default.
         if "CERTIFICATE" in why:
             advice = "on a Mac, open 'Install Certificates.command' in Python's folder"
         raise ImageError(
-            "MicroPython cannot be downloaded from micropython.org (%s)" % why,
+            f"MicroPython cannot be downloaded from micropython.org ({why})",
             f"{advice}, or download {path.name} from the files of raftnow's release,"
             f" and put it in {CACHE}",
         )

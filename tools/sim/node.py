@@ -69,7 +69,7 @@ def chip_of(mac: bytes) -> int:
 def describe_error(error: BaseException) -> str:
     """Return a string like "KeyError in tick: 3"."""
     *_, (frame, _) = walk_tb(error.__traceback__)
-    return "%s in %s: %s" % (type(error).__name__, frame.f_code.co_name, error)
+    return f"{type(error).__name__} in {frame.f_code.co_name}: {error}"
 
 
 class SimulatedNode:
@@ -253,7 +253,9 @@ class SimulatedNode:
             PowerCut: The power is cut during a flash write at startup.
             JournalDamaged: The journal cannot be recovered.
         """
-        clock, radio, numbers = self.clock, self.radio, self.identity.numbers
+        clock = self.clock
+        radio = self.radio
+        numbers = self.identity.numbers
         self.boots += 1
         self.console = Console(self.files, self.clock_ms)
         clock.restart(self.world.now_us - self.random.randrange(1_000_000))  # a random origin
@@ -263,8 +265,10 @@ class SimulatedNode:
         if self.config.pushed or has_pushed_settings(numbers):
             self.config = settings_files.load_pushed(self.files, numbers, Config, lambda why: None)
         radio.restart_espnow()
-        radio.is_silent, radio.router = False, None
-        radio.channel, radio.rate = self.identity.channel() or self.config.channel, self.config.rate
+        radio.is_silent = False
+        radio.router = None
+        radio.channel = self.identity.channel() or self.config.channel
+        radio.rate = self.config.rate
         epoch_age_ms = 0 if self.epoch_left_ms is None else EPOCH_MS - self.epoch_left_ms
         clock.shift(epoch_age_ms)
         journal = partial(WatchedJournal, durable=self.durable, on_write=self._on_write)
@@ -287,7 +291,8 @@ class SimulatedNode:
         self.driver = None
         self.calls = []
         self.flash_faults.cut_at_sync = 0
-        self.clock.stale_us = self._paused_us = None
+        self.clock.stale_us = None
+        self._paused_us = None
 
     def _die(self, how: str) -> None:
         self.halt()
@@ -332,17 +337,21 @@ class SimulatedNode:
 
     def step(self) -> int:
         """Run the waiting calls and then the driver, and return its next deadline in ms."""
-        clock, processor, driver = self.clock, self.processor, self.running
+        clock = self.clock
+        processor = self.processor
+        driver = self.running
         clock.begin_work(self.world.now_us)
         if processor:
             processor.before_step()
-        calls, self.calls = self.calls, []
+        calls = self.calls
+        self.calls = []
         for call in calls:
             self.call_began_us = clock.time_us
             if processor:
                 processor.charge("call", len(calls))
             call(driver)
-        clock.stale_us, self._paused_us = self._paused_us, None
+        clock.stale_us = self._paused_us
+        self._paused_us = None
         deadline_ms = driver.step()
         self._unfed_steps += 1
         self._watchdog.check(deadline_ms, self.clock_ms())

@@ -121,7 +121,8 @@ class World(Environment, Generic[Node]):
             **(settings or {}),
         }
         self._own_settings = own_settings or {}
-        self._kind, self._own_kinds = kind, own_kinds or {}
+        self._kind = kind
+        self._own_kinds = own_kinds or {}
         config = Config(self.config_of(1))
         replay = replay or "World(seed=%d, nodes=%d), driven as in the test" % (seed, nodes)
         super().__init__(seed, config, replay)

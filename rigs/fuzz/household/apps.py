@@ -15,7 +15,7 @@ BAD = {
     "raises": "1 / 0",
     "raises on node 1": "1 / (cluster.node.id - 1)",
     "resets": "machine.reset()",
-    "crashes": "print(%r)" % CRASH,
+    "crashes": f"print({CRASH!r})",
 }
 
 _APP = """\

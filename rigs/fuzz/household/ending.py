@@ -37,8 +37,11 @@ class Ending:
     def __init__(
         self, house: House, invariants: Invariants, owner: Owner, note: Callable[[str], object]
     ) -> None:
-        self._house, self._world = house, house.world
-        self._invariants, self._owner, self._note = invariants, owner, note
+        self._house = house
+        self._world = house.world
+        self._invariants = invariants
+        self._owner = owner
+        self._note = note
 
     def play(self) -> None:
         """Raise Violation unless the run ends well."""
@@ -86,7 +89,8 @@ class Ending:
         raise self._world.violation("liveness", "the owner cannot finish a recipe")
 
     def _is_settled(self) -> bool:
-        metadata, members = self._world.checks.metadata, self._world.checks.configuration
+        metadata = self._world.checks.metadata
+        members = self._world.checks.configuration
         is_changing = max(metadata[APP + 1], metadata[SETTINGS + 1]) >= ON_TRIAL
         return not (is_changing or metadata[TURN] & 0xFF) and all(
             (node.apps.running_app, node.config.pushed) == (metadata[APP], metadata[SETTINGS])
@@ -174,11 +178,12 @@ class Ending:
                 return awake <= {int(key.removeprefix(prefix)) for key, _ in keys} <= present
 
             if feature in self._house.features:
-                self._demand("the right %s keys" % feature, are_right)
+                self._demand(f"the right {feature} keys", are_right)
 
     def _demand_gateway(self) -> None:
         """Demand that a change from the broker is committed, and published."""
-        broker, topic = self._house.wifi.broker, "raftnow/%s/store/goal" % CLUSTER
+        broker = self._house.wifi.broker
+        topic = f"raftnow/{CLUSTER}/store/goal"
         goal = "%d" % self._world.now_ms
 
         def is_published() -> bool:
@@ -235,11 +240,12 @@ class Ending:
             if any("bug" in problem["do"] for problem in problems):
                 break
             self._world.run(5000)
-        facts = "; ".join("%(what)s: %(do)s" % problem for problem in problems)
+        facts = "; ".join("{what}: {do}".format(**problem) for problem in problems)
         raise self._world.violation("liveness", "'raftnow status' says: " + facts)
 
     def _is_excused(self, problem: dict, found: dict) -> bool:
-        what, house = problem["what"], self._house
+        what = problem["what"]
+        house = self._house
         excused = [node for node in house.nodes(with_battery=True) if node.board.is_on_battery]
         if "everything depends on it" in what:  # it is true, unless two more could vote
             leader = self._world.nodes[found["leader"]]

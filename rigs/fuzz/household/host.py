@@ -46,7 +46,9 @@ class Usb:
     """The stand-in for a SerialBoard that is connected to `board`."""
 
     def __init__(self, house: House, board: Board) -> None:
-        self.port, self._house, self._board = board.mac, house, board
+        self.port = board.mac
+        self._house = house
+        self._board = board
         self._is_stopped = False
 
     def __enter__(self) -> Self:
@@ -85,7 +87,8 @@ class Usb:
             assert self._board.node is None, "a command erases the journal of a node"
             return ()
 
-        numbers, files = self._board.identity.numbers, self._board.files
+        numbers = self._board.identity.numbers
+        files = self._board.files
         nvs = SimpleNamespace(erase_key=lambda name: numbers.set(name, 0), commit=lambda: None)
         modules = {
             "os": SimpleNamespace(
@@ -103,7 +106,8 @@ class Usb:
         return output.getvalue()
 
     def restart(self) -> None:
-        self._is_stopped, world = False, self._house.world
+        self._is_stopped = False
+        world = self._house.world
         world.run(_USB_MS)
         settings = provision.config_of(cast(SerialBoard, self))
         if settings.get("role") == flash.NODE:
@@ -126,7 +130,8 @@ class Host:
     """
 
     def __init__(self, house: House) -> None:
-        self._house, self._world = house, house.world
+        self._house = house
+        self._world = house.world
         self.agreed: list[str] = []
         self.accepted: list[str] = []
         self._radio = CollectorRadio(house.world)
@@ -168,7 +173,8 @@ class Host:
         return ""
 
     def _replacements(self) -> list[tuple[object, dict[str, Any]]]:
-        world, random_bytes = self._world, self._random.randbytes
+        world = self._world
+        random_bytes = self._random.randbytes
         time = SimpleNamespace(monotonic=lambda: world.now_us / 1e6, time=self.unix_s)
 
         def change(to: link.Link, node: int | None, data: bytes, timeout_s: float) -> Command:
@@ -197,7 +203,8 @@ class Host:
 
     def _connect(self) -> socket.socket:
         """Switch on the collector, and return the host's end of the cable."""
-        radio, random_bytes = self._radio, self._random.randbytes
+        radio = self._radio
+        random_bytes = self._random.randbytes
         while radio.receive():
             pass
         own = Config(provision.config_of(self.usb(self._house.collector.mac))).collector

@@ -64,8 +64,9 @@ class Board:
     """
 
     def __init__(self, number: int, room: int = 0, is_on_battery: bool = False) -> None:
-        self.mac = "%012x" % number
-        self.room, self.is_on_battery = room, is_on_battery
+        self.mac = f"{number:012x}"
+        self.room = room
+        self.is_on_battery = is_on_battery
         self.node: HouseNode | None = None
         self.erase()
 
@@ -81,14 +82,17 @@ class HouseNode(AppNode):
 
     house: "House"
     board: Board
-    is_halted = has_crashed = False
+    is_halted = False
+    has_crashed = False
 
     def install(self, board: Board, settings: dict) -> None:
         """Run on `board` from the next boot on, with the `settings` of its config file."""
         if board.node is None:  # it must not draw the epoch of an earlier board with this id
             self.random = Random("%d/board %s" % (self.world.seed, board.mac))
-        self.board, board.node = board, self
-        self.files, self.identity = board.files, board.identity
+        self.board = board
+        board.node = self
+        self.files = board.files
+        self.identity = board.identity
         self.crashes = Crashes(board.identity.numbers)
         self.flash(settings | ({} if "real_timers" in self.house.features else _SHORT_SETTINGS))
         self.set_input(apps.ON_BATTERY, board.is_on_battery)
@@ -141,7 +145,8 @@ class House(Observer[HouseNode]):
     """
 
     def __init__(self, seed: int, voters: int, features: list[str], **options) -> None:
-        self.features, self.is_logging = features, "full" in features
+        self.features = features
+        self.is_logging = "full" in features
         self.wifi = Wifi()
         self._random = Random("%d/house" % seed)
         self._made = 0  # boards so far
@@ -172,7 +177,8 @@ class House(Observer[HouseNode]):
         )
         self._set_up_router(Random("%d/router" % seed))
         self.world.own_app = apps.modules("plain", 0, features)
-        self.world.air.reach, self.world.message_of = self._reach, self._message_of
+        self.world.air.reach = self._reach
+        self.world.message_of = self._message_of
         for node_id, board in enumerate(self.boards, 1):
             node = self.world.nodes.get(node_id) or self.world.add_node(node_id, voters=[])
             node.install(board, configs[node_id])
@@ -242,7 +248,8 @@ class House(Observer[HouseNode]):
         if sender is None or receiver is None:  # the collector
             return True
         if "weak_links" in self.features:
-            link, random = frozenset((sender.mac, receiver.mac)), self._random.random
+            link = frozenset((sender.mac, receiver.mac))
+            random = self._random.random
             loss = self._weakness.setdefault(link, _WEAK_LOSS * random()) * frame.length / FRAME_MAX
             if random() < loss:
                 return False
@@ -255,7 +262,8 @@ class House(Observer[HouseNode]):
         self._nodes[node.mac] = node
 
     def booted(self, node: HouseNode) -> None:
-        config, cluster = node.config, node.running.transport.codec.cluster
+        config = node.config
+        cluster = node.running.transport.codec.cluster
         for at, secret in enumerate(filter(None, (config.secret, config.next_secret))):
             number = config.secret_number + at
             if (cluster, number) not in self._readers:
@@ -274,7 +282,8 @@ class House(Observer[HouseNode]):
             self.world.after(0, self.world.checks.broken, "own files", "node %d " % node.id + text)
 
     def repaired(self) -> None:
-        self._length_max, broker = FRAME_MAX, self.wifi.broker
+        self._length_max = FRAME_MAX
+        broker = self.wifi.broker
         broker.reason = 0
         broker.has_internet = True
         broker.silent_servers.clear()
@@ -302,7 +311,8 @@ class House(Observer[HouseNode]):
         return random.choice(random.choice((nodes, leaders or nodes)))
 
     def fault_power(self, random: Random, seconds: float) -> str:
-        victim, nodes = self._victim(random), self.nodes(with_battery=True)
+        victim = self._victim(random)
+        nodes = self.nodes(with_battery=True)
         chosen = random.choice(([victim], [victim], nodes, [n for n in nodes if n is not victim]))
         for node in chosen:
             node.kill()

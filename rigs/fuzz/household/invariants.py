@@ -53,7 +53,8 @@ class _Generation(Checks):
     def __init__(self, invariants: "Invariants", generation: int) -> None:
         world = self._world = invariants.world
         super().__init__(world, world.nodes[1].config)
-        self._invariants, self.generation = invariants, generation
+        self._invariants = invariants
+        self.generation = generation
         self.boots: set[tuple[int, int]] = set()  # (node id, boot) in this generation
         self.counts = world.checks.counts
         for node in world.nodes.values():
@@ -144,7 +145,8 @@ class Invariants(Observer[HouseNode]):
         check_linearizability(self.world)
 
     def booted(self, node: HouseNode) -> None:
-        generation, older = node.running.replica.generation, self.checks
+        generation = node.running.replica.generation
+        older = self.checks
         if generation > older.generation:
             self.check_history()
             self.world.history.forget_results()
@@ -181,5 +183,5 @@ class Invariants(Observer[HouseNode]):
             holders = [holder.id for holder in self.holders(lock)]
             self.checks.counts["locks"] += holders == [node.id]
             if len(holders) > 1:  # raise it outside the app, which could catch it
-                facts = "nodes %s switch on the %s" % (holders, lock)
+                facts = f"nodes {holders} switch on the {lock}"
                 self.world.after(0, self.checks.broken, "one output", facts)

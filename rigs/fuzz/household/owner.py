@@ -67,8 +67,11 @@ class Owner:
         self.host, self.random = Host(house), Random(0)
         self.host.agreed.append(_DELETES_FILES)
         self.file = str(folder / "cluster.toml")
-        self._house, self._world, self._invariants = house, house.world, invariants
-        self._old_file, self._note = folder / "old.toml", note
+        self._house = house
+        self._world = house.world
+        self._invariants = invariants
+        self._old_file = folder / "old.toml"
+        self._note = note
         house.first_file.save(self.file)
         self._copies = [Path(self.file).read_bytes()]  # each content that the file has had
         self._backup = folder / "backup.json"
@@ -102,10 +105,12 @@ class Owner:
 
     def _run(self, text: str, function: Callable[[], object]) -> bool:
         """Run a command once. It must lose no data unasked, and a rejected one has no effect."""
-        invariants, content = self._invariants, Path(self.file).read_bytes()
+        invariants = self._invariants
+        content = Path(self.file).read_bytes()
         self._copies += [content] * (content not in self._copies)
         configs = self._configs()
-        requests, changes = len(invariants.requests), len(invariants.changes)
+        requests = len(invariants.requests)
+        changes = len(invariants.changes)
         self._note("raftnow " + text)
         with self._guarding_data():
             error = self.host.run(function)
@@ -193,7 +198,8 @@ class Owner:
     def do_push_bad_settings(self) -> bool:
         """It succeeds if the cluster rolls back. The owner then corrects the file."""
         name, value = self.random.choice((CRASHING, CRASHING, CRASHING, UNHEARD))
-        board, changes = self.random.choice(self._house.boards), len(self._invariants.changes)
+        board = self.random.choice(self._house.boards)
+        changes = len(self._invariants.changes)
         with self._editing() as cluster:
             setattr(entry := self._entry(cluster, board), name, value)
         before = self._settings
@@ -229,7 +235,8 @@ class Owner:
 
     def _spare(self, count: int = 1, voters: bool = False) -> list[HouseNode]:
         """Choose `count` nodes, but leave one that has healthy data and may vote. Or return []."""
-        members, cluster = self._world.checks.configuration, ClusterConfig.load(self.file)
+        members = self._world.checks.configuration
+        cluster = ClusterConfig.load(self.file)
         keepers = [
             node
             for node in self._house.nodes()
@@ -406,7 +413,8 @@ class Owner:
     def do_repair(self) -> bool:
         """Damage a store, if the other nodes can tell. Repair it now, or leave that for later."""
         self._house.await_calm()
-        world, damaged = self._world, self._invariants.damaged
+        world = self._world
+        damaged = self._invariants.damaged
         voters = world.checks.configuration.voters
         nodes = [node for node in self._house.nodes() if node.alive]
         nodes = [node for node in nodes if node.running.replica.is_current()]
@@ -418,7 +426,8 @@ class Owner:
         self._note("the store of node %d is damaged" % node.id)
         damaged.add(node.id)
         KeyValueStore.apply(node.running.state_machine, set_command(SERIAL, DAMAGED))
-        boots, numbers = node.boots, node.identity.numbers
+        boots = node.boots
+        numbers = node.identity.numbers
 
         def is_detected() -> bool:
             return numbers.get(nvs.DIVERGED) > 0 or node.boots > boots
@@ -436,7 +445,8 @@ class Owner:
         """Change a value by mistake, and restore the last backup."""
         if not (self._backup.exists() or self.do_back_up()):
             return False
-        path, goal = str(self._backup), self.random.randrange(1, 100)
+        path = str(self._backup)
+        goal = self.random.randrange(1, 100)
         self._world.propose(self.random.choice(self._house.nodes()).id, set_command("goal", goal))
         self._world.run(500)
         return self.command("restore", partial(store_commands.restore, path, self.file, True))
@@ -449,7 +459,8 @@ class Owner:
 
     def next_chore(self) -> Callable[[], bool] | None:
         """Return the next step of a recipe that is unfinished, or None."""
-        cluster, checks = ClusterConfig.load(self.file), self._world.checks
+        cluster = ClusterConfig.load(self.file)
+        checks = self._world.checks
         nodes = self._house.nodes(with_battery=True)
         if self._lacks_majority():
             return self._recover

@@ -81,11 +81,12 @@ class HouseholdRun:
         return {"expired": [], "actions": self.succeeded, "steps": self.steps, "diary": self.diary}
 
     def _note(self, text: str) -> None:
-        self.diary.append("%6.1f s  %s" % (self.world.now_ms / 1000, text))
+        self.diary.append(f"{self.world.now_ms / 1000:6.1f} s  {text}")
 
     def play(self) -> None:
         """Play the steps and the ending. Raises Violation."""
-        world, house = self.world, self._house
+        world = self.world
+        house = self._house
         with contextlib.ExitStack() as stack:
             stack.enter_context(contextlib.redirect_stdout(io.StringIO()))  # the firmware prints
             for module, timers in {} if "real_timers" in house.features else SHORT_TIMERS.items():
@@ -108,11 +109,12 @@ class HouseholdRun:
 
     def _begin_fault(self, name: str, random: Random) -> None:
         """Begin a fault soon. Half of the time, the next step does not wait for its end."""
-        seconds, fault = random.uniform(1, 8), getattr(self._house, "fault_" + name)
+        seconds = random.uniform(1, 8)
+        fault = getattr(self._house, "fault_" + name)
 
         def begin() -> None:
             if text := fault(random, seconds):
-                self._note("for %.1f s, %s" % (seconds, text))
+                self._note(f"for {seconds:.1f} s, {text}")
 
         if random.random() < 0.5:
             self._house.suffer(begin, random.uniform(0, 3), seconds)

@@ -134,8 +134,10 @@ class _ESPNow(io.IOBase):
         self._reserved = None
         self._rxbuf = 2 * (_PACKET + MAX_DATA_LEN)
         self._peers = []
-        self._sent = self._answered = 0
-        self._rx_packets = self._dropped = 0
+        self._sent = 0
+        self._answered = 0
+        self._rx_packets = 0
+        self._dropped = 0
         self._arrived = 0
         self._partial_frame = None  # the remainder of a partially written frame
         self._sizes = deque((), _QUEUE_MAX)  # bytes held by each queued frame
@@ -163,7 +165,8 @@ class _ESPNow(io.IOBase):
                 self._buffer = bytearray()
                 self._buffer_bytes = self._rxbuf
             else:
-                self._buffer = self._partial_frame = None
+                self._buffer = None
+                self._partial_frame = None
                 self._peers.clear()
                 self._sent = self._answered
                 self._answered_serial = self._serial
@@ -176,7 +179,7 @@ class _ESPNow(io.IOBase):
         if rate is not None:
             if not any(map(network.driver.is_active, (network.STA_IF, network.AP_IF))):
                 raise OSError(errno.ENOENT)
-            if _HAS_ONE_RATE or rate >= RATE_LORA_250K and not network.driver.has_long_range():
+            if _HAS_ONE_RATE or (rate >= RATE_LORA_250K and not network.driver.has_long_range()):
                 raise OSError(errno.EPERM, "ESP_FAIL")
             network.driver.rate = rate
             network.driver.publish()
@@ -230,7 +233,8 @@ class _ESPNow(io.IOBase):
         if not self._wait(timeout_ms):
             return 0
         magic, length, ms, rssi = struct.unpack(_LAYOUT, self._take(_HEADER))
-        mac = body = None
+        mac = None
+        body = None
         if magic == _MAGIC and length <= len(memoryview(message)):
             mac = self._take(ADDR_LEN)
             body = mac and self._take(length)
@@ -334,7 +338,8 @@ class _ESPNow(io.IOBase):
     def send(self, mac, message, sync=True):
         """Broadcast `message`, whichever peer `mac` names. With `sync`, wait until it is sent."""
         self._check_active()
-        message, mac = memoryview(message), _address(mac)
+        message = memoryview(message)
+        mac = _address(mac)
         if sync:
             self._settle()
         if not 0 < len(message) <= _MAX_V2:

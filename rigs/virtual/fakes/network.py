@@ -141,9 +141,11 @@ class WLAN:
     def _set(self, name, value):
         if name != "channel" and name not in self._values:
             raise ValueError("unknown config param")
-        if not self._active and (name == "txpower" or name == "channel" and self._number == STA_IF):
+        if not self._active and (
+            name == "txpower" or (name == "channel" and self._number == STA_IF)
+        ):
             raise OSError("Wifi Not Started")
-        if not self._active and (name == "pm" or name == "ssid" and driver.is_active(STA_IF)):
+        if not self._active and (name == "pm" or (name == "ssid" and driver.is_active(STA_IF))):
             raise OSError("Wifi Invalid Mode")
         if name == "channel":
             # On the official image, an access point exists only on the channels 1 to 11.

@@ -68,14 +68,16 @@ class _BothConsoles(io.IOBase):
         return len(data)
 
 
-_print, _both = print, _BothConsoles()
+_print = print
+_both = _BothConsoles()
 builtins.print = lambda *values, file=_both, **options: _print(*values, file=file, **options)
 
 
 def dupterm(stream=None, index=0):
     """Set the second console. It gets what `print` writes; dupterm_notify() reads its input."""
     global _second
-    previous, _second = _second, stream
+    previous = _second
+    _second = stream
     return previous
 
 

@@ -133,7 +133,8 @@ class SoakClient:
         return self._random.choice(reachable)
 
     def _ask(self):
-        random, client = self._random, self._link.client
+        random = self._random
+        client = self._link.client
         kind = random.choices(("set", "add", "cas", "read"), (30, 15, 20, 35))[0]
         self._called_us = now_us()
         self._tries = 1

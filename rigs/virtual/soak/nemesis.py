@@ -19,7 +19,8 @@ FAULTS += ("deafen", "step-down", "time-out", "transfer", "remove", "add")
 def schedule(seed: int, seconds: float) -> list[tuple[float, str]]:
     """Return the fault schedule as a sorted list of (time in s, one of FAULTS or "heal")."""
     random = Random("%d/schedule" % seed)
-    events, begin_s = [], _FIRST_S
+    events = []
+    begin_s = _FIRST_S
     while begin_s < seconds:
         for _ in range(random.randint(1, 3)):
             events.append(
@@ -71,11 +72,12 @@ class Nemesis:
         except FaultError:
             return  # this fault needs a leader, and there is none
         self.done[kind] += 1
-        self._on_progress("%6.1f s  %s" % (at_s, fault))
+        self._on_progress(f"{at_s:6.1f} s  {fault}")
 
     def _fault(self, kind):
         """Pick a fault of this kind. Half of them target the leader, which does the most harm."""
-        random, nodes = self._random, list(self._nodes)
+        random = self._random
+        nodes = list(self._nodes)
         if kind == "blackout":
             return Fault("kill", (tuple(nodes),))
         random.shuffle(nodes)
@@ -83,7 +85,8 @@ class Nemesis:
         if leader is not None and random.random() < 0.5:
             nodes.sort(key=leader.__ne__)
         count = random.randint(1, max(1, len(nodes) // 2))
-        some, others = tuple(nodes[:count]), tuple(nodes[count:])
+        some = tuple(nodes[:count])
+        others = tuple(nodes[count:])
         amount = {"pause": random.randint(200, 2000), "mute": 50, "deafen": 50}.get(kind, 100)
         groups = (some, others) if kind in ("partition", "cut") else (some,)
         return Fault(kind, groups, amount, _FAULT_PHASE_S // 2 if kind in LASTING else None)

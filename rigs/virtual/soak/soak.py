@@ -91,7 +91,7 @@ def run(
         check(soak.notes.history)
         is_linearizable = True
     except NotLinearizable as error:
-        on_progress("not linearizable: %s" % error)
+        on_progress(f"not linearizable: {error}")
         is_linearizable = False
     return {
         "ok": is_linearizable and not wrong,
@@ -215,7 +215,8 @@ class _Soak:
         return voters == self._voters
 
     def _write(self):
-        called_us, value = now_us(), self.notes.new_value()
+        called_us = now_us()
+        value = self.notes.new_value()
         command = self._watch.set(None, 0, value, 15)
         self.notes.changed("final", called_us, command)
         return command.state == DONE

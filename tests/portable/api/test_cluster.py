@@ -100,9 +100,11 @@ def test_any_node_reads_what_any_other_has_written():
         for node_id in (1, 2, 3):
             for stale in (False, True):
                 read = nodes.do(nodes[node_id].get("7", "default", stale=stale))
-                assert read == value and type(read) is type(value)
+                assert read == value
+                assert type(read) is type(value)
     nodes.do(nodes[2].delete(7))
-    assert nodes.do(nodes[1].get(7)) is None and nodes.do(nodes[3].get(7, [])) == []
+    assert nodes.do(nodes[1].get(7)) is None
+    assert nodes.do(nodes[3].get(7, [])) == []
 
 
 def test_concurrent_adds_return_their_own_sums():
@@ -224,7 +226,9 @@ def test_watch_yields_the_current_values_and_then_only_changes():
     nodes = Nodes()
     nodes.do(nodes[1].update({"t/b": 2, "t/a": 1, "u": 3}))
     nodes.run(100)
-    one, some, every = [], [], []
+    one = []
+    some = []
+    every = []
 
     async def scenario():
         cluster = nodes[2]
@@ -243,7 +247,8 @@ def test_watch_yields_the_current_values_and_then_only_changes():
             task.cancel()
 
     nodes.do(scenario(), 2000)
-    assert one == [("5", None), ("5", 1), ("5", True), ("5", None)] and one[2][1] is True
+    assert one == [("5", None), ("5", 1), ("5", True), ("5", None)]
+    assert one[2][1] is True
     assert some == [("t/a", 1), ("t/b", 2), ("t/a", None)]
     assert every == some[:2] + [("u", 3)] + one[1:3] + some[2:] + one[3:]
 
@@ -270,7 +275,9 @@ def test_watcher_ends_with_the_store_across_snapshots_overflows_and_cancellation
                 copy[key] = latest[key] = value
 
     async def scenario(prefix):
-        watcher, copy, latest = nodes[1].watch(prefix=prefix), {}, {}
+        watcher = nodes[1].watch(prefix=prefix)
+        copy = {}
+        latest = {}
         for number in range(1, 61):
             task = asyncio.create_task(follow(watcher, copy, latest))
             if random.below(4):
@@ -301,12 +308,15 @@ def test_nodes_are_the_current_members():
     assert [(node.id, node.name, node.voter) for node in cluster.nodes] == [
         (node_id, "node%d" % node_id, True) for node_id in (1, 2, 3)
     ]
-    assert cluster.leader == cluster.node and cluster.node in cluster.nodes
+    assert cluster.leader == cluster.node
+    assert cluster.node in cluster.nodes
     follower = nodes[nodes.follower()]
-    assert follower.leader != follower.node and follower.leader.id == cluster.node.id
+    assert follower.leader != follower.node
+    assert follower.leader.id == cluster.node.id
     node = follower.node
     nodes.testbed.at_leader(membership.change_role, node.id, LEARNER)
-    assert not node.voter and len(cluster.nodes) == 3
+    assert not node.voter
+    assert len(cluster.nodes) == 3
     nodes.testbed.at_leader(membership.change_role, node.id, REMOVED)
     assert [one.id for one in cluster.nodes] == [one for one in (1, 2, 3) if one != node.id]
 
@@ -318,16 +328,19 @@ def test_isolated_node_loses_its_quorum_within_the_bound_and_regains_it():
         assert cluster.has_quorum
         nodes.isolate(cluster.node.id)
         nodes.run(QUORUM_BOUND_MS)
-        assert not cluster.has_quorum and cluster.leader is None
+        assert not cluster.has_quorum
+        assert cluster.leader is None
         nodes.isolate()
         nodes.run(1500)
-        assert cluster.has_quorum and cluster.leader.id == nodes.leader()
+        assert cluster.has_quorum
+        assert cluster.leader.id == nodes.leader()
 
 
 def test_follower_of_a_leader_without_quorum_detects_the_loss_within_the_bound():
     """Two timeouts add up: the leader's CheckQuorum, then the follower's leader timeout."""
     nodes = Nodes()
-    leader, gone = nodes.leader(), nodes.follower()
+    leader = nodes.leader()
+    gone = nodes.follower()
     other = nodes.testbed.other_than(gone)
     nodes.isolate(gone)
     nodes.run(500)
@@ -341,17 +354,20 @@ def test_follower_that_is_not_heard_has_no_quorum():
     """If it has missed an entry, its store is frozen, because it cannot ask for a repetition."""
     for has_gap, bound_ms in ((True, QUORUM_BOUND_MS), (False, 2 * QUORUM_BOUND_MS)):
         nodes = Nodes()
-        mute, leader = nodes.follower(), nodes.leader()
+        mute = nodes.follower()
+        leader = nodes.leader()
         unheard = {(mute, other) for other in nodes.seen}
         nodes.testbed.cut = unheard | ({(leader, mute)} if has_gap else set())
         nodes.do(nodes[leader].set("lamp", True))
         nodes.testbed.cut = unheard
         nodes.run(bound_ms)
         assert nodes.do(nodes[mute].get("lamp", False, stale=True)) is not has_gap
-        assert not nodes[mute].has_quorum and nodes[mute].leader is None
+        assert not nodes[mute].has_quorum
+        assert nodes[mute].leader is None
         nodes.isolate()
         nodes.run(QUORUM_BOUND_MS)
-        assert nodes[mute].has_quorum and nodes.do(nodes[mute].get("lamp", stale=True))
+        assert nodes[mute].has_quorum
+        assert nodes.do(nodes[mute].get("lamp", stale=True))
 
 
 def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
@@ -361,7 +377,8 @@ def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
     nodes.run(QUORUM_BOUND_MS)
     assert all([nodes[node_id].has_quorum for node_id in (1, 2, 3)])
     nodes.run(1000)
-    testbed, booted_ms = nodes.testbed, nodes.testbed.now_ms
+    testbed = nodes.testbed
+    booted_ms = nodes.testbed.now_ms
     testbed[nodes.follower()].clock_ms = lambda: testbed.now_ms - booted_ms  # as on a board
     nodes.restart(nodes.follower())
     for _ in range(20):
@@ -374,7 +391,8 @@ def test_no_node_has_a_quorum_while_heartbeats_arrive_but_entries_do_not():
 
 def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
     nodes = Nodes()
-    leader, ahead = nodes.leader(), nodes.follower()
+    leader = nodes.leader()
+    ahead = nodes.follower()
     behind = nodes.testbed.other_than(ahead)
     nodes.testbed.drop = lambda message, to: (
         (message.src, to) == (ahead, leader)
@@ -383,12 +401,14 @@ def test_freshness_bound_counts_from_a_commit_that_the_leader_has_missed():
     nodes.testbed[leader].driver.replica.append(set_command("lamp", True))
     nodes.run(2 * QUORUM_BOUND_MS)
     assert [node.number for node in nodes.testbed.on() if "lamp" in node.values] == [ahead]
-    assert not nodes[behind].has_quorum and not nodes[leader].has_quorum
+    assert not nodes[behind].has_quorum
+    assert not nodes[leader].has_quorum
 
 
 def test_restarted_node_has_no_quorum_until_it_has_caught_up():
     nodes = Nodes(snapshot_entries=4, keep_entries=0)
-    late, leader = nodes.follower(), nodes.leader()
+    late = nodes.follower()
+    leader = nodes.leader()
     nodes.testbed[late].off()
     for number in range(12):
         nodes.do(nodes[leader].set(number, 100 * "x"))
@@ -396,7 +416,8 @@ def test_restarted_node_has_no_quorum_until_it_has_caught_up():
     for _ in range(QUORUM_BOUND_MS):
         if not nodes[late].has_quorum:
             nodes.run(1)
-    assert nodes[late].has_quorum and len(nodes.testbed[late].values) == 12
+    assert nodes[late].has_quorum
+    assert len(nodes.testbed[late].values) == 12
 
 
 def test_stalled_leader_has_no_quorum_even_before_its_next_step():
@@ -408,7 +429,8 @@ def test_stalled_leader_has_no_quorum_even_before_its_next_step():
 def test_clock_goes_on_after_a_node_that_has_just_booted_becomes_leader():
     nodes = Nodes()
     nodes.run(2000)
-    leader, booted = nodes.leader(), nodes.follower()
+    leader = nodes.leader()
+    booted = nodes.follower()
     survivor = nodes[nodes.testbed.other_than(booted)]
     before_ms = survivor.clock_ms()
     nodes.testbed[leader].off()

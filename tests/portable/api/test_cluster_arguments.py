@@ -53,7 +53,8 @@ def check_still_commits(nodes):
     """Assert that every node still reads and writes, and that no frame was dropped as invalid."""
     for node_id in nodes.seen:
         value = finish(nodes, nodes[node_id].add("alive", 1))
-        assert value and finish(nodes, nodes[node_id].get("alive")) == value
+        assert value
+        assert finish(nodes, nodes[node_id].get("alive")) == value
         assert not any(nodes.testbed[node_id].driver.transport.codec.drops.values())
 
 

@@ -8,7 +8,8 @@ from tests.portable.network import raises
 
 
 def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
-    nodes, events = Nodes(), []
+    nodes = Nodes()
+    events = []
 
     async def work(node_id):
         async with nodes[node_id].lock("pump") as lock:
@@ -18,11 +19,13 @@ def test_tasks_of_all_nodes_enter_one_at_a_time_with_rising_tokens():
             events.append(lock.token)
 
     nodes.do(together(work(1), work(2), work(2), work(3)), 3000)
-    assert events == sorted(events) and len(set(events)) == 4
+    assert events == sorted(events)
+    assert len(set(events)) == 4
 
 
 def test_body_is_cancelled_once_and_lock_lost_is_raised_even_if_it_catches_that():
-    nodes, cancelled = Nodes(), []
+    nodes = Nodes()
+    cancelled = []
     node_id = nodes.follower()
 
     async def stubborn():
@@ -74,7 +77,8 @@ def test_cancellation_from_outside_stays_a_cancellation_and_frees_the_lock():
 
 def ending_of_a_holder(body, steps):
     """Let a holder's lease run out, take `steps` before it runs, and return what it raises."""
-    nodes, raised = Nodes(), []
+    nodes = Nodes()
+    raised = []
     cluster = nodes[nodes.follower()]
 
     async def hold():
@@ -173,7 +177,8 @@ def test_full_store_has_space_for_five_locks_with_the_longest_names():
 
 def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():
     nodes = Nodes()
-    owner, other = nodes[1], nodes[2]
+    owner = nodes[1]
+    other = nodes[2]
     nodes.do(owner.set("a", 1, ephemeral=True))
     nodes.do(owner.set("b", 1, ephemeral=True))
     for call in (other.set("a", 2), other.set("a", 2, ephemeral=True), other.delete("a")):
@@ -190,7 +195,8 @@ def test_only_its_owner_changes_an_ephemeral_key_and_it_ends_with_the_app():
 
 def test_ephemeral_key_of_an_unreachable_node_is_deleted_until_it_is_set_again():
     nodes = Nodes(ephemeral_s=1)
-    node_id, leader = nodes.follower(), nodes[nodes.leader()]
+    node_id = nodes.follower()
+    leader = nodes[nodes.leader()]
     nodes.do(nodes[node_id].set("a", 1, ephemeral=True))
     nodes.run(1500)
     nodes.isolate(node_id)
@@ -225,8 +231,10 @@ def test_timeout_limits_the_wait_but_not_the_body():
         await nodes.sleep(200)
         for node_id, timeout in ((1, 0), (2, 0), (2, 0.3)):
             has_entered, waited_ms = await attempt(nodes, node_id, timeout)
-            assert not has_entered and 0 <= waited_ms - 1000 * timeout <= 10
-        assert (await attempt(nodes, 3, 5))[0] and (await holder)[0]
+            assert not has_entered
+            assert 0 <= waited_ms - 1000 * timeout <= 10
+        assert (await attempt(nodes, 3, 5))[0]
+        assert (await holder)[0]
 
     nodes.do(main(), 2000)
 

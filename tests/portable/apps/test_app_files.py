@@ -198,7 +198,8 @@ def test_an_empty_block_of_the_reserve_is_filled_again():
     with AppFolder("apps"):
         assert sum(FILES.keep_reserve()) == FILES.reserve_kb() // 4
         open("raftnow-reserve/3", "wb").close()
-        assert sum(FILES.keep_reserve()) == 1 and not sum(FILES.keep_reserve())
+        assert sum(FILES.keep_reserve()) == 1
+        assert not sum(FILES.keep_reserve())
 
 
 OLD = {"same.json": b"1", "goal": b"21", "www/a b/index.html": b"old" * 50, "gone": b"0"}
@@ -265,12 +266,14 @@ def test_file_that_the_next_app_lacks_is_deleted_unless_it_was_changed():
 
 def test_file_that_does_not_fit_changes_nothing():
     with AppFolder("apps") as folder:
-        old, new = with_files(OLD), with_files(OLD | {"goal": bytes(3 * _BLOCK)})
+        old = with_files(OLD)
+        new = with_files(OLD | {"goal": bytes(3 * _BLOCK)})
         unpacked(old, OLD)
         if folder.disk:
             use_all_space(folder)
             raises(OSError, list, unpack(FILES, new))
-            assert "raftnow-new" not in os.listdir() and FILES.size("goal") == 2
+            assert "raftnow-new" not in os.listdir()
+            assert FILES.size("goal") == 2
         assert unpacked(old, OLD) == OLD
 
 

@@ -31,13 +31,15 @@ def test_time_follows_new_output_at_most_once_a_second():
 
 def test_only_the_newest_output_is_kept_also_when_the_position_wraps():
     console, _ = new_console()
-    console.end, written = POSITION_MASK - 700, b""
+    console.end = POSITION_MASK - 700
+    written = b""
     for number, size in enumerate((1, 300, 146, 1, 2000, 446, 447, 448, 0, 5)):
         data = bytes([65 + (number + at) % 26 for at in range(size)])
         written += data
         console.write(bytearray(data))
         end, left, _, kept = ask(console, 0, POSITION_MASK - 700)
-        assert kept == written[-447:] and left == len(kept)
+        assert kept == written[-447:]
+        assert left == len(kept)
         assert end == (POSITION_MASK - 700 + len(written)) & POSITION_MASK
 
 

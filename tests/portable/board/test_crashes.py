@@ -10,7 +10,11 @@ from raftnow.tools.sim.hardware.memory_storage import MemoryIntegers
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
 
-POWER_ON, RESET, WATCHDOG, DEEP_SLEEP, SOFT = 1, 2, 3, 4, 5
+POWER_ON = 1
+RESET = 2
+WATCHDOG = 3
+DEEP_SLEEP = 4
+SOFT = 5
 
 
 def read(path=LOG):
@@ -73,9 +77,11 @@ def test_a_crash_that_the_firmware_could_not_log_is_counted():
     numbers = MemoryIntegers()
     boot(numbers, POWER_ON)
     crash, stops = boot(numbers, WATCHDOG)
-    assert "watchdog" in crash and not stops
+    assert "watchdog" in crash
+    assert not stops
     crash, stops = boot(numbers, RESET)
-    assert "panicked" in crash and not stops
+    assert "panicked" in crash
+    assert not stops
     assert boot(numbers, WATCHDOG)[1]
     assert boot(numbers, WATCHDOG) == (None, False), "it was at the REPL"
 
@@ -86,7 +92,8 @@ def test_if_nvs_is_full_nothing_is_counted():
     for node in (Crashes(numbers), Crashes(None)):
         node.record_start()
         assert not node.crashed()
-        assert node.count_unlogged(WATCHDOG) is None and not node.limit_reached()
+        assert node.count_unlogged(WATCHDOG) is None
+        assert not node.limit_reached()
 
 
 def test_if_nvs_is_full_any_reset_may_be_a_crash_loop():
@@ -129,7 +136,8 @@ def test_long_entry_is_truncated():
     with TemporaryFolder("crashes"):
         write("one", tell)
         write("two")
-        assert len(read()) < LOG_MAX // 2 and read().endswith("\ntwo\n\n")
+        assert len(read()) < LOG_MAX // 2
+        assert read().endswith("\ntwo\n\n")
 
 
 def test_on_a_full_flash_older_entries_are_deleted():
@@ -149,7 +157,8 @@ def test_on_a_full_flash_older_entries_are_deleted():
         try:
             crashes._append = fails
             write("new")
-            assert read() == "new\n\n" and os.listdir(crashes.FOLDER) == ["crash.log"]
+            assert read() == "new\n\n"
+            assert os.listdir(crashes.FOLDER) == ["crash.log"]
             full[0] = 3
             raises(OSError, write, "newer")
         finally:

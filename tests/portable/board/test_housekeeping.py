@@ -29,7 +29,8 @@ def test_watchdog_is_not_fed_while_work_is_overdue():
     assert hardware.feeds == 2, "nothing is due yet"
     for now_ms in range(50, 100_000, 10):
         watchdog.check(50, now_ms)
-    assert hardware.feeds == 2 and hardware.forgets == 0
+    assert hardware.feeds == 2
+    assert hardware.forgets == 0
 
 
 def test_the_watchdog_is_fed_if_the_loop_is_late_but_works():
@@ -52,7 +53,8 @@ def test_crash_count_is_reset_once_after_a_healthy_minute():
 
 
 class CountingRadio:
-    received = restarts = 0
+    received = 0
+    restarts = 0
     is_silent = False
 
     def restart_espnow(self):
@@ -70,7 +72,8 @@ def test_radio_that_cannot_send_is_detected_immediately():
 def test_silence_restarts_only_espnow_and_only_once_a_minute():
     for has_leader, restarts in (False, 3), (True, 0):
         radio = CountingRadio()
-        check, radio.received = RadioCheck(radio), 1200
+        check = RadioCheck(radio)
+        radio.received = 1200
         for now_ms in range(0, 200_000, 1000):
             assert check.failure(now_ms, has_leader) is None
         assert radio.restarts == restarts
@@ -82,7 +85,8 @@ class Heap:
     def __init__(self, free):
         self.size = free
         self.left = free
-        self.collections = self.measurements = 0
+        self.collections = 0
+        self.measurements = 0
 
     def collect(self):
         self.left = self.size
@@ -111,7 +115,8 @@ def test_node_that_is_never_quiet_still_measures_its_heap():
     heap.size = 90_000
     for frames in range(1000):
         garbage.collect_if_quiet(frames, lambda: False)
-    assert garbage.free() == (90_000, 90_000) and heap.collections == 2
+    assert garbage.free() == (90_000, 90_000)
+    assert heap.collections == 2
 
 
 def test_free_heap_is_measured_rarely_and_only_after_a_collection():
@@ -122,7 +127,8 @@ def test_free_heap_is_measured_rarely_and_only_after_a_collection():
         heap.left -= 1200
         garbage.collect_if_quiet(frames, lambda: True)
         assert garbage.free()[0] in (120_000, 90_000)
-    assert garbage.free() == (90_000, 90_000) and heap.measurements < 10
+    assert garbage.free() == (90_000, 90_000)
+    assert heap.measurements < 10
 
 
 def test_lowest_free_heap_is_kept_until_another_app_begins():

@@ -23,7 +23,8 @@ def test_a_node_has_defaults():
     )
     assert config.new_state_machine().snapshot() == b""
     assert config.secret == b"0" * 16
-    assert config.settings.election_min_ms == 150 and config.settings.election_max_ms == 300
+    assert config.settings.election_min_ms == 150
+    assert config.settings.election_max_ms == 300
 
 
 def test_a_collector_has_only_the_discovery_key():
@@ -31,7 +32,8 @@ def test_a_collector_has_only_the_discovery_key():
     raises(ConfigError, Config, values)
     config = Config(values | {"discovery_key": "00" * 32})
     assert (config.channel, config.collector.udp_port) == (6, 5999)
-    assert config.collector.discovery_key == bytes(32) and not hasattr(config, "secret")
+    assert config.collector.discovery_key == bytes(32)
+    assert not hasattr(config, "secret")
 
 
 def test_an_error_names_the_wrong_setting():

@@ -79,8 +79,10 @@ def test_a_rewritten_journal_replaces_the_old_one():
         journal.hard_state(41, 3)
         journal.sync()
         found = recovered(backend)
-        assert found.identity == (3, 2, 77) and (found.term, found.vote) == (41, 3)
-        assert found.snapshot.parts == [bytes(500)] and found.entries == [(3, COMMAND, b"eight")]
+        assert found.identity == (3, 2, 77)
+        assert (found.term, found.vote) == (41, 3)
+        assert found.snapshot.parts == [bytes(500)]
+        assert found.entries == [(3, COMMAND, b"eight")]
         written(backend)
 
 
@@ -91,7 +93,8 @@ def test_an_empty_log_is_rewritten_without_a_snapshot():
         log.append((1, NOOP, b""))
         journal.rewrite(1, 2, Snapshot(0, 0), log)
         found = recovered(backend)
-        assert found.snapshot is None and found.entries == [(1, NOOP, b"")]
+        assert found.snapshot is None
+        assert found.entries == [(1, NOOP, b"")]
 
 
 def test_a_damaged_journal_can_be_reset():
@@ -101,7 +104,9 @@ def test_a_damaged_journal_can_be_reset():
         raises(JournalDamaged, journal.recover)
         journal.reset(3, 9, 77)
         found = recovered(backend)
-        assert found.identity == (3, 9, 77) and found.term == 0 and found.entries == []
+        assert found.identity == (3, 9, 77)
+        assert found.term == 0
+        assert found.entries == []
 
 
 def test_a_flipped_bit_in_an_acknowledged_record_is_damage():
@@ -199,7 +204,8 @@ def test_a_snapshot_discards_entries_of_another_leader():
         journal.snapshot(Snapshot(7, term, [b"state"]))
         journal.sync()
         found = recovered_from(storage.image)[0]
-        assert found.snapshot.index == 7 and len(found.entries) == left
+        assert found.snapshot.index == 7
+        assert len(found.entries) == left
 
 
 def test_applied_index_beyond_the_log_is_damage():

@@ -214,7 +214,8 @@ def test_random_bytes_on_the_flash_are_an_empty_journal():
     for at in range(len(chip.image)):
         chip.image[at] = rng.below(256)
     journal, found = opened(chip)
-    assert found.term == 0 and found.identity is None
+    assert found.term == 0
+    assert found.identity is None
     fill(journal, range(1, 400))
     assert opened(chip)[1].term == 399
 
@@ -411,22 +412,27 @@ def test_weak_bit_is_resolved_at_the_next_boot():
 
 def test_spool_survives_a_compaction_and_leaves_nothing_behind():
     chip, journal = begun()
-    spool, data = journal.storage.spool, bytes(range(250)) * 20
+    spool = journal.storage.spool
+    data = bytes(range(250)) * 20
     spool.reset(len(data))
     for offset in (4000, 0, 3000, 2000, 1000):
         spool.write(offset, data[offset : offset + 1000])
     fill(journal, range(1, 20), every=5)
-    assert spool.read(0, 9999) == data and spool.read(4060, 8) == data[4060:4068]
+    assert spool.read(0, 9999) == data
+    assert spool.read(4060, 8) == data[4060:4068]
     journal, found = opened(chip)
-    assert found.term == 19 and not journal.storage.spool.size
+    assert found.term == 19
+    assert not journal.storage.spool.size
     fill(journal, range(20, 100), every=5)  # uses every sector again
-    assert opened(chip)[1].term == 99 and not journal.storage.bad
+    assert opened(chip)[1].term == 99
+    assert not journal.storage.bad
 
 
 def test_spool_does_not_return_to_a_sector_with_a_stuck_bit():
     """While a node waits for a snapshot, its journal stays in the same sector."""
     chip, journal = filled(2, Stuck)
-    storage, data = journal.storage, bytes(100)
+    storage = journal.storage
+    data = bytes(100)
     chip.at = (storage._newest + 1) * SECTOR + 50
     is_intact = []
     for _ in range(2):
@@ -449,4 +455,5 @@ def test_journal_takes_precedence_over_the_spool():
     assert spool.size
     fill(journal, range(1, 6), every=5)
     spool.write(0, b"lost")
-    assert not spool.size and spool.read(0, 4) == b""
+    assert not spool.size
+    assert spool.read(0, 4) == b""

@@ -22,7 +22,8 @@ def follow(delays, drift_ppm=0, begin=1_000_000, leader_ms=777, clock=None):
 
 def test_least_delayed_heartbeat_sets_the_clock():
     _, errors = follow([9, 30, 2, 80, 7, 3, 1, 15, 22, 40, 3])
-    assert errors[0] == -9 and errors[2:6] == [-2] * 4
+    assert errors[0] == -9
+    assert errors[2:6] == [-2] * 4
     assert all(-4 <= error <= 0 for error in errors[2:])
 
 
@@ -35,7 +36,8 @@ def test_a_clock_that_drifts_is_corrected():
 def test_clock_wraps_around_at_2_to_the_30():
     _, errors = follow([0] * 40, leader_ms=_WRAP_MS - 1000)
     assert set(errors) == {0}
-    assert difference(5, _WRAP_MS - 5) == 10 and difference(_WRAP_MS - 5, 5) == -10
+    assert difference(5, _WRAP_MS - 5) == 10
+    assert difference(_WRAP_MS - 5, 5) == -10
 
 
 def test_very_different_time_is_adopted_only_from_an_older_base_or_from_the_leader():

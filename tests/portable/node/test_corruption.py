@@ -40,8 +40,10 @@ def test_damage_is_found_on_a_follower_and_on_the_leader():
         node = testbed.leader() if is_leader else testbed[testbed.other_than()]
         damage(node)
         testbed.run(3000)
-        assert diverged(testbed) == [node.number] and not node.driver.replica.is_current()
-        assert testbed.leader() is not node and testbed.members()[node.number] == (1, LEARNER)
+        assert diverged(testbed) == [node.number]
+        assert not node.driver.replica.is_current()
+        assert testbed.leader() is not node
+        assert testbed.members()[node.number] == (1, LEARNER)
         assert node.values == {"0": -1}
 
 
@@ -64,9 +66,11 @@ def test_diverged_node_stays_out_after_a_restart_and_returns_after_a_repair():
     testbed.run(3000)
     testbed.boot(number)
     testbed.run(2000)
-    assert diverged(testbed) == [number] and testbed.members()[number] == (1, LEARNER)
+    assert diverged(testbed) == [number]
+    assert testbed.members()[number] == (1, LEARNER)
     repair(testbed, number)
-    assert diverged(testbed) == [] and testbed[number].values == {"0": 7}
+    assert diverged(testbed) == []
+    assert testbed[number].values == {"0": 7}
     assert testbed.members()[number] == (2, VOTER)
 
 

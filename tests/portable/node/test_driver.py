@@ -88,7 +88,8 @@ def test_a_poll_is_answered_with_state_and_store():
 def test_retried_admin_request_is_executed_once():
     """The client retries a leadership transfer at a node that is no longer the leader."""
     testbed = running()
-    leader, other = testbed.leader().number, testbed.other_than()
+    leader = testbed.leader().number
+    other = testbed.other_than()
     testbed.introduce(leader)
     for _ in range(2):
         testbed.client_receives(RESULT)
@@ -114,7 +115,8 @@ def test_a_vote_is_on_flash_before_it_is_sent():
 
     testbed.drop = watch
     testbed.start_all(800)
-    assert spoken and all(spoken)
+    assert spoken
+    assert all(spoken)
 
 
 def test_if_the_journal_fails_nothing_is_sent():
@@ -177,7 +179,8 @@ def test_frames_for_others_are_skipped_unless_they_are_counted():
 def test_redundant_acks_and_votes_are_skipped():
     """Examples: an ack when everything is committed, or a vote for the current leader."""
     testbed = running()
-    leader, other = testbed.leader().number, testbed.other_than()
+    leader = testbed.leader().number
+    other = testbed.other_than()
     third = testbed.other_than(other)
     for number, kind in ((other, ACK), (leader, VOTE)):
         node = testbed[number]
@@ -204,10 +207,12 @@ def test_overloaded_leader_drops_proposals():
     testbed.client_sends(FORWARD, leader.number, 9, write)
     leader.driver.step()
     last = leader.raft.log.last_index
-    assert leader.driver.transport.drops["late"] == 1 and last == session
+    assert leader.driver.transport.drops["late"] == 1
+    assert last == session
     testbed.client_sends(FORWARD, leader.number, 9, write)
     leader.driver.step()
-    assert leader.driver.transport.drops["late"] == 1 and leader.raft.log.last_index == last + 1
+    assert leader.driver.transport.drops["late"] == 1
+    assert leader.raft.log.last_index == last + 1
 
 
 def test_a_proposal_that_arrives_during_a_stall_is_accepted():
@@ -216,7 +221,8 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
     leader = testbed.leader()
     session = testbed.open_session(leader.number)
     journal = leader.driver.persistence.journal
-    sync, background_erase = journal.sync, journal.storage.background_erase
+    sync = journal.sync
+    background_erase = journal.storage.background_erase
 
     def slow(do):
         testbed.now_ms += 70
@@ -240,7 +246,8 @@ def test_a_proposal_that_arrives_during_a_stall_is_accepted():
         slow(background_erase)
         propose(3)
 
-    journal.storage.background_erase, journal.storage.dirty = erase, 1
+    journal.storage.background_erase = erase
+    journal.storage.dirty = 1
     last_index = leader.raft.log.last_index
     testbed.run(300)
     assert leader.driver.transport.drops["late"] == 0
@@ -265,7 +272,8 @@ def test_replay_of_own_frame_is_dropped():
     testbed.frames = []
     testbed.run(60)
     testbed.deliver_to(leader.number, testbed.recorded(APPEND)[0], ms=1)
-    assert leader.driver.transport.drops["own"] == 1 and leader.raft.role == LEADER
+    assert leader.driver.transport.drops["own"] == 1
+    assert leader.raft.role == LEADER
 
 
 def test_a_second_leader_in_a_term_is_counted_and_ignored():
@@ -283,7 +291,8 @@ def test_a_second_leader_in_a_term_is_counted_and_ignored():
     testbed.deliver_to(
         leader.number, proof, testbed.sealed(other, APPEND, {"term": leader.raft.term})
     )
-    assert leader.driver.transport.drops["contradiction"] == 1 and leader.raft.role == LEADER
+    assert leader.driver.transport.drops["contradiction"] == 1
+    assert leader.raft.role == LEADER
 
 
 def test_nodes_stay_awake_while_the_leader_is_missing():
@@ -293,7 +302,8 @@ def test_nodes_stay_awake_while_the_leader_is_missing():
     assert not follower.driver.expects_frames()
     testbed.leader().off()
     testbed.run(120)
-    assert follower.driver.expects_frames() and not follower.raft.role
+    assert follower.driver.expects_frames()
+    assert not follower.raft.role
 
 
 def test_follower_stays_awake_briefly_after_overhearing_a_forward():
@@ -303,7 +313,8 @@ def test_follower_stays_awake_briefly_after_overhearing_a_forward():
     bystander = testbed[testbed.other_than(writer)]
     forward = testbed.made(FORWARD, writer, dst=testbed.leader().number)
     testbed.deliver_to(bystander.number, forward, ms=1)
-    assert bystander.driver.sleep_ms() == 0 and bystander.driver.expects_frames()
+    assert bystander.driver.sleep_ms() == 0
+    assert bystander.driver.expects_frames()
     testbed.run(30)
     assert not bystander.driver.expects_frames()
 
@@ -323,11 +334,14 @@ def test_leader_sends_heartbeats_while_it_saves_a_snapshot_or_rewrites_its_journ
     for is_rewrite in (False, True):
         testbed = running()
         leader = testbed.leader()
-        raft, journal, record_ms = leader.raft, leader.driver.persistence.journal, 20
+        raft = leader.raft
+        journal = leader.driver.persistence.journal
+        record_ms = 20
         for number in range(30):
             leader.for_update().propose(set_command(number, "x" * 128))
             testbed.run(20)
-        beats_ms, send = [], leader.radio.send
+        beats_ms = []
+        send = leader.radio.send
 
         def note_heartbeat(frame, testbed=testbed, beats_ms=beats_ms, send=send):
             if frame[1] == APPEND:
@@ -368,19 +382,23 @@ def test_busy_leader_erases_right_after_a_heartbeat_and_stays_leader():
     testbed = running()
     testbed.run(10_000)
     leader = testbed.leader()
-    raft, term = leader.raft, leader.raft.term
+    raft = leader.raft
+    term = leader.raft.term
     silences_ms = []
 
     def erase():
         silences_ms.append(leader.driver.replica.now_ms() - raft.sent_at_ms(raft.append_seq))
 
-    leader.storage.needs_erase, leader.storage.background_erase = lambda: True, erase
+    leader.storage.needs_erase = lambda: True
+    leader.storage.background_erase = erase
     testbed.run(30)
     for _ in range(500):
         leader.driver.replica.wake()
         testbed.run(1)
-    assert testbed.leader() is leader and raft.term == term
-    assert len(silences_ms) > 3 and max(silences_ms) <= raft.settings.heartbeat_ms // 2
+    assert testbed.leader() is leader
+    assert raft.term == term
+    assert len(silences_ms) > 3
+    assert max(silences_ms) <= raft.settings.heartbeat_ms // 2
 
 
 def test_app_error_is_broadcast_immediately_and_included_in_poll_responses():
@@ -403,8 +421,10 @@ def test_a_poll_shows_the_wear_of_the_flash():
     testbed.introduce(2)
     wear = decode_wear(testbed.poll(2, 9, part=WEAR)[0].data)
     storage = testbed[2].storage
-    assert wear["records"] == storage.writes > 2 and wear["bytes"] == storage.written
-    assert wear["saves"] == storage.saves > 0 and wear["years"] == 0
+    assert wear["records"] == storage.writes > 2
+    assert wear["bytes"] == storage.written
+    assert wear["saves"] == storage.saves > 0
+    assert wear["years"] == 0
 
 
 def test_lease_poll_after_a_stall_needs_a_new_lease():

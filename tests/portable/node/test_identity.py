@@ -36,12 +36,15 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
     """The identity is durable before the node sends anything under it."""
     testbed = bootstrapped()
     number = testbed.other_than()
-    node, early = testbed[number], []
+    node = testbed[number]
+    early = []
     testbed.frames = []
     testbed.drop = lambda message, to: message.type == WELCOME
     testbed.lose_flash(number, 1500)
-    assert node.state == LOST and testbed.kinds(number) == {HELLO}
-    assert node.raft.term == 0 and node.raft.log.last_index == 0
+    assert node.state == LOST
+    assert testbed.kinds(number) == {HELLO}
+    assert node.raft.term == 0
+    assert node.raft.log.last_index == 0
     assert len(testbed.of(WELCOME)) > 2, "it is repeated"
     assert testbed.members()[number] == (2, LEARNER), "it is offered the same identity each time"
 
@@ -52,7 +55,8 @@ def test_a_lost_node_only_sends_hello_until_it_has_an_identity():
 
     testbed.drop = watch
     testbed.run(500)
-    assert node.state == JOINED and node.raft.identity == identity(number, 2)
+    assert node.state == JOINED
+    assert node.raft.identity == identity(number, 2)
     assert set(early) == {(number, 2, 1000 + number)}
 
 
@@ -89,13 +93,16 @@ def test_a_node_that_lost_its_flash_gets_the_next_incarnation():
         testbed.lose_flash(number)
         assert testbed.members()[number] == (incarnation, LEARNER)
         assert node.found().identity == (number, incarnation, 1000 + number)
-        assert node.state == JOINED and node.driver.persistence.lost is None
+        assert node.state == JOINED
+        assert node.driver.persistence.lost is None
         epoch = node.driver.transport.codec.epoch
         assert epoch == node.raft.epoch == node.found().epoch
         testbed.run(1500)
-        assert testbed.members()[number] == (incarnation, VOTER) and node.values["0"] == 7
+        assert testbed.members()[number] == (incarnation, VOTER)
+        assert node.values["0"] == 7
     testbed.boot(number)
-    assert node.state == JOINED and node.raft.identity == identity(number, 3)
+    assert node.state == JOINED
+    assert node.raft.identity == identity(number, 3)
     assert node.driver.transport.codec.epoch == node.raft.epoch == epoch + 1
 
 
@@ -113,7 +120,8 @@ def test_replayed_hello_admits_no_node():
     before = leader.raft.configuration.members
     testbed.deliver_to(leader.number, *recorded, ms=30)
     testbed.run(300)
-    assert testbed.leader() is leader and leader.raft.configuration.members == before
+    assert testbed.leader() is leader
+    assert leader.raft.configuration.members == before
 
 
 def test_a_node_whose_identity_was_replaced_gets_a_new_one():
@@ -126,8 +134,10 @@ def test_a_node_whose_identity_was_replaced_gets_a_new_one():
     last = node.raft.log.last_index
     testbed.at_leader(change, number, 2, LEARNER, 1000 + number)
     testbed.run(2200)
-    assert node.raft.identity == identity(number, 3) and node.found().identity[1] == 3
-    assert node.raft.log.last_index > last and node.raft.term == leader.raft.term
+    assert node.raft.identity == identity(number, 3)
+    assert node.found().identity[1] == 3
+    assert node.raft.log.last_index > last
+    assert node.raft.term == leader.raft.term
     assert testbed.members()[number][0] == 3
 
 
@@ -139,7 +149,9 @@ def test_clone_gets_no_identity_while_the_original_is_reachable():
     testbed.clone(number, 9)
     testbed.frames = []
     testbed.run(4000)
-    assert testbed[9].state == LOST and testbed.members() == before and not testbed.of(WELCOME)
+    assert testbed[9].state == LOST
+    assert testbed.members() == before
+    assert not testbed.of(WELCOME)
     search_for_a_leader = {RELAY_REQUEST, DISCOVER, ANNOUNCE}
     assert testbed.kinds(9) - search_for_a_leader == {HELLO}
     testbed.write(9)
@@ -154,7 +166,8 @@ def test_invalid_identity_is_rejected():
     for src in (NOBODY, FIRST_CLIENT_ID):
         testbed.deliver_to(leader.number, testbed.hello(src, 0, LOST, 9, [leader.number]), ms=100)
         raises(ValueError, change, leader.raft, src, 1, LEARNER, 9)
-    assert testbed.members() == before and leader.driver.transport.drops["no node"] == 1
+    assert testbed.members() == before
+    assert leader.driver.transport.drops["no node"] == 1
     testbed.at_leader(change, 9, 65535, LEARNER, 7)
     testbed.deliver_to(leader.number, testbed.hello(9, 0, LOST, 7, [leader.number]), ms=100)
     assert testbed.members()[9] == (65535, LEARNER)
@@ -270,7 +283,8 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     testbed.run(1500)
     testbed.at_leader(change_role, 4, VOTER)
     testbed.write(9)
-    assert testbed.members()[4] == (1, VOTER) and testbed[4].values["0"] == 9
+    assert testbed.members()[4] == (1, VOTER)
+    assert testbed[4].values["0"] == 9
     testbed[4].wipe()
     # When node 4 returns, only the stalled leader receives its frames.
     testbed.cut = {(4, n) for n in testbed.nodes if n != stale.number}
@@ -279,7 +293,8 @@ def test_stale_leader_does_not_assign_an_identity_twice():
     testbed[4].radio.inbox.append(greeting)  # a replayed or delayed frame
     stale.radio.inbox = []
     stale.driver = sleeping
-    awake, testbed.nodes = testbed.nodes, {4: testbed[4], stale.number: stale}
+    awake = testbed.nodes
+    testbed.nodes = {4: testbed[4], stale.number: stale}
     testbed[4].driver.step()
     testbed.now_ms += 200
     testbed[4].driver.step()
@@ -302,22 +317,26 @@ def test_node_with_an_older_image_of_its_flash_reports_no_write_that_was_not_app
         testbed.run(3000 * value)  # until its sequence numbers exceed those of the last boot
         answers = node.propose(set_command("k", value))
         testbed.write(value)
-        assert answers == [COMMITTED] and testbed.leader().values["k"] == value
+        assert answers == [COMMITTED]
+        assert testbed.leader().values["k"] == value
 
 
 def test_boards_can_be_replaced_for_ever_and_no_identity_is_used_twice():
     testbed = bootstrapped()
     testbed.step_ms = 25
-    first, used = 4, set()
+    first = 4
+    used = set()
     for node_id in list(range(first, MEMBERS_MAX + 4)) + [first + 1]:
         testbed.join(100 + node_id, node_id)
         testbed.run(500)
         node = testbed[100 + node_id]
-        assert testbed.members()[node_id][1] == LEARNER and node.raft.identity not in used
+        assert testbed.members()[node_id][1] == LEARNER
+        assert node.raft.identity not in used
         used.add(node.raft.identity)
         node.off()
         testbed.at_leader(change_role, node_id, REMOVED)
     assert first not in testbed.members()
     testbed.boot(100 + first)  # it still has its journal
     testbed.run(3000)
-    assert testbed.members()[first][1] == LEARNER and testbed[100 + first].raft.identity not in used
+    assert testbed.members()[first][1] == LEARNER
+    assert testbed[100 + first].raft.identity not in used

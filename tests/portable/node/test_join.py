@@ -10,7 +10,8 @@ def test_lone_new_node_waits_and_only_looks_for_the_others():
     testbed = Testbed(**QUICK)
     testbed.boot(2)
     testbed.run(4000)
-    assert testbed[2].state == NEW and testbed[2].found().identity is None
+    assert testbed[2].state == NEW
+    assert testbed[2].found().identity is None
     assert testbed.kinds() == {HELLO, DISCOVER}  # its cluster might be on another channel
     assert {m.state for m in testbed.of(HELLO)} == {NEW}
 
@@ -23,7 +24,8 @@ def test_majority_of_new_nodes_bootstraps_the_cluster():
     testbed.boot(3)
     testbed.run(500)
     for number in (1, 2, 3):
-        assert testbed[number].state == READY and testbed[number].driver.joining.is_participating
+        assert testbed[number].state == READY
+        assert testbed[number].driver.joining.is_participating
 
 
 def test_a_majority_waits_a_moment_for_the_other_nodes():
@@ -31,9 +33,11 @@ def test_a_majority_waits_a_moment_for_the_other_nodes():
     testbed = Testbed(**QUICK)
     testbed.boot(1, 2)
     testbed.run(950)
-    assert testbed[1].state == READY and not testbed.of(VOTE_REQUEST)
+    assert testbed[1].state == READY
+    assert not testbed.of(VOTE_REQUEST)
     testbed.run(900)
-    assert testbed.leader() is not None and testbed[1].state == JOINED
+    assert testbed.leader() is not None
+    assert testbed[1].state == JOINED
 
 
 def test_replayed_hello_does_not_count_as_a_new_node():
@@ -54,7 +58,8 @@ def test_hellos_back_off():
     testbed.run(20_000)
     before = len(testbed.of(HELLO))
     testbed.run(10_000)
-    assert first >= 6 and len(testbed.of(HELLO)) - before <= 8
+    assert first >= 6
+    assert len(testbed.of(HELLO)) - before <= 8
     for _ in range(1000):
         testbed.now_ms += 2000
         testbed[2].driver.step()

@@ -49,4 +49,5 @@ def test_the_numbers_do_not_grow_without_limit():
         table.note(message, -50)
     found = decode(table.encode())
     _, received, missed = found[1]
-    assert 30000 < received + missed <= 65535 and abs(received - missed) < 10
+    assert 30000 < received + missed <= 65535
+    assert abs(received - missed) < 10

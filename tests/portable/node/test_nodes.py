@@ -93,7 +93,7 @@ def test_node_with_vote_false_never_becomes_a_voter():
         rejections = 0
         for _ in range(25):
             leader = testbed.leader()
-            node = random.below(2) and leader or testbed[4]
+            node = (random.below(2) and leader) or testbed[4]
             if node.driver and node is not leader:
                 node.off()
             else:
@@ -156,7 +156,8 @@ def test_voter_that_the_others_cannot_spare_hands_its_vote_to_a_learner():
         testbed.run(1000)
         testbed[leader].raft.renounce_vote()
         testbed.run(2000)
-        assert testbed.members()[leader][1] == LEARNER and testbed.members()[4][1] == VOTER
+        assert testbed.members()[leader][1] == LEARNER
+        assert testbed.members()[4][1] == VOTER
 
 
 def online_at(node):

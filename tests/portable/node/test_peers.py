@@ -189,11 +189,13 @@ def client_hello(number, received_ms):
 
 
 def test_hello_for_the_leader_is_not_addressed_to_a_client_that_has_left():
-    peers, hello = Pair().peers, make_message(HELLO, 1, dst=EVERYONE)
+    peers = Pair().peers
+    hello = make_message(HELLO, 1, dst=EVERYONE)
     peers.drop_reason(of_client(0), 100)
     peers.schedule_hello(100)
     peers.fill(hello, 100)
-    assert hello.data and hello.dst == EVERYONE
+    assert hello.data
+    assert hello.dst == EVERYONE
 
 
 def test_hello_fits_into_a_frame_despite_a_replay_flood():
@@ -280,7 +282,8 @@ def test_replayed_heartbeat_neither_prevents_election_nor_sets_clock_back():
     testbed.run(2000)
     testbed[testbed.old].off()
     clock = testbed[testbed.others[0]].driver.replica.cluster_clock
-    ahead_ms, rejected = clock.at(0), testbed.rejections()
+    ahead_ms = clock.at(0)
+    rejected = testbed.rejections()
     assert testbed.play([heartbeat] * 500, 10, 5000) < ELECTED_MS
     assert abs(clock.at(0) - ahead_ms) < 10
     assert testbed.rejections() > rejected + 10

@@ -66,7 +66,8 @@ def power_cut(storage):
 
 def test_a_power_cut_during_the_recovery_does_no_harm():
     testbed = majority_gone()
-    finish, MemoryStorage.finish = MemoryStorage.finish, power_cut
+    finish = MemoryStorage.finish
+    MemoryStorage.finish = power_cut
     try:
         raises(OSError, testbed.recover, 4, 2)
     finally:
@@ -74,7 +75,8 @@ def test_a_power_cut_during_the_recovery_does_no_harm():
     assert testbed[4].found().identity == (4, 1, 1004)
     testbed.boot(4)
     testbed.run(1500)
-    assert testbed.leader().number == 4 and testbed.values() == {4: 7, 5: 7}
+    assert testbed.leader().number == 4
+    assert testbed.values() == {4: 7, 5: 7}
 
 
 def test_diverged_node_does_not_continue_the_cluster():
@@ -84,22 +86,23 @@ def test_diverged_node_does_not_continue_the_cluster():
     testbed[4].driver.replica.find(CorruptionCheck).repair()
     testbed.boot(4)
     testbed.run(1500)
-    assert testbed.leader() is None and testbed.rejoined == []
+    assert testbed.leader() is None
+    assert testbed.rejoined == []
 
 
 def recovered():
     testbed = majority_gone()
     testbed.recover(4, 2)
     testbed.run(1500)
-    assert testbed.leader().number == 4 and testbed.leaders == {(2, testbed[4].raft.term, 4)}
+    assert testbed.leader().number == 4
+    assert testbed.leaders == {(2, testbed[4].raft.term, 4)}
     return testbed
 
 
 def test_one_node_continues_and_the_other_joins_it():
     testbed = recovered()
-    assert (
-        testbed.rejoined == [5] and testbed.leader().raft.sessions.metadata[metadata.CHANNEL] == 6
-    )
+    assert testbed.rejoined == [5]
+    assert testbed.leader().raft.sessions.metadata[metadata.CHANNEL] == 6
     assert testbed.members()[5] == (2, LEARNER), "with a new identity"
     assert {testbed.members()[n] for n in (1, 2, 3)} == {(1, REMOVED)}
     testbed.write(8)
@@ -159,10 +162,12 @@ def test_lost_nodes_wait_until_the_new_generation_has_a_leader():
     testbed[4].off()
     testbed.boot(1, 2, 3)
     testbed.run(3000)
-    assert testbed.rejoined == [5] and testbed.leader().driver.persistence.journal.generation == 1
+    assert testbed.rejoined == [5]
+    assert testbed.leader().driver.persistence.journal.generation == 1
     testbed.boot(4)
     testbed.run(5000)
-    assert sorted(testbed.rejoined) == [1, 2, 3, 5] and testbed.leader().number == 4
+    assert sorted(testbed.rejoined) == [1, 2, 3, 5]
+    assert testbed.leader().number == 4
 
 
 def recording():
@@ -183,7 +188,8 @@ def test_replay_of_a_later_generation_does_no_harm():
             for node in testbed.nodes.values():
                 node.radio.inbox.append(frame)
             testbed.run(5)
-    assert testbed.rejoined == [] and testbed.leaders == leaders
+    assert testbed.rejoined == []
+    assert testbed.leaders == leaders
     testbed.write(8)
 
 

@@ -10,7 +10,8 @@ from tests.portable.testbed import bootstrapped, running
 def row(**settings):
     """Return (testbed, leader, middle, far) for three nodes, of which two are out of range."""
     testbed = running(**settings)
-    leader, far = testbed.leader().number, testbed.other_than()
+    leader = testbed.leader().number
+    far = testbed.other_than()
     testbed.cut = {(leader, far), (far, leader)}
     testbed.run(1000)
     return testbed, leader, testbed.other_than(far), far
@@ -33,7 +34,8 @@ def test_vote_requests_are_not_relayed():
     testbed, _, middle, far = row()
     testbed[far].for_update().set_election_timer(0)
     testbed.run(20)
-    assert testbed.recorded(VOTE_REQUEST, far) and VOTE_REQUEST + COPY not in testbed.kinds(middle)
+    assert testbed.recorded(VOTE_REQUEST, far)
+    assert VOTE_REQUEST + COPY not in testbed.kinds(middle)
 
 
 def test_snapshot_ends_the_relaying_of_votes_as_a_heartbeat_does():

@@ -18,7 +18,8 @@ FORGET = 201  # and an admin operation
 class Pings:
     """Broadcasts a numbered frame every 100 ms, and reports the last number of each peer."""
 
-    due_ms = wakes_on = 0
+    due_ms = 0
+    wakes_on = 0
 
     def __init__(self, replica):
         self._replica = replica
@@ -111,7 +112,8 @@ def stall_in_syncs(testbed, node, ms, meanwhile=lambda: None):
 
 def test_watchdog_is_fed_while_a_slow_follower_keeps_waking_a_service():
     testbed = running()
-    leader, follower = testbed.leader(), testbed[testbed.other_than()]
+    leader = testbed.leader()
+    follower = testbed[testbed.other_than()]
     follower.driver.replica.add(Recorder(door.APPLIED))
 
     def write():
@@ -156,7 +158,8 @@ def test_node_that_has_just_stepped_down_does_not_act_as_leader_for_a_service():
 def test_name_that_a_service_keeps_asking_for_arrives_soon_after_an_outage():
     testbed = running()
     requester = testbed.other_than()
-    replica, named = testbed[requester].driver.replica, testbed.other_than(requester)
+    replica = testbed[requester].driver.replica
+    named = testbed.other_than(requester)
     service = Recorder(0)
     service.tick = lambda now_ms: replica.name_of(named) or now_ms + 10
     testbed.run(3000)

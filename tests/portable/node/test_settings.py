@@ -45,7 +45,8 @@ def test_node_with_another_capacity_does_not_join():
     testbed[new].wipe()
     restart(testbed, new, bytes_max=6000)
     testbed.run(3000)
-    assert testbed[new].state == LOST and testbed.leader().driver.transport.drops["settings"]
+    assert testbed[new].state == LOST
+    assert testbed.leader().driver.transport.drops["settings"]
     restart(testbed, new)
     testbed.run(3000)
     assert sorted(testbed[new].values) == ["a", "b"]
@@ -66,7 +67,8 @@ def test_node_with_other_timing_takes_no_part():
         restart(testbed, odd, **settings)
         testbed.run(2000)
         testbed.write(7)
-        assert testbed[odd].values == {} and not testbed[odd].driver.replica.is_current()
+        assert testbed[odd].values == {}
+        assert not testbed[odd].driver.replica.is_current()
 
 
 def test_lease_grant_outlasts_restarts_with_a_shorter_election_timeout():

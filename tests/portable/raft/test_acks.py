@@ -115,7 +115,8 @@ def test_overheard_acks_of_another_term_are_ignored():
     receive(network, ack(2, 1, term=0))
     assert raft.commit_index == 0
     receive(network, ack(3, 1, term=2))
-    assert raft.commit_index == 0 and raft.term == 1
+    assert raft.commit_index == 0
+    assert raft.term == 1
     receive(network, ack(2, 1))
     assert raft.commit_index == 1
 
@@ -126,7 +127,8 @@ def test_overheard_acks_are_discarded_on_term_change():
         raft.ack_state.acks[name(acker)] = 2  # for an entry that this node never received
     raft.become_follower(2, NOBODY)
     receive(network, append([(2, COMMAND, b"x")], 1, 1, term=2))
-    assert raft.log.last_index == 2 and raft.commit_index == 0
+    assert raft.log.last_index == 2
+    assert raft.commit_index == 0
 
 
 def test_gap_report_does_not_count_as_ack():
@@ -142,7 +144,8 @@ def test_an_entry_of_an_older_term_is_not_counted():
     receive(network, append([], 1, 1, 2, durable_index=1, seq=9))
     for acker in (2, 3, 4):
         receive(network, ack(acker, 1, term=2))
-    assert raft.ack_state.matched_index == 1 and raft.commit_index == 0
+    assert raft.ack_state.matched_index == 1
+    assert raft.commit_index == 0
     receive(network, append([(2, COMMAND, set_command(0, 1))], 1, 1, 2, durable_index=2, seq=10))
     receive(network, ack(2, 2, term=2))
     assert raft.commit_index == 2
@@ -167,7 +170,8 @@ def test_replacing_entries_lowers_matched_index():
     raft.log._terms[1:], raft.log._data[1:] = [0, 0], [b"older", b"older"]
     lent = {"prev_index": 1, "prev_term": 1, "entries": [ENTRY], "last_index": 4, "last_term": 1}
     receive(network, make_message(CATCH_UP, 2, 1, dst=5, **lent))
-    assert raft.log.last_index == 2 and raft.ack_state.matched_index == 1
+    assert raft.log.last_index == 2
+    assert raft.ack_state.matched_index == 1
 
 
 def test_overheard_commit_requires_configuration_within_matched_prefix():
@@ -226,7 +230,8 @@ def test_a_gap_report_is_always_sent():
     receive(network, append([], 4, 1, durable_index=4, ack_mask=0b00110))
     pass_ms(network, 10 * SLOT_MS)
     answer = sent(network)[0]
-    assert not answer.flags & SUCCESS and answer.index == 0
+    assert not answer.flags & SUCCESS
+    assert answer.index == 0
 
 
 def idle(nodes=5):
@@ -264,7 +269,8 @@ def test_entries_request_acks_from_a_rotating_majority():
         network.tick(0)
         network.run(SLOT_MS)
     assert [bin(asked).count("1") for asked in bits] == [2] * 4
-    assert bits[0] | bits[1] == 0b11110 and bits[1] | bits[2] == 0b11110
+    assert bits[0] | bits[1] == 0b11110
+    assert bits[1] | bits[2] == 0b11110
 
 
 def test_new_leader_sends_first_entries_immediately_and_requests_all_acks():

@@ -28,9 +28,11 @@ def allocated(function, *arguments):
 
 
 def test_frame_without_entries_allocates_only_for_cryptography_and_one_tuple():
-    sender, receiver = codec(1), codec(2)
+    sender = codec(1)
+    receiver = codec(2)
     buf = bytearray(FRAME_MAX)
-    message, decoded = Message(), Message()
+    message = Message()
+    decoded = Message()
     for kind in _KINDS:
         message.type = kind
         message.term = message.index = (1 << 30) - 1

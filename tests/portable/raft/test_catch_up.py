@@ -38,12 +38,15 @@ def request_pre_votes(network, node_id, *at):
 def test_voter_sends_missing_entries_to_lagging_candidate():
     """The entries become durable but not committed; the sender keeps its vote and its role."""
     network = constrained()
-    helper, raft = network[2], network[3]
-    before, committed = (helper.vote, helper.term, helper.role), raft.commit_index
+    helper = network[2]
+    raft = network[3]
+    before = (helper.vote, helper.term, helper.role)
+    committed = raft.commit_index
     (sent,) = request_pre_votes(network, 3, 2)
     network.deliver(3, sent)
     assert (helper.vote, helper.term, helper.role) == before
-    assert network.entries(3) == network.entries(2) and raft.commit_index == committed
+    assert network.entries(3) == network.entries(2)
+    assert raft.commit_index == committed
     assert network.members[3].durable["entries"][-1] == network.entries(2)[-1]
 
 
@@ -67,10 +70,10 @@ def test_catch_up_is_accepted_only_from_a_more_up_to_date_log():
     network[2].become_follower(3, NOBODY)
     held = network.entries(3)
     offer = make_message(CATCH_UP, 2, network[3].term, dst=3, prev_index=2, prev_term=1)
-    offer.last_index, offer.last_term = network[2].log.last_index, network[2].log.last_term
-    assert (
-        offer.last_term < network[3].log.last_term and offer.last_index > network[3].log.base_index
-    )
+    offer.last_index = network[2].log.last_index
+    offer.last_term = network[2].log.last_term
+    assert offer.last_term < network[3].log.last_term
+    assert offer.last_index > network[3].log.base_index
     offer.entries = [network[2].log.entry(3), network[2].log.entry(4)]
     network[3].step(offer, network.now_ms)
     assert network.entries(3) == held
@@ -117,7 +120,8 @@ def test_catch_up_never_replaces_committed_entries():
     """
     network = constrained()
     network.settle()
-    helper, raft = network[2], network[3]
+    helper = network[2]
+    raft = network[3]
     raft.log.append((1, COMMAND, set_command(0, 2)))
     raft.commit_index = 3
     helper.log.truncate(3)
@@ -129,7 +133,8 @@ def test_catch_up_never_replaces_committed_entries():
     before = network.entries(3)
     (sent,) = request_pre_votes(network, 3, 2)
     message = network.read(sent)
-    assert message.prev_index == 2 and [entry[0] for entry in message.entries] == [2]
+    assert message.prev_index == 2
+    assert [entry[0] for entry in message.entries] == [2]
     assert raft.step(message, network.now_ms) is True
     assert network.entries(3) == before
 

@@ -25,7 +25,8 @@ def test_configuration_round_trips():
     configuration = Configuration(members)
     again = decode(configuration.encode())
     assert again.members == configuration.members == tuple(sorted(members))
-    assert again.voters == (identity(1, 1),) and again.learners == (identity(223, 65535),)
+    assert again.voters == (identity(1, 1),)
+    assert again.learners == (identity(223, 65535),)
     assert len(configuration.encode()) == 8 * 3
 
 
@@ -70,7 +71,8 @@ def test_a_removed_id_keeps_its_incarnation():
     """Node identity rule: the highest incarnation of each id is kept, also for former members."""
     first = Configuration([(1, 1, VOTER, 11), (2, 4, VOTER, 22)])
     after = first.changed(2, 4, REMOVED, 22)
-    assert after.find(2) == (4, REMOVED, 22) and not after.contains(identity(2, 4))
+    assert after.find(2) == (4, REMOVED, 22)
+    assert not after.contains(identity(2, 4))
     assert after.find(9) == (0, REMOVED, 0), "never any"
     assert first.find(2) == (4, VOTER, 22), "a configuration is immutable"
 
@@ -101,5 +103,8 @@ def test_new_id_takes_the_slot_of_a_removed_one_if_the_frame_is_full():
     assert len(raft.configuration.members) == MEMBERS_MAX
     change(raft, 99, raft.configuration.next_incarnation(99), LEARNER, 0)
     new = raft.configuration
-    assert len(new.members) == MEMBERS_MAX and len(new.voters) == 3 and new.may_have_dropped(4)
-    assert new.next_incarnation(4) > 7 and new.next_incarnation(5) == 2
+    assert len(new.members) == MEMBERS_MAX
+    assert len(new.voters) == 3
+    assert new.may_have_dropped(4)
+    assert new.next_incarnation(4) > 7
+    assert new.next_incarnation(5) == 2

@@ -40,12 +40,16 @@ def test_a_follower_campaigns_when_its_timeout_has_passed():
     network = Network()
     assert network[1].role == FOLLOWER
     network.tick(149)
-    assert [network[i].role for i in (1, 2, 3)] == [FOLLOWER] * 3 and not network.frames
+    assert [network[i].role for i in (1, 2, 3)] == [FOLLOWER] * 3
+    assert not network.frames
     network.tick(151, [1])
-    assert network[1].role == PRE_CANDIDATE and network[1].term == 0
+    assert network[1].role == PRE_CANDIDATE
+    assert network[1].term == 0
     network.settle()
-    assert network[1].role == LEADER and network[1].leader == 1
-    assert network[1].term == network[2].term == 1 and network[2].vote == name(1)
+    assert network[1].role == LEADER
+    assert network[1].leader == 1
+    assert network[1].term == network[2].term == 1
+    assert network[2].vote == name(1)
 
 
 def test_one_vote_per_term_first_come_first_served():
@@ -67,7 +71,8 @@ def test_a_vote_of_an_older_term_does_not_count():
     network.frames.clear()
     vote = make_message(VOTE, 2, 1, dst=1, flags=GRANTED)
     network[1].step(vote, network.now_ms)
-    assert network[1].role == CANDIDATE and network[1].term == 2
+    assert network[1].role == CANDIDATE
+    assert network[1].term == 2
     vote.term = 2
     network[1].step(vote, network.now_ms)
     assert network[1].role == LEADER
@@ -79,16 +84,19 @@ def test_timeout_now_is_valid_only_in_its_own_term():
     network[1].become_follower(1, NOBODY)
     network.elect(1)
     network[3].step(make_message(TIMEOUT_NOW, 1, 1, dst=3), network.now_ms)
-    assert network[3].role == FOLLOWER and network[3].term == 2
+    assert network[3].role == FOLLOWER
+    assert network[3].term == 2
     network[3].step(make_message(TIMEOUT_NOW, 1, 2, dst=3), network.now_ms)
-    assert network[3].role == CANDIDATE and network[3].term == 3
+    assert network[3].role == CANDIDATE
+    assert network[3].term == 3
 
 
 def test_votes_are_not_sent_before_they_are_durable():
     network = Network()
     network[1].become_candidate()
     request = network[1].outbox.add(VOTE_REQUEST, 2, 1)
-    assert request is not None and network[1].unsaved
+    assert request is not None
+    assert network[1].unsaved
     sent = []
     raises(RuntimeError, network[1].outbox.drain, sent.append, not network[1].unsaved)
     assert not sent
@@ -103,7 +111,8 @@ def test_candidate_that_lacks_committed_entries_is_not_elected():
     network[3].term = 5
     campaign(network, 3)
     network.settle()
-    assert network[3].role == CANDIDATE and network[2].term == 6
+    assert network[3].role == CANDIDATE
+    assert network[2].term == 6
     network.elect(2)
     assert network.entries(3) == network.entries(2)
 
@@ -113,7 +122,8 @@ def test_a_higher_term_makes_a_leader_step_down():
     network = with_leader()
     network.cut = {(1, 2), (1, 3)}
     network.elect(2)
-    assert network[1].role == FOLLOWER and network[1].term == network[2].term == 2
+    assert network[1].role == FOLLOWER
+    assert network[1].term == network[2].term == 2
 
 
 def test_stale_leader_steps_down_on_higher_term_in_response():
@@ -121,12 +131,14 @@ def test_stale_leader_steps_down_on_higher_term_in_response():
     network = with_leader()
     network.cut = {(2, 1), (3, 1)}
     network.elect(2)
-    assert network[1].role == LEADER and network[1].term == 1
+    assert network[1].role == LEADER
+    assert network[1].term == 1
     network.cut = set()
     for follower in network[1].followers.values():
         follower.last_contact_ms = network.now_ms
     network.run(50, [1])
-    assert network[1].role == FOLLOWER and network[1].term == 2
+    assert network[1].role == FOLLOWER
+    assert network[1].term == 2
 
 
 def test_isolated_candidate_does_not_flood_the_channel():
@@ -144,7 +156,8 @@ def test_one_of_two_simultaneous_pre_candidates_defers():
     network = Network(5)
     network.cut = {(1, 4), (1, 5), (2, 3)}
     network.run(300, [1, 2])
-    assert network[1].role == LEADER and network[1].term == network[2].term == 1
+    assert network[1].role == LEADER
+    assert network[1].term == network[2].term == 1
     assert network[2].role == FOLLOWER
 
 
@@ -159,7 +172,8 @@ def test_votes_are_staggered_and_cancelled_once_a_leader_emerges():
         network[dst].tick(network.now_ms)
         waiting[network[dst].deadline_ms() - network.now_ms] = network[dst]
     slot_ms = network.settings.slot_ms
-    second, last = waiting[slot_ms], waiting[3 * slot_ms]
+    second = waiting[slot_ms]
+    last = waiting[3 * slot_ms]
     assert sorted(waiting)[:3] == [slot_ms, 2 * slot_ms, 3 * slot_ms]
     last.become_follower(1, 1)  # as on a heartbeat from the leader
     for raft, votes in ((second, 1), (last, 0)):
@@ -198,7 +212,8 @@ def test_minority_elects_no_leader_and_keeps_its_term():
     network.isolate(1, 2)
     for _ in range(10):
         network.run(300, [1, 2])
-    assert network[1].role in (FOLLOWER, PRE_CANDIDATE) and network[1].term == network[2].term == 0
+    assert network[1].role in (FOLLOWER, PRE_CANDIDATE)
+    assert network[1].term == network[2].term == 0
 
 
 def test_pre_vote_does_not_count_as_vote():
@@ -206,13 +221,15 @@ def test_pre_vote_does_not_count_as_vote():
     network = Network()
     network.tick(300, [1])
     network.deliver_round()
-    assert network[2].vote == network[3].vote == NOBODY and not network[2].unsaved
+    assert network[2].vote == network[3].vote == NOBODY
+    assert not network[2].unsaved
     answers = network.take()
     campaign(network, 1)
     network.frames.clear()
     network[1].term = 0  # the term that the pre-votes carry
     network.deliver_all(answers)
-    assert network[1].role == CANDIDATE and network[1].granted == [name(1)]
+    assert network[1].role == CANDIDATE
+    assert network[1].granted == [name(1)]
 
 
 def test_node_in_contact_with_leader_ignores_vote_requests():
@@ -224,7 +241,8 @@ def test_node_in_contact_with_leader_ignores_vote_requests():
         assert network[node_id].term == 1, node_id
     assert network[1].role == LEADER
     network[2].step(request, network.now_ms + 150)
-    assert network[2].term == 9 and network[2].vote == name(3)
+    assert network[2].term == 9
+    assert network[2].vote == name(3)
 
 
 def test_leader_steps_down_without_acks_from_a_quorum():
@@ -235,7 +253,8 @@ def test_leader_steps_down_without_acks_from_a_quorum():
     assert network[1].role == LEADER
     network.frames.clear()
     network.tick(50, [1])
-    assert network[1].role == FOLLOWER and network[1].term == 1
+    assert network[1].role == FOLLOWER
+    assert network[1].term == 1
     network.elect(2)
 
 
@@ -260,7 +279,8 @@ def test_lagging_transfer_target_is_caught_up_first():
     network.cut = set()
     network[1].transfer(3)
     network.run_heartbeats(1, 6, 20)
-    assert network[3].role == LEADER and network.entries(3)[:31] == network.entries(1)[:31]
+    assert network[3].role == LEADER
+    assert network.entries(3)[:31] == network.entries(1)[:31]
 
 
 def test_transfer_target_must_be_another_voter():
@@ -279,11 +299,13 @@ def test_single_voter_leads_only_once_its_vote_is_durable():
     raft = network[1]
     raft.election_at_ms = network.now_ms = LONG_MS
     raft.tick(network.now_ms)
-    assert raft.role == CANDIDATE and raft.unsaved
+    assert raft.role == CANDIDATE
+    assert raft.unsaved
     assert raft.deadline_ms() <= network.now_ms
     network.flush(1)
     network.tick(0)
-    assert raft.role == LEADER and network.members[1].durable["vote"] == name(1)
+    assert raft.role == LEADER
+    assert network.members[1].durable["vote"] == name(1)
     network.tick(0)
     assert network[1].commit_index == 1
 

@@ -50,7 +50,8 @@ def test_leader_rejects_another_leader_of_the_same_term():
 
 def test_leader_that_lacks_committed_entries_is_rejected():
     network = written()
-    raft, now_ms = network[2], network.now_ms
+    raft = network[2]
+    now_ms = network.now_ms
     other = [(1, NOOP, b""), (1, COMMAND, set_command(0, 5))]
     for prev_index, prev_term, entries in (
         (1, 0, []),
@@ -71,7 +72,8 @@ def test_leader_that_lacks_committed_entries_is_rejected():
 
 def test_entries_with_decreasing_or_future_terms_are_rejected():
     network = written()
-    raft, now_ms = network[2], network.now_ms
+    raft = network[2]
+    now_ms = network.now_ms
     falling = [(1, NOOP, b""), (3, NOOP, b""), (2, NOOP, b"")]
     raft.step(make_message(APPEND, 3, 4, prev_index=2, prev_term=1), now_ms)
     for entries in (falling, falling[:1] + [(5, NOOP, b"")]):
@@ -85,7 +87,8 @@ def test_implausibly_high_term_is_ignored():
     raft, now_ms = network[2], network.now_ms + 10_000  # lease grant and leader contact expired
     for term, is_believed in ((COUNTER_LIMIT - 1, False), (2 + (1 << 24), False), (65536, True)):
         message = make_message(VOTE_REQUEST, 3, term, last_index=9, last_term=1, flags=0)
-        assert rejects(raft, message, now_ms) != is_believed and (raft.term == term) == is_believed
+        assert rejects(raft, message, now_ms) != is_believed
+        assert (raft.term == term) == is_believed
 
 
 def full(**settings):
@@ -123,9 +126,11 @@ def test_full_follower_accepts_entries_again_after_a_commit():
     entries = [(2, COMMAND, bytes(64))]
     message = make_message(APPEND, 3, 2, prev_index=last, prev_term=2, entries=list(entries))
     message.commit_index = last
-    assert raft.step(message, network.now_ms) and raft.commit_index == last
+    assert raft.step(message, network.now_ms)
+    assert raft.commit_index == last
     network.flush(2)
-    assert raft.step(message, network.now_ms) and raft.log.last_index == last + 1
+    assert raft.step(message, network.now_ms)
+    assert raft.log.last_index == last + 1
 
 
 def test_log_of_a_correct_leader_always_fits_a_follower():
@@ -141,8 +146,10 @@ def test_log_of_a_correct_leader_always_fits_a_follower():
     assert network[2].log.last_index == network[1].log.last_index
     network.cut = set()
     network.elect(2)
-    assert network[2].role == LEADER and network[2].commit_index == network[2].log.last_index
-    assert network[1].role == FOLLOWER and network[1].log.last_index == network[2].log.last_index
+    assert network[2].role == LEADER
+    assert network[2].commit_index == network[2].log.last_index
+    assert network[1].role == FOLLOWER
+    assert network[1].log.last_index == network[2].log.last_index
 
 
 def test_snapshot_with_a_malformed_lease_is_not_installed():
@@ -151,7 +158,8 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
     valid = b"\x02\xf8k" + lease
     for record in (valid, b"\x02\xf8k\xe6", b"\x02\xf8k\x81", b"\x02\xfak" + lease):
         testbed = bootstrapped()
-        leader, follower = testbed.leader(), testbed[testbed.other_than()]
+        leader = testbed.leader()
+        follower = testbed[testbed.other_than()]
         follower.off()
         for value in range(20):
             testbed.write(value)
@@ -163,12 +171,14 @@ def test_snapshot_with_a_malformed_lease_is_not_installed():
 
 
 def test_no_snapshot_that_a_store_accepts_makes_its_commands_or_leases_raise():
-    rng, lease = Rng(1), bytes(12)
+    rng = Rng(1)
+    lease = bytes(12)
     good = holding({"a": "on", "b": 1.5, "c": b"x", "d": 1000})
     good.apply(with_header(AS_EPHEMERAL, lease, set_command("e", "é")))
     good.apply(swap_command(LOCK + b"k", None, lease))
     for _ in range(500):
-        data, store = bytearray(good.snapshot()), KeyValueStore(200)
+        data = bytearray(good.snapshot())
+        store = KeyValueStore(200)
         for _ in range(2):
             data[rng.below(len(data))] = rng.pick((0, 1, 2, 0xC3, 0xE6, 0xF8, 0xFD, 0xFF))
         try:

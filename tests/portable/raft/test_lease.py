@@ -98,8 +98,10 @@ def test_lease_starts_when_heartbeat_is_sent_not_when_ack_arrives():
     acks = answers(network, frames, 2)
     network.now_ms += 80
     deliver(network, acks)
-    assert at(network, sent_ms + 100) and at(network, sent_ms + LEASE_MS - 1)
-    assert not at(network, sent_ms + LEASE_MS) and not at(network, sent_ms + LONG_MS)
+    assert at(network, sent_ms + 100)
+    assert at(network, sent_ms + LEASE_MS - 1)
+    assert not at(network, sent_ms + LEASE_MS)
+    assert not at(network, sent_ms + LONG_MS)
 
 
 def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
@@ -110,10 +112,12 @@ def test_lease_starts_at_the_oldest_heartbeat_acked_by_the_majority():
     assert not network[1].has_lease(), "two of five are no majority"
     network.now_ms += 60
     deliver(network, answers(network, heartbeat(network), 3))
-    assert at(network, first_ms + LEASE_MS - 1) and not at(network, first_ms + LEASE_MS)
+    assert at(network, first_ms + LEASE_MS - 1)
+    assert not at(network, first_ms + LEASE_MS)
     network.now_ms = first_ms + 100
     deliver(network, answers(network, heartbeat(network), 4))
-    assert at(network, first_ms + 60 + LEASE_MS - 1) and not at(network, first_ms + 60 + LEASE_MS)
+    assert at(network, first_ms + 60 + LEASE_MS - 1)
+    assert not at(network, first_ms + 60 + LEASE_MS)
 
 
 # Lease grants.
@@ -126,7 +130,8 @@ def test_only_acks_with_a_lease_grant_count():
     seq = network[1].append_seq
     ack = make_message(ACK, 2, 1, dst_epoch=1, acked_seq=seq, flags=SUCCESS, index=1)
     network[1].step(ack, network.now_ms)
-    assert network[1].followers[name(2)].acked_seq == ack.acked_seq and not network[1].has_lease()
+    assert network[1].followers[name(2)].acked_seq == ack.acked_seq
+    assert not network[1].has_lease()
 
 
 def test_follower_grants_no_lease_longer_than_its_restart_vote_delay():
@@ -155,7 +160,8 @@ def test_response_to_a_stale_term_grants_no_lease():
     network[2].become_follower(network[1].term + 1, NOBODY)
     acks = answers(network, frames, 2)
     message = network.read(acks[0][2])
-    assert message.flags == 0 and message.term == network[1].term + 1
+    assert message.flags == 0
+    assert message.term == network[1].term + 1
     assert network[2].lease_granted_until_ms < network.now_ms
 
 
@@ -168,7 +174,8 @@ def test_lease_is_revoked_before_timeout_now_is_sent():
     deliver(network, answers(network, heartbeat(network), 2, 3))
     assert network[1].has_lease()
     network[1].transfer(3)
-    assert not network[1].has_lease() and not network.frames
+    assert not network[1].has_lease()
+    assert not network.frames
 
 
 def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
@@ -177,7 +184,8 @@ def test_lease_stays_revoked_for_the_term_after_an_aborted_transfer():
     network.cut = {(1, 3), (3, 1)}
     network[1].transfer(3)
     network.run_heartbeats(1, 8)
-    assert network[1].transfer_to == NOBODY and network[1].role == LEADER
+    assert network[1].transfer_to == NOBODY
+    assert network[1].role == LEADER
     for _ in range(5):
         network.now_ms += 50
         deliver(network, answers(network, heartbeat(network), 2))
@@ -212,7 +220,8 @@ def test_a_leader_that_is_being_removed_does_not_count_itself():
     network = lease_expired(4)
     change_role(network[1], 1, REMOVED)
     deliver(network, answers(network, heartbeat(network), 2))
-    assert network[1].role == LEADER and not network[1].has_lease()
+    assert network[1].role == LEADER
+    assert not network[1].has_lease()
 
 
 # Withholding votes during a grant.
@@ -258,9 +267,11 @@ def test_restarted_voter_ignores_timeout_now_during_the_vote_delay():
     assert network[1].has_lease(), "but it may grant a lease immediately"
     take_over = make_message(TIMEOUT_NOW, 1, 1, dst=2)
     network[2].step(take_over, boot_ms + LEASE_GRANT_MS - 1)
-    assert network[2].role == FOLLOWER and network[2].term == 1
+    assert network[2].role == FOLLOWER
+    assert network[2].term == 1
     network[2].step(take_over, boot_ms + LEASE_GRANT_MS)
-    assert network[2].role != FOLLOWER and network[2].term == 2
+    assert network[2].role != FOLLOWER
+    assert network[2].term == 2
 
 
 # Lease reads.
@@ -276,7 +287,8 @@ def test_lease_read_needs_no_round_trip():
     """Thesis 6.4.1."""
     network = written()
     deliver(network, answers(network, heartbeat(network), 2))
-    assert network.start_read(1, LEASE) == [(COMMITTED, 5)] and not network.frames
+    assert network.start_read(1, LEASE) == [(COMMITTED, 5)]
+    assert not network.frames
     assert network.start_read(1, LINEARIZABLE) == [], "which does not trust clocks"
 
 

@@ -18,7 +18,9 @@ def test_index_0_has_term_0():
 
 def test_up_to_date_compares_last_term_then_length():
     log = log_of(1, 1, 2)
-    assert log.is_up_to_date(3, 2) and log.is_up_to_date(4, 2) and log.is_up_to_date(1, 3)
+    assert log.is_up_to_date(3, 2)
+    assert log.is_up_to_date(4, 2)
+    assert log.is_up_to_date(1, 3)
     assert not log.is_up_to_date(2, 2)
     assert not log.is_up_to_date(99, 1), "longer, but of an older term"
 

@@ -93,7 +93,8 @@ def test_configuration_is_reverted_when_its_entry_is_truncated():
     change_role(network[1], 5, REMOVED)
     network.flush(1)
     network.run(0, [1])
-    assert roles(network, 2)[4] == (5, REMOVED) and network[2].configuration.majority == 3
+    assert roles(network, 2)[4] == (5, REMOVED)
+    assert network[2].configuration.majority == 3
     network.elect(3)
     network.cut = set()
     network.run_heartbeats(3)
@@ -124,7 +125,8 @@ def test_two_leaders_cannot_change_from_the_same_configuration_to_disjoint_ones(
     network.tick(LONG_MS, [1])
     for _ in range(30):
         network.run(50, [1, 3])
-    assert network[1].role != LEADER and network[3].role != LEADER
+    assert network[1].role != LEADER
+    assert network[3].role != LEADER
     assert network[2].log.entry(network[2].configuration_index)[0] == 2
 
 
@@ -153,7 +155,8 @@ def test_two_voters_at_once_are_rejected():
     network = with_leader()
     last = network[1].log.last_index
     error = raises(ValueError, change, network[1], 3, 2, VOTER, 33)
-    assert "one voter at a time" in str(error) and network[1].log.last_index == last
+    assert "one voter at a time" in str(error)
+    assert network[1].log.last_index == last
     change(network[1], 3, 2, LEARNER, 33)
 
 
@@ -162,9 +165,11 @@ def test_change_that_leaves_no_reachable_majority_is_rejected():
     network = with_leader()
     network.isolate(2)
     network.run_heartbeats(1, 8)
-    assert network[1].role == LEADER and network[1].is_recently_active(name(3))
+    assert network[1].role == LEADER
+    assert network[1].is_recently_active(name(3))
     assert "reachable" in str(raises(ValueError, change_role, network[1], 3, REMOVED))
-    assert network[1].role == LEADER and network[1].configuration_index == 1
+    assert network[1].role == LEADER
+    assert network[1].configuration_index == 1
     network.change_role(1, 2, REMOVED)
     assert roles(network, 3)[1] == (2, REMOVED), "the unreachable voter may be removed"
 
@@ -175,7 +180,8 @@ def test_node_that_never_acked_this_leader_counts_as_unreachable():
     network.win_election(2, 3)
     network[2].commit_index = network[2].log.last_index  # as if it had received acks
     for who in network[2].followers:
-        assert network[2].is_recently_active(who) and network[2].followers[who].acked_seq == 0
+        assert network[2].is_recently_active(who)
+        assert network[2].followers[who].acked_seq == 0
     raises(ValueError, change_role, network[2], 1, LEARNER)
 
 
@@ -192,7 +198,8 @@ def test_delayed_ack_does_not_count_as_recent_contact():
     acks = [f for f in network.take() if f[:2] == (3, 1)]
     network.now_ms += network[1].settings.election_max_ms + 1
     network.deliver_all(acks)
-    assert acks and not network[1].is_recently_active(name(3))
+    assert acks
+    assert not network[1].is_recently_active(name(3))
     raises(ValueError, change_role, network[1], 2, LEARNER)
 
 
@@ -238,7 +245,8 @@ def test_learner_votes_since_it_may_have_been_promoted_without_knowing():
     assert network[2].configuration.majority == 3
     network.isolate(1)
     network.elect(2)
-    assert network[4].vote == name(2) and network[4].configuration.voters[-1] == name(4)
+    assert network[4].vote == name(2)
+    assert network[4].configuration.voters[-1] == name(4)
 
 
 def test_learner_that_the_candidate_does_not_count_does_not_vote():
@@ -251,7 +259,8 @@ def test_learner_that_the_candidate_does_not_count_does_not_vote():
             network.write(1, set_command(0, 1))
         network.isolate(1)
         network.elect(2)
-        assert network[3].vote == name(2) and network[4].vote == NOBODY
+        assert network[3].vote == name(2)
+        assert network[4].vote == NOBODY
         assert network[4].term == network[2].term
 
 
@@ -269,9 +278,11 @@ def test_removed_leader_transfers_leadership_once_removal_is_committed():
     network.cut = set()
     network.tick(0, [1])
     network.run_heartbeats(1, 4, 20)
-    assert network[1].role == FOLLOWER and network[1].commit_index >= index
+    assert network[1].role == FOLLOWER
+    assert network[1].commit_index >= index
     leaders = [node_id for node_id in (2, 3) if network[node_id].role == LEADER]
-    assert len(leaders) == 1 and network[leaders[0]].term == 2
+    assert len(leaders) == 1
+    assert network[leaders[0]].term == 2
     assert not network[1].followers
 
 
@@ -303,14 +314,16 @@ def test_non_voter_candidate_does_not_count_itself():
     network.flush(1)
     network.run(0, [1])
     network[1].become_follower(1, NOBODY)
-    assert membership.may_campaign(network[1]) and name(1) not in network[1].configuration.voters
+    assert membership.may_campaign(network[1])
+    assert name(1) not in network[1].configuration.voters
     network.cut = {(1, 3), (3, 1), (2, 3), (3, 2)}
     network[1].election_at_ms = network.now_ms = network.now_ms + LONG_MS
     network.run(0, [1])
     assert network[1].role != LEADER, "it has only one of two votes, that of node 2"
     network.cut = set()
     network.elect(1)
-    assert network[1].commit_index > network[1].configuration_index and network[1].role == FOLLOWER
+    assert network[1].commit_index > network[1].configuration_index
+    assert network[1].role == FOLLOWER
 
 
 def test_a_node_whose_removal_is_committed_does_not_campaign():
@@ -323,7 +336,9 @@ def test_a_node_whose_removal_is_committed_does_not_campaign():
         network.now_ms += LONG_MS
         for _ in range(10):
             network.tick(100, [3])
-        assert network[3].role == FOLLOWER and network[3].term == 1 and not network.frames
+        assert network[3].role == FOLLOWER
+        assert network[3].term == 1
+        assert not network.frames
 
 
 # Non-members and incarnations.
@@ -390,7 +405,8 @@ def test_learner_is_promoted_to_make_the_voter_count_odd():
         network.run_heartbeats(1, 1)
         assert name(3) in network[1].configuration.learners
     network.run_heartbeats(1, 3)
-    assert len(network[1].configuration.voters) == 3 and network[1].configuration.learners == ()
+    assert len(network[1].configuration.voters) == 3
+    assert network[1].configuration.learners == ()
     assert network[3].configuration.members == network[1].configuration.members
 
 
@@ -419,7 +435,8 @@ def test_a_learner_that_lags_is_not_promoted():
     follower = network[1].followers[name(3)]
     for _ in range(30):
         ack = make_message(ACK, 3, 1, flags=SUCCESS, index=follower.match_index)
-        ack.dst_epoch, ack.acked_seq = 1, network[1].append_seq
+        ack.dst_epoch = 1
+        ack.acked_seq = network[1].append_seq
         while network[1].log.last_index - follower.match_index < lag:
             network[1].append_as_leader(NOOP, b"")
         network.cut = {(3, 1), (1, 3)}
@@ -479,7 +496,8 @@ def rotate_leadership(network, ids, duration_ms, restart=False):
     leader = [node_id for node_id in ids if network[node_id].role == LEADER][0]
     for _ in range(duration_ms // 2000):
         network.run_heartbeats(leader, 39)
-        previous, leader = leader, ids[(ids.index(leader) + 1) % len(ids)]
+        previous = leader
+        leader = ids[(ids.index(leader) + 1) % len(ids)]
         network[previous].transfer(leader)
         network.run_heartbeats(previous, 1)
         assert network[leader].role == LEADER

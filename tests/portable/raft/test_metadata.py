@@ -59,7 +59,8 @@ def test_lagging_node_does_not_treat_old_metadata_as_current():
     assert not network[3].is_current()
     network.cut = set()
     network.run_heartbeats(2)
-    assert metadata_of(network) == [SECOND] * 3 and network[3].is_current()
+    assert metadata_of(network) == [SECOND] * 3
+    assert network[3].is_current()
 
 
 def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
@@ -70,14 +71,17 @@ def test_restarted_node_does_not_treat_snapshot_metadata_as_current():
         network.write(1, set_command(0, 1))
     commit_metadata(network, 1, SECOND)
     network.crash(3)
-    assert network[3].sessions.metadata == FIRST and not network[3].is_current()
+    assert network[3].sessions.metadata == FIRST
+    assert not network[3].is_current()
     network.run_heartbeats(1)
-    assert metadata_of(network) == [SECOND] * 3 and network[3].is_current()
+    assert metadata_of(network) == [SECOND] * 3
+    assert network[3].is_current()
 
 
 def test_metadata_that_does_not_fit_into_a_frame_is_ignored():
     """A node would crash whenever it names that app in a frame, also after a restart."""
-    network, too_large = with_leader(), (6, 0, 0, 0, 0, 0, COUNTER_LIMIT)
+    network = with_leader()
+    too_large = (6, 0, 0, 0, 0, 0, COUNTER_LIMIT)
     commit_metadata(network, 1, FIRST)
     commit_metadata(network, 1, too_large)
     assert metadata_of(network) == [FIRST] * 3

@@ -19,7 +19,8 @@ def test_overflow_replaces_the_last_message_and_is_counted():
     assert (box.waiting, box.dropped) == (CAPACITY, 3)
     assert sent(box) == list(range(CAPACITY - 1)) + [CAPACITY + 2]
     box.add(ACK, EVERYONE, 1)
-    assert sent(box) == [EVERYONE] and box.dropped == 3
+    assert sent(box) == [EVERYONE]
+    assert box.dropped == 3
 
 
 def test_memory_error_replaces_the_last_message():

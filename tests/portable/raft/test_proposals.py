@@ -61,7 +61,8 @@ def test_any_node_accepts_proposals():
 
 def test_fence_affects_only_its_own_command():
     network = with_sessions()
-    holds, fails = metadata_fence(0, 0), metadata_fence(0, 1)
+    holds = metadata_fence(0, 0)
+    fails = metadata_fence(0, 1)
     fences = b"", fails, fails, holds, b"", fails
     for node_id in (1, 3):
         answers = [propose(network, node_id, add_command(node_id, 1), fence) for fence in fences]
@@ -95,10 +96,12 @@ def test_command_is_numbered_only_once_its_session_is_applied():
     answers = propose(network, 1, set_command(2, 34))
     network.tick(network[1].settings.heartbeat_ms, [1])
     kinds = [entry[1] for entry in network.entries(1)]
-    assert kinds[1:] == [OPEN_SESSION] and network[1].commit_index == 1
+    assert kinds[1:] == [OPEN_SESSION]
+    assert network[1].commit_index == 1
     network.replicate(1)
     network.replicate(1)
-    assert answers == [(COMMITTED, 3, 1, 0)] and network[3].state_machine.get(2) == 34
+    assert answers == [(COMMITTED, 3, 1, 0)]
+    assert network[3].state_machine.get(2) == 34
 
 
 def test_a_first_command_whose_leader_is_replaced_is_applied_once():
@@ -133,11 +136,13 @@ def test_command_never_uses_the_session_of_another_node():
     network.isolate(1, 2)
     assert network[2].propose(client_name(2, 1, 1), OPEN_SESSION) == 3
     network.run_heartbeats(2)
-    assert network[1].log.entry(3) == network[2].log.entry(3) and network[1].applied_index == 1
+    assert network[1].log.entry(3) == network[2].log.entry(3)
+    assert network[1].applied_index == 1
     network.isolate(2)
     network.elect(1)
     network.run_heartbeats(1, 6)
-    assert [a[0] for a in answers] == [COMMITTED] and network[3].state_machine.get(0) == 1
+    assert [a[0] for a in answers] == [COMMITTED]
+    assert network[3].state_machine.get(0) == 1
 
 
 def test_proposal_without_a_leader_is_rejected():
@@ -146,7 +151,8 @@ def test_proposal_without_a_leader_is_rejected():
     assert answers == []
     network[2].election_at_ms = 1 << 29
     network.tick(network[2].settings.proposal_ms, [2])
-    assert answers == [(NO_LEADER, 0, 0, 0)] and network[2].log.last_index == 0
+    assert answers == [(NO_LEADER, 0, 0, 0)]
+    assert network[2].log.last_index == 0
 
 
 def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
@@ -163,7 +169,8 @@ def test_command_is_forwarded_again_only_while_it_is_not_in_the_log():
     network.cut = {(1, 3), (1, 4), (1, 5)}
     propose(network, 2, add_command(0, 1))
     network.replicate(1)
-    assert network[2].log.last_index > network[2].commit_index and count_forwards() == 0
+    assert network[2].log.last_index > network[2].commit_index
+    assert count_forwards() == 0
     network.cut = set()
     network.run_heartbeats(1)
     propose(network, 2, add_command(0, 1))
@@ -211,10 +218,12 @@ def test_output_is_delivered_by_a_snapshot_in_which_the_key_has_moved_on():
     network.isolate(3)
     for _ in range(40):
         network.write(1, add_command("ticket", 1))
-    assert answers == [] and network[1].log.base_index > network[3].log.last_index
+    assert answers == []
+    assert network[1].log.base_index > network[3].log.last_index
     network.cut = set()
     network.run_heartbeats(1, 30)
-    assert network[3].snapshot.index > 20 and [(a[0], a[3]) for a in answers] == [(COMMITTED, -7)]
+    assert network[3].snapshot.index > 20
+    assert [(a[0], a[3]) for a in answers] == [(COMMITTED, -7)]
     assert network[3].state_machine.get("ticket") == 40 - 7
 
 
@@ -227,7 +236,8 @@ def test_cancelled_command_that_was_not_sent_is_never_applied():
     pending.cancel()
     network.elect(1)
     network.run_heartbeats(1, 8)
-    assert kept[0][0] == COMMITTED and answers == [NO_LEADER]
+    assert kept[0][0] == COMMITTED
+    assert answers == [NO_LEADER]
     assert network[1].state_machine.get("cancelled") is None
 
 
@@ -235,7 +245,8 @@ def test_too_many_at_once_is_busy():
     network = with_sessions()
     network.cut = {(2, 1)}
     answers = [propose(network, 2, set_command(0, i)) for i in range(CAPACITY + 1)]
-    assert answers[-1] == [(BUSY, 0, 0, 0)] and answers[0] == []
+    assert answers[-1] == [(BUSY, 0, 0, 0)]
+    assert answers[0] == []
 
 
 # Client sessions.
@@ -250,7 +261,8 @@ def forward(request, data, kind=SESSION_COMMAND, src=CLIENT_ID, incarnation=7):
 def results(network, node_id):
     """Return the (request, code, index) of each Result that was sent since the last call."""
     network.flush(node_id)
-    sent, network.sent_results = network.sent_results, []
+    sent = network.sent_results
+    network.sent_results = []
     return sent
 
 
@@ -261,7 +273,8 @@ def opened(network, node_id=1):
     network.run_heartbeats(1, 6)
     proposals.on_forward(forward(1, CLIENT, OPEN_SESSION))
     request, code, index = results(network, node_id)[-1]
-    assert (request, code) == (1, COMMITTED) and index > 0
+    assert (request, code) == (1, COMMITTED)
+    assert index > 0
     return index
 
 
@@ -304,7 +317,8 @@ def test_command_of_an_evicted_session_is_rejected_and_never_applied():
         )
         assert results(network, node_id)[-1][:2] == (77, NO_SESSION)
     network.run_heartbeats(1)
-    assert network[1].log.last_index == last and network[1].state_machine.get(0) is None
+    assert network[1].log.last_index == last
+    assert network[1].state_machine.get(0) is None
 
 
 def test_two_copies_in_the_log_are_applied_once():
@@ -355,7 +369,8 @@ def test_new_commands_are_applied_from_a_batch_that_repeats_old_ones():
     """The proposer resends all pending commands, including those that the leader has applied."""
     network = with_sessions()
     own = network.members[2].proposals
-    session, sequence = own._session, own._sequence + 1
+    session = own._session
+    sequence = own._sequence + 1
     several = [add_command(0, 1), add_command(1, 1), add_command(1, 1)]
     ends = []
     for count in (1, 3, 3):
@@ -401,7 +416,8 @@ def test_own_command_is_not_applied_twice_after_session_eviction():
     network.isolate(2)
     session = network.members[2].proposals._session
     network.replicate(1)
-    assert network[1].state_machine.get(0) == 1 and answers == []
+    assert network[1].state_machine.get(0) == 1
+    assert answers == []
     close(network, session)
     for value in range(10):
         network.write(1, set_command(1, value))
@@ -425,7 +441,8 @@ def test_own_command_is_sent_again_if_its_idle_session_was_evicted_before_it_arr
     network[1].propose(client_name(0xE9, SESSIONS_MAX, 1), OPEN_SESSION)
     second = propose(network, 2, add_command(0, 1))
     network.run_heartbeats(1, 10)
-    assert first[0][0] == second[0][0] == COMMITTED and network[1].state_machine.get(0) == 2
+    assert first[0][0] == second[0][0] == COMMITTED
+    assert network[1].state_machine.get(0) == 2
 
 
 # Overload.

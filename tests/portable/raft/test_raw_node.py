@@ -45,7 +45,9 @@ class Cluster:
     """Nodes that are ticked only at their deadlines, with their storage and their network."""
 
     def __init__(self, ids=(1, 2, 3), voters=(1, 2, 3), seed=1, settings=None):
-        self.ids, self.voters, self.settings = ids, voters, settings
+        self.ids = ids
+        self.voters = voters
+        self.settings = settings
         self.rng = Rng(seed)
         self.now_ms = 1_000_000
         self.nodes, self.histories = {}, {}  # of the nodes that are running
@@ -148,21 +150,25 @@ class RandomRun(Cluster):
         self.start(node_id)
 
     def propose(self, node_id):
-        command, history = b"%d" % len(self.results), self.histories[node_id]
+        command = b"%d" % len(self.results)
+        history = self.histories[node_id]
         earlier = len(self.longest)
 
         def done(code, output):
             del self.pending[command]
             self.results[command] = code
             if code == COMMITTED:
-                assert output > earlier and history.commands[output - 1] == command
+                assert output > earlier
+                assert history.commands[output - 1] == command
 
         self.results[command], self.pending[command] = None, self.nodes[node_id]
         padding = b" " * self.rng.number(0, COMMAND_MAX - len(command))
         self.nodes[node_id].propose(command + padding, done)
 
     def read(self, node_id):
-        token, history, earlier = object(), self.histories[node_id], len(self.longest)
+        token = object()
+        history = self.histories[node_id]
+        earlier = len(self.longest)
 
         def done(code):
             del self.pending[token]
@@ -209,7 +215,8 @@ class RandomRun(Cluster):
                 self.in_flight.append((self.now_ms + delay_ms, receiver, copy))
 
     def check(self, node_id):
-        status, commands = self.nodes[node_id].status(), self.histories[node_id].commands
+        status = self.nodes[node_id].status()
+        commands = self.histories[node_id].commands
         if status.leader is not None:
             assert self.leaders.setdefault(status.term, status.leader) == status.leader
         self.longest += commands[len(self.longest) :]
@@ -444,7 +451,8 @@ def test_id_beyond_the_capacity_of_a_configuration_is_rejected():
 
 
 def test_callbacks_run_only_in_advance_and_may_make_the_next_request():
-    cluster, codes = Cluster(), []
+    cluster = Cluster()
+    codes = []
     node = cluster.nodes[2]
 
     def done(code, output=0):

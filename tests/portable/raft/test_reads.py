@@ -55,7 +55,8 @@ def test_throttled_leader_read_waits_for_the_next_heartbeat():
     answers = network.start_read(1)
     sent = network[1].append_seq
     network.tick(network[1].settings.heartbeat_ms - 1, [1])
-    assert network[1].append_seq == sent and answers == []
+    assert network[1].append_seq == sent
+    assert answers == []
     network.run(1, [1])
     assert answers == [(COMMITTED, 5)]
 
@@ -65,7 +66,8 @@ def test_throttled_follower_delays_its_read_request():
     network[3].throttle(network.now_ms + 20)
     answers = network.start_read(3)
     network.tick(19, [3])
-    assert network.frames == [] and answers == []
+    assert network.frames == []
+    assert answers == []
     network.run(1, [3])
     network.run(network[1].settings.heartbeat_ms, [1])
     assert answers == [(COMMITTED, 5)]
@@ -107,7 +109,8 @@ def test_read_does_not_share_a_request_that_was_sent_before_it_began():
     later = [network.start_read(3) for _ in range(3)]
     network.cut = set()
     network.deliver(3, response)
-    assert first == [(COMMITTED, 5)] and later == [[]] * 3
+    assert first == [(COMMITTED, 5)]
+    assert later == [[]] * 3
     assert [frame[1] for _, _, frame in network.frames] == [READ]
     network.run_heartbeats(1)
     assert later == [[(COMMITTED, 6)]] * 3
@@ -133,7 +136,8 @@ def test_renewal_waits_for_an_expiry_but_not_for_the_writes_of_clients():
         network.isolate(3)
         network[1].propose(b"an entry that node 3 lacks", kind)
         network.replicate(1)
-        network.cut, answers = set(), []
+        network.cut = set()
+        answers = []
         network.members[3].reads.begin(answers.append, RENEWAL)
         network.flush(3)
         network.settle()
@@ -145,7 +149,8 @@ def test_repeated_request_does_not_hold_up_the_next_one():
     network.wait(LONG_MS)  # the leader lease has expired
     for request in (7, 7, 8):
         network.members[1].reads.on_read(make_message(RENEW, 3, 1, dst=1, request=request))
-    answered, answer = [], network.members[3].reads
+    answered = []
+    answer = network.members[3].reads
     answer.on_read_index = lambda message: answered.append(message.request)
     network.run_heartbeats(1, 1)
     assert answered == [8]
@@ -181,7 +186,8 @@ def test_read_waits_for_entries_that_a_single_voter_committed_but_has_not_sent()
     member.save()
     answers = []
     member.reads.begin(lambda code: answers.append((code, network[1].state_machine.get(0))))
-    assert network[1].commit_index > network[1].applied_index and answers == []
+    assert network[1].commit_index > network[1].applied_index
+    assert answers == []
     network.flush(1)
     network.settle()
     assert answers == [(COMMITTED, 6)]
@@ -213,13 +219,15 @@ def test_read_waits_for_the_sent_index_not_the_commit_index():
     network.cut = {(1, 2), (1, 3), (4, 1), (5, 1)}
     network[1].propose(set_command(0, 7))
     network.run(0, [1])
-    assert network[1].commit_index == 2 and network[4].log.last_index == 3
+    assert network[1].commit_index == 2
+    assert network[4].log.last_index == 3
     network.cut = {(1, 4), (1, 5), (4, 1), (5, 1)}
     answers = network.start_read(1)
     network.tick(50, [1])
     network.deliver_round()
     network.deliver_round()
-    assert network[1].commit_index == 2 and answers == []
+    assert network[1].commit_index == 2
+    assert answers == []
     network.settle()
     network.replicate(1)
     assert answers == [(COMMITTED, 7)]
@@ -237,7 +245,8 @@ def test_read_does_not_wait_for_an_overwritten_index_of_an_older_term():
     assert answers == []
     network.elect(2)
     network.run_heartbeats(2)
-    assert answers == [(COMMITTED, 5)] and network[3].applied_index < index
+    assert answers == [(COMMITTED, 5)]
+    assert network[3].applied_index < index
 
 
 def test_learners_count_neither_for_reads_nor_for_check_quorum():
@@ -253,7 +262,8 @@ def test_learners_count_neither_for_reads_nor_for_check_quorum():
         and network.now_ms < received_ms + 2 * network[1].settings.quorum_ms
     ):
         network.run_heartbeats(1, 1)
-    assert answers in ([], [(NO_LEADER, 5)]) and network[1].role == FOLLOWER
+    assert answers in ([], [(NO_LEADER, 5)])
+    assert network[1].role == FOLLOWER
 
 
 def test_read_index_for_another_epoch_request_or_incarnation_is_ignored():
@@ -271,7 +281,8 @@ def test_too_many_at_once_is_busy():
     network = written()
     network.cut = {(3, 1)}
     answers = [network.start_read(3) for _ in range(CAPACITY + 1)]
-    assert answers[-1] == [(BUSY, 5)] and answers[0] == []
+    assert answers[-1] == [(BUSY, 5)]
+    assert answers[0] == []
 
 
 def test_duplicate_read_request_takes_no_queue_slot():
@@ -280,4 +291,5 @@ def test_duplicate_read_request_takes_no_queue_slot():
     asked = []
     for _ in range(CAPACITY + 3):
         network.members[3].reads.begin(asked.append, LINEARIZABLE, (0xE1, 7, 1, 99))
-    assert asked == [] and network.start_read(3) == []
+    assert asked == []
+    assert network.start_read(3) == []

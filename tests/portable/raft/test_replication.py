@@ -69,7 +69,8 @@ def test_an_entry_of_an_older_term_is_not_committed_by_counting():
         raft.followers[name(peer)].match_index = 2
     raft.commit_index = 1
     advance_commit(raft)
-    assert raft.log.term_at(2) == 1 and raft.commit_index == 1
+    assert raft.log.term_at(2) == 1
+    assert raft.commit_index == 1
     for peer in (2, 3):
         raft.followers[name(peer)].match_index = 3
     advance_commit(raft)
@@ -89,7 +90,8 @@ def test_conflicting_uncommitted_suffix_is_replaced_entirely():
     assert network[1].log.last_index == 7
     network.cut = set()
     network.run_heartbeats(2, 5)
-    assert network.entries(1) == network.entries(2) and network[1].role == FOLLOWER
+    assert network.entries(1) == network.entries(2)
+    assert network[1].role == FOLLOWER
     assert values(network, 1) == [None, 5, None, None, None]
 
 
@@ -123,7 +125,8 @@ def test_delayed_append_entries_does_not_truncate_the_log():
     network.write(1, set_command(0, 2))
     before = network.entries(2)
     network.deliver(2, old)
-    assert network.entries(2) == before and len(before) == 3
+    assert network.entries(2) == before
+    assert len(before) == 3
 
 
 def test_ack_reports_the_match_index_not_the_last_log_index():
@@ -221,11 +224,13 @@ def test_stale_rejection_does_not_lower_the_match_index():
     raft = network[1]
     network.write(1, set_command(0, 1))
     follower = raft.followers[name(2)]
-    match_index, acked_seq = follower.match_index, follower.acked_seq
+    match_index = follower.match_index
+    acked_seq = follower.acked_seq
     rejection = make_message(ACK, 2, 1, dst_epoch=1, acked_seq=acked_seq - 1, index=1, entry_term=1)
     rejection.dst = 1
     raft.step(rejection, network.now_ms)
-    assert follower.match_index == match_index == 2 and not follower.is_behind()
+    assert follower.match_index == match_index == 2
+    assert not follower.is_behind()
 
 
 def test_at_most_two_bursts_of_entries_are_uncommitted():

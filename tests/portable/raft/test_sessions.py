@@ -86,10 +86,12 @@ def test_session_id_is_the_index_of_its_opening_entry():
     assert sessions.apply(23, OPEN_SESSION, BOB) == COMMITTED
     assert sessions.ids() == [17, 23]
     assert (sessions.session_of(ALICE), sessions.session_of(BOB)) == (17, 23)
-    assert sessions.session_of(client(1)) == 0 and not sessions.state_machine.applied
+    assert sessions.session_of(client(1)) == 0
+    assert not sessions.state_machine.applied
     # Each boot is a separate client, since its sequence numbers restart at 1.
     names = [client_name(*given) for given in ((1, 2, 3), (2, 2, 3), (1, 3, 3), (1, 2, 4))]
-    assert len(set(names)) == 4 and all(len(name) == CLIENT_SIZE for name in names)
+    assert len(set(names)) == 4
+    assert all(len(name) == CLIENT_SIZE for name in names)
 
 
 # Deduplication.
@@ -105,7 +107,8 @@ def test_duplicate_returns_the_first_result_and_is_not_applied():
     assert apply_command(sessions, 9, 1, 1, 0, b"other bytes") == MISMATCH
     assert sessions.state_machine.applied == [b"c"]
     assert sessions.result(1, 1) == (MISMATCH, 2, 0), "with the index of the first copy"
-    assert apply_command(sessions, 10, 1, 2) == COMMITTED and sessions.state_machine.applied == [
+    assert apply_command(sessions, 10, 1, 2) == COMMITTED
+    assert sessions.state_machine.applied == [
         b"c",
         b"c",
     ]
@@ -181,7 +184,8 @@ def test_sequence_jump_discards_all_earlier_results():
 def test_a_malformed_command_changes_nothing():
     """It does not even count as a use of its session."""
     sessions = opened(ALICE, BOB)
-    before, whole = snapshot_of(sessions), commands_entry(1, 1, 0)
+    before = snapshot_of(sessions)
+    whole = commands_entry(1, 1, 0)
     assert len(whole) == HEAD_SIZE
     for size in range(HEAD_SIZE + 1):
         assert sessions.apply(3, SESSION_COMMAND, whole[:size]) == BAD_COMMAND
@@ -189,7 +193,8 @@ def test_a_malformed_command_changes_nothing():
     last = COUNTER_LIMIT - WINDOW - 1
     for sequence, waiting in bad + [(last + 1, 0), ((1 << 32) - 1, 0)]:
         assert apply_command(sessions, 3, 1, sequence, waiting) == BAD_COMMAND, (sequence, waiting)
-    assert snapshot_of(sessions) == before and not sessions.state_machine.applied
+    assert snapshot_of(sessions) == before
+    assert not sessions.state_machine.applied
     assert apply_command(sessions, 4, 1, last, 0) == COMMITTED
 
 
@@ -205,8 +210,10 @@ def test_least_recently_used_session_is_evicted():
     sessions = full()
     apply_command(sessions, 100, 1, 1)
     assert sessions.apply(101, OPEN_SESSION, ALICE) == COMMITTED
-    assert len(sessions.ids()) == SESSIONS_MAX and sessions.session_of(ALICE) == 101
-    assert 1 in sessions.ids() and 2 not in sessions.ids()
+    assert len(sessions.ids()) == SESSIONS_MAX
+    assert sessions.session_of(ALICE) == 101
+    assert 1 in sessions.ids()
+    assert 2 not in sessions.ids()
 
 
 def test_duplicate_command_and_duplicate_opening_count_as_uses():
@@ -264,7 +271,8 @@ def test_restored_sessions_behave_like_the_originals():
     other = restored(sessions)
     for begin in range(300, 900, 50):
         assert drive(sessions, begin, 50) == drive(other, begin, 50)
-        assert sessions.ids() == other.ids() and snapshot_of(sessions) == snapshot_of(other)
+        assert sessions.ids() == other.ids()
+        assert snapshot_of(sessions) == snapshot_of(other)
         other = restored(other)
     assert min(sessions.ids()) > 1, "sessions were evicted in the meantime"
 

@@ -70,7 +70,8 @@ def test_the_log_is_bounded_in_bytes_too():
             network[1].propose(set_command(0, i))
 
     raises(Busy, flood)
-    assert network[1].log.size <= 1024 and network[1].commit_index == 101
+    assert network[1].log.size <= 1024
+    assert network[1].commit_index == 101
 
 
 def test_sole_voter_accepts_proposals_again_once_its_full_log_has_been_sent():
@@ -95,7 +96,8 @@ def test_restarted_node_catches_up_under_sustained_large_writes():
     next.
     """
     testbed = Testbed().start_all(1200)
-    leader, late = testbed.leader(), testbed[testbed.other_than()]
+    leader = testbed.leader()
+    late = testbed[testbed.other_than()]
     written = [0]
 
     def write(node):
@@ -146,7 +148,8 @@ def test_cluster_recovers_with_a_long_log_since_the_last_snapshot():
 
 def count_chunks(network, rounds):
     """Run heartbeats, and return how many chunks the leader has sent."""
-    sent, put = [], network._put
+    sent = []
+    put = network._put
     network._put = lambda src, message: (sent.append(message.type), put(src, message))
     network.run_heartbeats(1, rounds, 30)
     return sent.count(SNAPSHOT)
@@ -155,7 +158,8 @@ def count_chunks(network, rounds):
 def test_one_transfer_serves_all_followers_that_need_it():
     network = lagging(300, 7, (5, 6, 7), scheduled_acks=True)
     chunks = -(-network[1].pack_snapshot().size // SNAPSHOT_DATA_MAX)
-    assert chunks > BURST and count_chunks(network, 40) == chunks
+    assert chunks > BURST
+    assert count_chunks(network, 40) == chunks
     assert_equal(network)
     assert all(network[node_id].snapshot.index > 20 for node_id in (5, 6, 7))
     assert not any(network[node_id].spool.size for node_id in range(2, 8))
@@ -258,7 +262,8 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
     for i in range(30):
         network.write(1, set_command(0, i))
     follower = network[2]
-    base, last = follower.log.base_index, follower.log.last_index
+    base = follower.log.base_index
+    last = follower.log.last_index
     message = make_message(
         APPEND, 1, 1, prev_index=base - 3, prev_term=1, commit_index=last, ack_mask=0b010
     )
@@ -275,7 +280,8 @@ def test_append_entries_that_overlaps_the_snapshot_truncates_nothing():
 
 def chunk(snapshot, offset, data, term=1, src=1, dst=2):
     message = make_message(SNAPSHOT, src, term, dst=dst, offset=offset, data=data)
-    message.last_index, message.last_term = snapshot.index, snapshot.term
+    message.last_index = snapshot.index
+    message.last_term = snapshot.term
     message.total, message.digest = snapshot.size, snapshot_digest([data_of(snapshot)])
     return message
 
@@ -309,7 +315,8 @@ def test_data_of_a_snapshot_is_freed_once_it_is_saved():
     ready = raft.ready()
     assert ready.snapshot.size > 0
     raft.saved()
-    assert ready.snapshot is None and raft.snapshot.size == 0
+    assert ready.snapshot is None
+    assert raft.snapshot.size == 0
 
 
 def test_damaged_snapshot_is_requested_again():
@@ -321,7 +328,8 @@ def test_damaged_snapshot_is_requested_again():
     damaged = bytes(data_of(snapshot)).replace(b"lamp", b"lump")  # only the checksum can tell
     raft.step(chunk(snapshot, 0, damaged), network.now_ms)
     assert wanted(raft) == [(SNAPSHOT_ACK, 50, 0)]
-    assert raft.state_machine.snapshot() == before and raft.commit_index == 1
+    assert raft.state_machine.snapshot() == before
+    assert raft.commit_index == 1
     raft.step(chunk(snapshot, 0, data_of(snapshot)), network.now_ms)
     assert raft.commit_index == 50
 
@@ -346,12 +354,14 @@ def begin_transfer(network):
 def test_transfer_continues_unchanged_while_the_store_changes():
     network = lagging(300)
     begin_transfer(network)
-    index, delayed = network[1].outgoing.index, network.take()
+    index = network[1].outgoing.index
+    delayed = network.take()
     network.isolate(3)
     for i in range(9):
         network.write(1, set_command(0, 1000 + i))
     assert network[1].snapshot.index > index
-    network.cut, network.frames = set(), delayed
+    network.cut = set()
+    network.frames = delayed
     network.settle()
     assert network[3].snapshot.index >= index == network[1].outgoing.index
     network.run_heartbeats(1)
@@ -387,7 +397,8 @@ def test_follower_that_never_catches_up_pauses_the_leader_for_at_most_a_quarter_
         except Busy:
             is_busy.append(True)
         assert network[1].log.last_index - network[1].log.base_index < 30
-    assert is_busy.index(False) == 29 and sum(is_busy) <= 61
+    assert is_busy.index(False) == 29
+    assert sum(is_busy) <= 61
 
 
 def test_overloaded_leader_ends_its_pause_sooner_so_that_no_write_times_out():
@@ -415,10 +426,13 @@ def test_snapshot_needs_no_large_block_and_is_not_kept():
         leader.sessions.apply(number, SESSION_COMMAND, commands)
     packed = leader.pack_snapshot()
     assert packed.parts[-1] is leader.state_machine.buffer
-    assert max(map(len, packed.parts[:-1])) < 512 and packed.size > 4096
+    assert max(map(len, packed.parts[:-1])) < 512
+    assert packed.size > 4096
     network.run_heartbeats(1, 10)
     assert data_of(network[3].pack_snapshot()) == data_of(packed)
-    assert not (leader.snapshot.parts or network[3].snapshot.parts or network[3].spool.size)
+    assert not (leader.snapshot.parts)
+    assert not (network[3].snapshot.parts)
+    assert not (network[3].spool.size)
 
 
 def test_chunks_are_the_same_however_the_data_is_split():

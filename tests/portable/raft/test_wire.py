@@ -86,7 +86,8 @@ def test_every_field_is_where_the_field_table_says():
         message.entries.clear()
         message.data = b""
         frame = decrypted_frame(encoded(message))
-        message.version_secret, message.cluster = wire.VERSION << 4, 7
+        message.version_secret = wire.VERSION << 4
+        message.cluster = 7
         expected = b""
         for name, code, _ in wire.HEADER_FIELDS + wire.FIELDS[kind]:
             size = wire.FORMATS[code][1]
@@ -156,7 +157,8 @@ def test_authentic_but_malformed_frame_is_a_counted_drop():
             buf[at] = 0xFF
             ring.seal(buf, end)
             peer_codec.decode(buf, len(buf), Message())
-    assert peer_codec.drops["body"] and peer_codec.drops["field"]
+    assert peer_codec.drops["body"]
+    assert peer_codec.drops["field"]
 
 
 def test_decode_returns_each_drop_reason():
@@ -188,7 +190,8 @@ def test_a_frame_never_exceeds_250_bytes():
         free -= entries.size_of(entry, term)
         message.entries.append(entry)
         term = entry[0]
-    assert len(message.entries) > 3 and len(encoded(message)) <= wire.FRAME_MAX
+    assert len(message.entries) > 3
+    assert len(encoded(message)) <= wire.FRAME_MAX
     message.entries.append(entry)
     raises(wire.WireError, encoded, message)
     forward = filled(FORWARD)
@@ -249,8 +252,10 @@ def test_only_the_header_is_readable_without_the_secret():
     message.type = FORWARD
     message.data = b"the garage is open, the garage is open"
     peer_codec = codec()
-    one, two = encoded(message, peer_codec), encoded(message, peer_codec)
-    assert one[:11] == two[:11] and b"garage" not in one
+    one = encoded(message, peer_codec)
+    two = encoded(message, peer_codec)
+    assert one[:11] == two[:11]
+    assert b"garage" not in one
     for at in range(16, len(one), 4):
         assert one[at : at + 4] not in two
 
@@ -267,4 +272,5 @@ def test_frames_are_numbered():
 
 
 def test_clusters_have_different_hashes():
-    assert cluster_hash("demo") != cluster_hash("garden") and 0 <= cluster_hash("demo") < 65536
+    assert cluster_hash("demo") != cluster_hash("garden")
+    assert 0 <= cluster_hash("demo") < 65536

@@ -61,7 +61,8 @@ class ChannelNode:
 
 def test_leaderless_node_scans_all_channels_and_returns_home_in_between():
     node = ChannelNode()
-    assert node.run(1990) == [] and node.channel == 1
+    assert node.run(1990) == []
+    assert node.channel == 1
     seen = {}
     for _ in range(5000):
         node.run(1)
@@ -78,7 +79,8 @@ def test_a_node_that_gets_answers_stays_on_its_channel():
     node = ChannelNode()
     for _ in range(6):
         sent = node.run(1500)
-        assert sent == [] and node.channel == 1
+        assert sent == []
+        assert node.channel == 1
         node.channels.postpone_scan(node.now)
     node.visit()
     node.channels.postpone_scan(node.now)  # on another channel, an answer does not count
@@ -94,9 +96,11 @@ def test_only_an_answer_to_the_latest_discover_switches_the_channel():
     node.announce(6, old, 9)
     node.announce(6, bytes(8), 9)
     node.announce(77, data, 9)
-    assert node.channels.home == 1 and not node.kept
+    assert node.channels.home == 1
+    assert not node.kept
     node.announce(6, data, 9)
-    assert node.channels.home == node.channel == 6 and node.kept == [6]
+    assert node.channels.home == node.channel == 6
+    assert node.kept == [6]
 
 
 def test_announcement_with_higher_commit_index_wins():
@@ -161,7 +165,8 @@ def test_node_connected_to_a_router_does_not_scan():
 def test_a_node_returns_to_the_cluster_when_its_app_leaves_the_router():
     node = ChannelNode()
     node.router = 4
-    assert node.run(5000) == [] and node.channel == 4
+    assert node.run(5000) == []
+    assert node.channel == 4
     node.router = None
     node.run(2000)
     assert node.channel == 1
@@ -195,7 +200,8 @@ def test_channel_in_the_metadata_is_ignored_if_it_does_not_exist():
     for channel, kept in ((200, []), (13, [13])):
         node = ChannelNode()
         raft = node.raft
-        raft.leader, raft.is_current = 2, lambda: True
+        raft.leader = 2
+        raft.is_current = lambda: True
         raft.sessions.metadata = (channel, 0, 0, 0, 0)
         node.run(1000)
         assert node.kept == kept

@@ -52,7 +52,8 @@ def test_key_expires_after_its_ttl_and_the_drift_and_leaves_nothing_behind():
         write(testbed, set_command("k", 1), ttl)
         assert testbed.until(lambda: is_gone(testbed), 1010 * ttl + 1000) >= 1010 * ttl
         store = testbed[1].driver.state_machine
-        assert not store.snapshot() and not store.deadlines
+        assert not store.snapshot()
+        assert not store.deadlines
 
 
 def test_expiry_is_void_after_any_later_write_even_if_the_key_was_deleted_in_between():
@@ -77,15 +78,19 @@ def test_deadlines_stay_with_their_timers_and_a_snapshot_restarts_them():
     store.apply(update_command({1: None, 5: 0, 12: 0}))
     assert store.deadlines == [10, 11, 2, 3, 4, 6, 7, 8, 9]
     assert [ttl_of(store.timer(n)[1]) // 4 for n in range(9)] == store.deadlines
-    assert not store.has_leases() and not store.leases() and len(list(store.items())) == 11
+    assert not store.has_leases()
+    assert not store.leases()
+    assert len(list(store.items())) == 11
     store.restore([store.snapshot()])
     assert store.deadlines == [0] * 9
 
 
 def test_unsorted_snapshot_does_not_stop_the_leader():
-    testbed, other = started(1), KeyValueStore()
+    testbed = started(1)
+    other = KeyValueStore()
     other.apply(with_ttl(set_command("k", 1), 1, STAMP))
-    record, timer = other.snapshot()[:3], other.snapshot()[3:]
+    record = other.snapshot()[:3]
+    timer = other.snapshot()[3:]
     write(testbed, set_command("k", 1), 1)
     testbed[1].driver.state_machine.restore([timer, record, timer, record])
     testbed.write(1)
@@ -111,7 +116,8 @@ def test_key_expires_although_each_node_restarts_more_often_than_its_ttl():
         testbed.run(2000)
         if is_gone(testbed):
             break
-    assert is_gone(testbed) and testbed.now_ms - began_ms >= 8000
+    assert is_gone(testbed)
+    assert testbed.now_ms - began_ms >= 8000
 
 
 def test_key_expires_although_each_leader_has_just_installed_a_snapshot():
@@ -141,17 +147,20 @@ def test_power_cut_of_all_nodes_delays_a_long_ttl_by_five_minutes_at_most():
 
 
 def test_store_full_of_expiring_keys_accepts_their_renewal_and_empties_itself():
-    testbed, count = started(1, bytes_max=700), 0
+    testbed = started(1, bytes_max=700)
+    count = 0
     while write(testbed, set_command(count, 1), 3) == codes.COMMITTED:
         count += 1
-    assert count > 20 and write(testbed, set_command(0, 1), 3, b"87654321") == codes.COMMITTED
+    assert count > 20
+    assert write(testbed, set_command(0, 1), 3, b"87654321") == codes.COMMITTED
     testbed.boot(1)
     testbed.until(lambda: not testbed[1].driver.state_machine.snapshot(), 6000)
 
 
 def test_last_write_decides_whether_a_key_expires():
     nodes = Nodes()
-    one, other = nodes[1], nodes[2]
+    one = nodes[1]
+    other = nodes[2]
 
     async def main():
         for key in ("set", "add", "cas", "update", "failed", "ephemeral", "renewed"):
@@ -163,7 +172,8 @@ def test_last_write_decides_whether_a_key_expires():
         assert not await other.cas("failed", 0, 2, ttl=60)
         await other.set("ephemeral", 1, ephemeral=True)
         await other.set("renewed", 1, ttl=60)
-        assert await one.add("a", ttl=1) and await one.cas("b", None, 1, ttl=1)
+        assert await one.add("a", ttl=1)
+        assert await one.cas("b", None, 1, ttl=1)
         async with one.lock("c") as lock:
             assert await one.update({"c": 1, "d": 1}, ttl=1, lock=lock)
         await one.set("x" * 32, bytes(128), ttl=1)

@@ -46,7 +46,8 @@ def test_a_mute_leader_is_replaced_and_later_sends_again():
     assert testbed.inject(old, MUTE, 100) == ACCEPTED
     assert sent(testbed, old, 1700) == 0
     raft = testbed[old].raft
-    assert raft.role != LEADER and testbed.leader().number != old
+    assert raft.role != LEADER
+    assert testbed.leader().number != old
     assert raft.leader == testbed.leader().number
     assert sent(testbed, old, 1500) > 0
 

@@ -35,7 +35,8 @@ class Held:
         self.leases = self.node.leases
         self.claim = self.leases.claim(KEY, ttl_ms)
         testbed.run(300)
-        assert self.is_stored() and self.leases.enter(self.claim) == (drop is None)
+        assert self.is_stored()
+        assert self.leases.enter(self.claim) == (drop is None)
 
     def is_stored(self):
         return self.testbed.leader().driver.state_machine.leases() == {KEY: self.claim.lease}
@@ -64,11 +65,14 @@ def test_holding_a_lock_writes_nothing():
 
 def test_holder_gives_up_a_margin_and_the_drift_before_the_expiry_despite_a_late_response():
     held = Held(4000)
-    testbed, driver = held.testbed, held.node.driver
+    testbed = held.testbed
+    driver = held.node.driver
     testbed.frames = []
     testbed.until(lambda: testbed.recorded(codes.RENEW))
-    read_ms, testbed.drop = testbed.now_ms, drop_reads
-    step, driver.step = driver.step, lambda: 0
+    read_ms = testbed.now_ms
+    testbed.drop = drop_reads
+    step = driver.step
+    driver.step = lambda: 0
     testbed.run(100)  # the response waits in the receive buffer
     driver.step = step
     testbed.until(lambda: not held.is_valid())
@@ -91,14 +95,17 @@ def test_a_leader_that_is_elected_again_restarts_all_ttls():
     held.transfer(held.other)
     held.testbed.run(2000)
     held.transfer(held.leader)
-    assert held.is_stored() and held.is_valid()
+    assert held.is_stored()
+    assert held.is_valid()
 
 
 def test_no_read_is_granted_while_an_expiry_is_unsent():
     held = Held()
-    leases, raft = held.leader.leases, held.leader.raft
+    leases = held.leader.leases
+    raft = held.leader.raft
     leases.tick(held.testbed.now_ms + 2001)
-    assert raft.log.last_index > raft.sent_index and not leases.on_read(held.node.raft.identity)
+    assert raft.log.last_index > raft.sent_index
+    assert not leases.on_read(held.node.raft.identity)
     held.testbed.run(60)
     assert leases.on_read(held.node.raft.identity)
 
@@ -110,15 +117,18 @@ def test_a_renewal_counts_only_once_an_entry_of_the_current_term_is_applied():
     # As from a leader that has not sent its first entry yet: its read index is already applied.
     reads = held.node.driver.replica.reads
     for read in reads._reads:
-        read.index, read.term = held.node.raft.applied_index, held.other.raft.term
+        read.index = held.node.raft.applied_index
+        read.term = held.other.raft.term
     reads.begin = lambda done, level: done(codes.COMMITTED)
     held.testbed.run(1400)
-    assert held.node.raft.term == held.other.raft.term and not held.is_valid()
+    assert held.node.raft.term == held.other.raft.term
+    assert not held.is_valid()
 
 
 def test_a_read_from_an_earlier_term_is_dropped():
     testbed = running()
-    driver, received = testbed.leader().driver, []
+    driver = testbed.leader().driver
+    received = []
     driver.replica.reads.on_read = lambda message: received.append(message.term)
     for term in (driver.raft.term - 1, driver.raft.term):
         driver.replica.node_routes[codes.RENEW](
@@ -129,14 +139,17 @@ def test_a_read_from_an_earlier_term_is_dropped():
 
 def test_a_deposed_leader_does_not_forward_its_expiry():
     held = Held(1000)
-    testbed, old = held.testbed, held.leader
+    testbed = held.testbed
+    old = held.leader
     index = old.raft.log.last_index
     testbed.isolate(old.number)
     testbed.run(1200)
-    assert old.raft.log.last_index > index and testbed.leader() is not old
+    assert old.raft.log.last_index > index
+    assert testbed.leader() is not old
     testbed.cut = set()
     testbed.run(600)
-    assert held.is_stored() and held.is_valid()
+    assert held.is_stored()
+    assert held.is_valid()
 
 
 def test_a_late_release_does_not_end_the_next_lease_of_the_same_node():
@@ -170,14 +183,16 @@ def test_wiped_node_takes_over_or_releases_its_ephemeral_keys_before_the_ttl():
     testbed.until(lambda: codes.incarnation_of(node.raft.identity))
     answers.append(set_ephemeral("again"))
     testbed.run(600)
-    assert answers == [[codes.COMMITTED]] * 3 and testbed.leader().values == {"again": 1}
+    assert answers == [[codes.COMMITTED]] * 3
+    assert testbed.leader().values == {"again": 1}
 
 
 def test_wiped_node_does_not_release_the_lock_of_its_earlier_identity():
     """That may be another board, which is cut off and still inside."""
     held = Held(5000)
     held.testbed.lose_flash(held.node.number, 2500)
-    assert held.node.state == frame_types.JOINED and held.is_stored()
+    assert held.node.state == frame_types.JOINED
+    assert held.is_stored()
 
 
 def test_a_removed_node_cannot_keep_its_lock():
@@ -205,7 +220,8 @@ def test_tokens_of_a_recovered_cluster_exceed_every_log_index():
     leases = survivor.leases
     claim = leases.claim(KEY, 2000)
     testbed.run(1000)
-    assert leases.enter(claim) and claim.token >= codes.COUNTER_LIMIT
+    assert leases.enter(claim)
+    assert claim.token >= codes.COUNTER_LIMIT
 
 
 def lease_of(node_id, serial):
@@ -213,7 +229,8 @@ def lease_of(node_id, serial):
 
 
 def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
-    store, key = KeyValueStore(), "k" * 32
+    store = KeyValueStore()
+    key = "k" * 32
     longest = with_header(AS_EPHEMERAL, lease_of(2, 5), set_command(key, bytes(128)))
     assert store.apply(longest) == codes.COMMITTED
     before = store.snapshot()
@@ -226,7 +243,8 @@ def test_only_its_lease_or_a_newer_one_of_its_node_changes_an_ephemeral_key():
     store = KeyValueStore()
     store.restore([before])
     newer = with_header(AS_EPHEMERAL, lease_of(2, 6), set_command(key, 1))
-    assert store.apply(newer) == codes.COMMITTED and list(store.items()) == [(key, 1)]
+    assert store.apply(newer) == codes.COMMITTED
+    assert list(store.items()) == [(key, 1)]
     lease_key = OWNER_OF + key.encode()
     assert store.apply(swap_command(lease_key, lease_of(2, 5), None)) == MISMATCH
     assert store.apply(swap_command(lease_key, lease_of(2, 6), None)) == codes.COMMITTED

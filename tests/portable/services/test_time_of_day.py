@@ -39,7 +39,8 @@ def is_time(message):
 def test_time_is_unknown_and_costs_no_frame_until_it_is_set():
     nodes = Clocks()
     nodes.testbed.run(2500)
-    assert nodes.times() == [None] * 3 and nodes[1].localtime() is None
+    assert nodes.times() == [None] * 3
+    assert nodes[1].localtime() is None
     assert not any([is_time(nodes.testbed.read(frame)) for _, frame in nodes.testbed.frames])
 
 
@@ -130,7 +131,8 @@ def test_follower_repeats_its_setting_when_the_leader_shows_that_it_has_missed_i
 
 def test_app_that_sets_the_time_in_a_loop_does_not_flood_the_radio():
     nodes = Clocks()
-    follower, nodes.testbed.frames = nodes.follower(), []
+    follower = nodes.follower()
+    nodes.testbed.frames = []
     for _ in range(50):
         nodes[follower]._time_of_day().set(follower, NOON - FIRST_S)
         nodes.testbed.run(10)
@@ -222,7 +224,8 @@ class Internet(GatewayTestbed):
     """A cluster whose time server responds with `answer(request)`: a list of (delay, datagram)."""
 
     def __init__(self, answer, resolve=dns_reply):
-        self.answer, self.resolve = answer, resolve
+        self.answer = answer
+        self.resolve = resolve
         self.asked_ms = []
         super().__init__(1)
 
@@ -252,7 +255,8 @@ def test_gateway_gets_the_time_by_sntp_and_allows_for_the_round_trip():
         testbed.run(1000)
         answered_ms = testbed.asked_ms[0] + 200 - 500  # the response says half a second more
         assert abs(testbed.unix_ms() - 1000 * unix_s - (testbed.now_ms - answered_ms)) <= 10
-        assert len(testbed.asked_ms) == 1 and testbed.broker.udp_sockets == 0
+        assert len(testbed.asked_ms) == 1
+        assert testbed.broker.udp_sockets == 0
 
 
 def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
@@ -270,8 +274,10 @@ def test_forged_late_or_unsynchronised_sntp_response_leaves_the_time_unknown():
     ):
         testbed = Internet(answer)
         testbed.run(1500)
-        assert testbed.asked_ms and testbed.unix_ms() is None
-        assert testbed.is_online() and testbed.broker.udp_sockets == 0
+        assert testbed.asked_ms
+        assert testbed.unix_ms() is None
+        assert testbed.is_online()
+        assert testbed.broker.udp_sockets == 0
 
 
 def test_forged_sntp_response_does_not_hide_the_real_one():
@@ -297,7 +303,8 @@ def test_malformed_dns_response_does_not_disturb_the_gateway():
     ):
         testbed = Internet(lambda request: [], resolve)
         testbed.run(200)
-        assert not testbed.asked_ms and testbed.is_online()
+        assert not testbed.asked_ms
+        assert testbed.is_online()
 
 
 def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns():
@@ -305,7 +312,8 @@ def test_gateway_retries_sntp_with_backoff_and_closes_its_socket_when_it_resigns
     testbed.step_ms = 50
     testbed.until(lambda: testbed.run(50) or len(testbed.asked_ms) == 3, 60_000)
     first, second, third = testbed.asked_ms
-    assert (second - first) // 1000 == 17 and (third - second) // 1000 == 33
+    assert (second - first) // 1000 == 17
+    assert (third - second) // 1000 == 33
     assert testbed.broker.udp_sockets == 1
     testbed.routers[testbed.gateway_id()].wlan.disconnect()
     testbed.run(200)

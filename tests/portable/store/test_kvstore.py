@@ -57,7 +57,8 @@ def test_every_type_of_value_is_read_back_unchanged():
 def test_an_integer_key_is_its_decimal_string():
     store = holding({"b": 1, 10: 2, "a": 3, "9": 4, "ab": 5})
     assert [key for key, _ in store.items()] == ["10", "9", "a", "ab", "b"]
-    assert store.get("10") == 2 and store.get(9) == 4
+    assert store.get("10") == 2
+    assert store.get(9) == 4
 
 
 def test_numbers_are_compared_exactly_after_floats_are_rounded():
@@ -93,7 +94,8 @@ def test_a_busy_key_does_not_displace_other_changes():
     for _ in range(100):
         store.apply(add_command("busy", 1))
     assert store.changed_since(revision) == ["gone", "busy"]
-    assert store.changed_since(store.revision) == [] and store.changed_since(0) is None
+    assert store.changed_since(store.revision) == []
+    assert store.changed_since(0) is None
 
 
 def model_apply(model, bytes_max, changes, expect):
@@ -116,7 +118,8 @@ def random_write(rng, keys, model, bytes_max):
     values = (None, None, 0, 1, 1.0, True, 2.5, 300, HIGHEST, "", "é" * 9, b"\xff" * 12)
     key = rng.pick(keys)
     if rng.below(5) == 0:
-        delta, present = rng.pick((1, -1, 200)), model.get(key, 0)
+        delta = rng.pick((1, -1, 200))
+        present = model.get(key, 0)
         if type(present) is not int:
             return add_command(key, delta), NOT_AN_INTEGER
         if present + delta > HIGHEST:
@@ -132,9 +135,12 @@ def random_write(rng, keys, model, bytes_max):
 
 
 def test_random_commands_agree_with_a_dict():
-    codes, complete = set(), set()
+    codes = set()
+    complete = set()
     for bytes_max, key_count in ((60, 12), (150, 20), (700, 90)):
-        rng, store, model = Rng(bytes_max), KeyValueStore(bytes_max), {}
+        rng = Rng(bytes_max)
+        store = KeyValueStore(bytes_max)
+        model = {}
         keys = [rng.pick(("", "a", "a/", "é", "a/long/name")) + str(n) for n in range(key_count)]
         readers = [[rate, store.revision, {}] for rate in (2, 10, 80)]
         for _ in range(500):
@@ -142,7 +148,8 @@ def test_random_commands_agree_with_a_dict():
             assert store.apply(command) == code, command
             codes.add(code)
             if rng.below(150) == 0:
-                data, size = store.snapshot(), 1 + len(model) % 9
+                data = store.snapshot()
+                size = 1 + len(model) % 9
                 store.restore([data[at : at + size] for at in range(0, len(data), size)])
             key = rng.pick(keys)
             prefix = key[: rng.below(3)]
@@ -153,7 +160,8 @@ def test_random_commands_agree_with_a_dict():
             for reader in readers:
                 rate, revision, copy = reader
                 if rng.below(rate) == 0:
-                    changed, reader[1] = store.changed_since(revision), store.revision
+                    changed = store.changed_since(revision)
+                    reader[1] = store.revision
                     complete.add(changed is not None)
                     for one in keys if changed is None else changed:
                         copy[one] = store.get(one)
@@ -175,13 +183,16 @@ def test_add_counts_from_0_and_never_leaves_32_bits():
     store = holding({"text": "7"})
     assert store.apply(add_command("n", 5)) == store.apply(add_command("n", -8)) == COMMITTED
     assert store.get("n") == -3
-    assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER and store.get("text") == "7"
+    assert store.apply(add_command("text", 1)) == NOT_AN_INTEGER
+    assert store.get("text") == "7"
     for value in (True, 1.0, b"1"):
         assert holding([value]).apply(add_command(0, 1)) == NOT_AN_INTEGER
     for edge, step in ((HIGHEST, 1), (LOWEST, -1)):
         store = holding([edge - step])
-        assert store.apply(add_command(0, step)) == COMMITTED and store.get(0) == edge
-        assert store.apply(add_command(0, step)) == OVERFLOW and store.get(0) == edge
+        assert store.apply(add_command(0, step)) == COMMITTED
+        assert store.get(0) == edge
+        assert store.apply(add_command(0, step)) == OVERFLOW
+        assert store.get(0) == edge
 
 
 def test_invalid_key_or_value_raises_a_descriptive_error():
@@ -212,7 +223,8 @@ def test_invalid_key_or_value_raises_a_descriptive_error():
 
 
 def test_the_longest_command_fits_into_every_frame():
-    name, text = "k" * KEY_MAX_BYTES, "v" * VALUE_MAX_BYTES
+    name = "k" * KEY_MAX_BYTES
+    text = "v" * VALUE_MAX_BYTES
     assert len(set_command(name, text)) <= len(cas_command(name, 1, text)) <= COMMAND_MAX
     assert "at most %d" % COMMAND_MAX in str(raises(ValueError, cas_command, name, text, text))
     # The longest cas of two strings, minus two operations, the key "k", and four length bytes.
@@ -279,7 +291,8 @@ def test_store_fits_500_integer_keys_or_281_keys_of_ten_letters():
 
 def test_snapshot_and_digest_are_independent_of_insertion_order():
     pairs = [("name%d" % (i * 7 % 50), i) for i in range(50)] + [(i, str(i)) for i in range(9)]
-    one, two = KeyValueStore(), holding({"gone": 1})
+    one = KeyValueStore()
+    two = holding({"gone": 1})
     for key, value in pairs:
         one.apply(set_command(key, value))
     for key, value in reversed(pairs):
@@ -287,7 +300,8 @@ def test_snapshot_and_digest_are_independent_of_insertion_order():
     assert one.digest() != two.digest()
     two.apply(delete_command("gone"))
     assert one.snapshot() == two.snapshot()
-    assert one.digest() == two.digest() and 0 <= one.digest() < 1 << 30
+    assert one.digest() == two.digest()
+    assert 0 <= one.digest() < 1 << 30
     new = KeyValueStore()
     assert (new.digest(), new.snapshot(), list(new.items()), new.next_key()) == (0, b"", [], None)
     # Fixed values, so that both interpreters must agree.

@@ -106,7 +106,8 @@ class GatewayTestbed(Testbed):
 
     def write_until_published(self, key, text: str, ms: int) -> None:
         """Request a write. Repeat it only if a gateway reports that the broker may have lost it."""
-        topic, lost = "store/%s" % key, "no gateway was connected: commands may be lost"
+        topic = "store/%s" % key
+        lost = "no gateway was connected: commands may be lost"
         self.broker.said.clear()
         self.request_write(key, text)
         self.until(lambda: self.retained(topic) == text or lost in self.results(), ms)
@@ -136,7 +137,8 @@ def test_entity_of_a_node_shows_whether_it_is_online():
 def test_only_the_named_nodes_become_the_gateway():
     testbed = GatewayTestbed(5, gateway_nodes=[3, 5])
     first = testbed.gateway_id()
-    assert first in (3, 5) and testbed[1].driver.replica.find(Gateway) is None
+    assert first in (3, 5)
+    assert testbed[1].driver.replica.find(Gateway) is None
     testbed.kill(first)
     testbed.until(lambda: testbed.is_online() and testbed.gateway_id() == 8 - first)
     testbed.kill(8 - first)
@@ -168,7 +170,8 @@ def test_entity_of_an_ephemeral_key_is_unavailable_while_the_key_is_gone():
     set_ephemeral(testbed, owner, 21)
     config = json.loads(testbed.broker.kept[TEMP_CONFIG])
     assert [one["t"] for one in config["avty"]] == ["~/online", "~/ephemeral/temp"]
-    assert config["stat_t"] == "~/ephemeral/temp" and config["avty_mode"] == "all"
+    assert config["stat_t"] == "~/ephemeral/temp"
+    assert config["avty_mode"] == "all"
     testbed.kill(owner)
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.start(owner)
@@ -190,7 +193,8 @@ def test_key_can_become_ephemeral_and_ordinary_again_without_losing_its_entity()
     testbed.until(lambda: testbed.retained("ephemeral/temp") is None)
     testbed.request_write("temp", "21")
     testbed.until(lambda: "ephemeral" not in testbed.broker.kept[TEMP_CONFIG])
-    assert testbed.retained("store/temp") == "21" and (TEMP_CONFIG, "") not in testbed.broker.said
+    assert testbed.retained("store/temp") == "21"
+    assert (TEMP_CONFIG, "") not in testbed.broker.said
 
 
 def test_follower_becomes_the_active_gateway():
@@ -257,7 +261,8 @@ def test_gateway_uptime_may_exceed_the_range_of_its_status_field():
     testbed = GatewayTestbed()
     testbed[testbed.gateway_id()].driver.replica.find(Gateway)._since_ms -= 60 * 86_400_000
     testbed.run(2000)
-    assert testbed.status()[2] == ACTIVE and testbed.status()[3] > 48 * 86_400
+    assert testbed.status()[2] == ACTIVE
+    assert testbed.status()[3] > 48 * 86_400
 
 
 def test_partitioned_gateway_disconnects_and_stays_inactive():
@@ -414,7 +419,8 @@ def test_gateway_looks_at_few_keys_per_poll_and_catches_up_after_a_burst():
     values = {"key%d" % n: (n, n + 0.5, True, b"x")[n % 4] for n in range(60)}
     for node in testbed.on():  # more changes than the change log holds
         holding(values, node.driver.state_machine)
-    get, looked_ms = store.get, []
+    get = store.get
+    looked_ms = []
     store.get = lambda key: looked_ms.append(testbed.now_ms) or get(key)
     testbed.until(lambda: all([testbed.retained("store/" + key) for key in values]))
     testbed.until(lambda: testbed.retained("store/gone") is None)
@@ -470,7 +476,8 @@ def test_gateway_sends_in_small_bursts():
     testbed.kill(testbed.gateway_id())
     testbed.run(60_000)
     gone = [topic for topic in testbed.broker.kept if "/sensor " in topic or "/node/9" in topic]
-    assert not gone and testbed.retained("node/7")
+    assert not gone
+    assert testbed.retained("node/7")
     assert testbed.broker.most_at_once < 2000
 
 
@@ -553,7 +560,8 @@ def test_each_type_is_written_and_discovered_without_configuration():
         testbed.request_write(key, text)
         testbed.until(lambda: testbed.retained("store/" + key) == payload)  # noqa: B023
         stored = testbed[testbed.gateway_id()].driver.state_machine.get(key)
-        assert stored == value and type(stored) is type(value)
+        assert stored == value
+        assert type(stored) is type(value)
         assert discovered(testbed, component, key)["cmd_t"] == "~/store/%s/set" % key
 
 
@@ -568,7 +576,8 @@ def test_key_that_changes_its_type_changes_its_entity():
         testbed.at_leader(lambda raft, data: raft.propose(data), set_command(key, value))
         testbed.run(500)
         found = [one for one in ("number", "switch", "text") if discovered(testbed, one, key)]
-        assert found == [component] and parse_text(testbed.retained("store/k"), value) == value
+        assert found == [component]
+        assert parse_text(testbed.retained("store/k"), value) == value
         assert discovered(testbed, component, key).get(option) == expected
 
 
@@ -595,7 +604,8 @@ def test_rarely_polled_gateway_stays_active():
     """Each poll takes time, during which the clock advances."""
     testbed = GatewayTestbed(turn_ms=100)
     testbed.run(3000)
-    assert testbed.status()[2] == ACTIVE and testbed.status()[3] > 0
+    assert testbed.status()[2] == ACTIVE
+    assert testbed.status()[3] > 0
 
 
 def test_resync_gives_way_to_writes_but_ends():

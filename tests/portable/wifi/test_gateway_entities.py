@@ -72,7 +72,8 @@ class Home:
 
     def lose_connection_after(self, count: int) -> None:
         """Run for a second, in which only the first `count` packets reach the broker."""
-        handle_packet, packets = self.broker.handle_packet, []
+        handle_packet = self.broker.handle_packet
+        packets = []
 
         def handle_unless_lost(*packet):
             packets.append(packet)
@@ -140,7 +141,8 @@ def test_entities_of_earlier_settings_are_removed_even_without_a_value():
 
 
 def test_most_specific_entry_applies_to_a_key():
-    sensor, light = entry("sensor"), entry("light")
+    sensor = entry("sensor")
+    light = entry("light")
     home = Home({"*": EXCLUDED, "temp/*": sensor, "temp/raw*": EXCLUDED, "temp/lamp": light})
     for key in ("job", "temp", "temp/attic", "temp/raw1", "temp/lamp", "temp/lamp2"):
         home.set(key, 1)
@@ -148,7 +150,8 @@ def test_most_specific_entry_applies_to_a_key():
     components = {key: found[0][0] for key, found in home.entities().items()}
     assert components == {"temp/attic": "sensor", "temp/lamp": "light", "temp/lamp2": "sensor"}
     assert not [topic for topic, _ in home.broker.said if "job" in topic]
-    assert "excluded" in home.command("job", "2") and home.store.get("job") == 1
+    assert "excluded" in home.command("job", "2")
+    assert home.store.get("job") == 1
 
 
 def test_string_can_be_emptied_but_not_by_invalid_text():
@@ -158,7 +161,8 @@ def test_string_can_be_emptied_but_not_by_invalid_text():
     home.broker.connection.send_packet(0x30, b"\0\x1b" + BASE.encode() + b"store/note/set\0\xff")
     home.run(200)
     assert home.store.get("note") == "hello"
-    assert home.command("note", "").endswith("committed") and home.store.get("note") == ""
+    assert home.command("note", "").endswith("committed")
+    assert home.store.get("note") == ""
     assert home.command("other", "").endswith("the value is empty")
 
 
@@ -205,9 +209,10 @@ def options_of(key: str, entities: dict) -> dict:
 
 def meaning(home: Home, key: str, entities: dict) -> tuple | None:
     """Return the component, state topic and payload that the guide promises for `key`, if any."""
-    value, options = home.store.get(key), options_of(key, entities)
+    value = home.store.get(key)
+    options = options_of(key, entities)
     component = options.get("component", DEFAULTS.get(type(value)))
-    if options == EXCLUDED or value is None and not (component and key in entities):
+    if options == EXCLUDED or (value is None and not (component and key in entities)):
         return None
     if value is None:
         part = "ephemeral/" if component in SENSORS else "store/"
@@ -225,9 +230,11 @@ def check_broker(home: Home, entities: dict, must_stay: dict, may_stay: dict) ->
         must_stay: {key: the entity that must outlive it}.
         may_stay: {key: how many entities may outlive it}.
     """
-    announced, expected = home.entities(), {}
+    announced = home.entities()
+    expected = {}
     for key in KEYS:
-        meant, options = meaning(home, key, entities), options_of(key, entities)
+        meant = meaning(home, key, entities)
+        options = options_of(key, entities)
         found = announced.get(key, [])
         if meant is not None:
             component, topic, payload = meant
@@ -270,13 +277,18 @@ def run_with_random_changes(seed: int) -> int:
     Returns:
         How often an entity had to outlive its ephemeral key.
     """
-    rng, entities = Rng(seed), {}
-    home, must_stay, may_stay, outlived = Home(entities), {}, {}, 0
+    rng = Rng(seed)
+    entities = {}
+    home = Home(entities)
+    must_stay = {}
+    may_stay = {}
+    outlived = 0
     home.poll_ms = 100
     for _ in range(10):
         home.round_trip_ms = rng.pick((0, 300))
         for _ in range(rng.pick((5, 50, 200))):
-            key, value = rng.pick(KEYS), rng.pick(VALUES)
+            key = rng.pick(KEYS)
+            value = rng.pick(VALUES)
             header = AS_EPHEMERAL if key < "k3" and rng.below(4) else AS_OWNER
             home.set(key, value, header)
             if header == AS_EPHEMERAL:
@@ -290,7 +302,8 @@ def run_with_random_changes(seed: int) -> int:
                 home.restart_home_assistant()
             elif event < 10:
                 home.lose_connection_after(rng.below(10))
-                before, entities = entities, random_entities(rng) if event < 6 else entities
+                before = entities
+                entities = random_entities(rng) if event < 6 else entities
                 allow_for_new_gateway(before, entities, must_stay, may_stay)
                 home.connect(entities)
             home.run(home.poll_ms * (rng.below(3) // 2))
@@ -359,7 +372,8 @@ def events(home):
 def test_counter_gives_one_event_per_increment_and_none_for_a_restart():
     entities = {"bell": entry("event")}
     home = Home(entities)
-    assert events(home) == [] and home.entities()["bell"][0][0] == "event"
+    assert events(home) == []
+    assert home.entities()["bell"][0][0] == "event"
     for count in (1, 2, 3):
         home.set("bell", count)
     assert events(home) == [1, 2, 3]
@@ -387,4 +401,5 @@ def test_sensor_that_was_unavailable_does_not_depend_on_its_old_topic_once_it_is
     home.set("temp", 21)
     home.run(500)
     config = json.loads(home.broker.kept["homeassistant/sensor/raftnow_demo/store_temp/config"])
-    assert config["avty"] == [{"t": "~/online"}] and config["avty_mode"] == "all"
+    assert config["avty"] == [{"t": "~/online"}]
+    assert config["avty_mode"] == "all"

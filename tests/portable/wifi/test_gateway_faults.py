@@ -47,7 +47,8 @@ def test_write_of_a_replaced_gateway_does_not_overwrite_newer_ones():
 def test_write_from_an_earlier_appointment_of_the_same_node_is_fenced():
     testbed = GatewayTestbed(proposal_ms=60_000)
     testbed.write_by_mqtt(1, "9")
-    values, first = record_changes(testbed, 1), testbed.gateway_id()
+    values = record_changes(testbed, 1)
+    first = testbed.gateway_id()
     testbed.drop = lambda message, to: message.type == FORWARD and message.src == first
     testbed.isolate(first)
     testbed.request_write(1, "1")
@@ -105,10 +106,12 @@ def run_with_random_faults(seed: int) -> int:
     testbed = GatewayTestbed(5, proposal_ms=(1000, 3000, 20_000)[seed % 3])
     broker = testbed.broker
     applied = {number: record_changes(testbed, 1, number) for number in testbed.nodes}
-    sent = failovers = 0
+    sent = 0
+    failovers = 0
     gateway = testbed.gateway_id()
     for _ in range(12):
-        testbed.cut, testbed.drop = set(), None
+        testbed.cut = set()
+        testbed.drop = None
         fault = rng.below(6)
         if fault < 2:
             testbed.isolate(gateway)
@@ -130,7 +133,8 @@ def run_with_random_faults(seed: int) -> int:
         if testbed.leader() is not None and testbed.gateway_id() not in (0, gateway):
             gateway = testbed.gateway_id()
             failovers += 1
-    testbed.cut, testbed.drop = set(), None
+    testbed.cut = set()
+    testbed.drop = None
     testbed.write_until_published(1, str(sent + 1), 90_000)
     testbed.run(3000)
     for values in applied.values():
@@ -166,7 +170,8 @@ def test_three_nodes_fail_over_to_a_router_on_channel_11():
     testbed.run(10_000)  # the cluster stays on a channel for that long
     testbed.broker.channel = 11
     testbed.until(lambda: testbed.is_online() and testbed.status()[1] == 11, 60_000)
-    first, term = testbed.gateway_id(), testbed.leader().raft.term
+    first = testbed.gateway_id()
+    term = testbed.leader().raft.term
     testbed.kill(first)
     testbed.until(lambda: testbed.gateway_id() != first and testbed.is_online(), 6000)
     assert testbed.leader().raft.term == term
@@ -209,7 +214,8 @@ def check_bounded(attack, ms: int, bytes_max: int = 10_000) -> GatewayTestbed:
     Its memory must stay bounded, the leader must not change, and a later write must succeed.
     """
     testbed = GatewayTestbed()
-    term, gateway = testbed.leader().raft.term, testbed.gateway_id()
+    term = testbed.leader().raft.term
+    gateway = testbed.gateway_id()
     connections = []
     turn = BrokerConnection.poll
 
@@ -291,7 +297,8 @@ def test_messages_on_unexpected_topics_are_ignored():
     testbed = check_bounded(
         lambda testbed, to, n: testbed.broker.want(topics[n], "5"), 20 * len(topics)
     )
-    assert "1" not in testbed.leader().values and testbed.broker.unacknowledged() == 0
+    assert "1" not in testbed.leader().values
+    assert testbed.broker.unacknowledged() == 0
     assert testbed.retained("leader") == str(testbed.leader().number)
 
 
@@ -340,7 +347,8 @@ def test_3000_retained_values_are_cleared_in_batches():
     testbed.write_by_mqtt(1, "7", 30_000)
     testbed.run(3000)
     left = len([topic for topic in testbed.broker.kept if "/junk" in topic])
-    assert 2900 < left < 3000 and testbed.broker.disconnects == []
+    assert 2900 < left < 3000
+    assert testbed.broker.disconnects == []
 
 
 # No command disappears without a word.
@@ -359,7 +367,8 @@ def test_next_gateway_reports_that_the_broker_has_dropped_commands():
     testbed.run(11_000)
     testbed.broker.reason = 0
     testbed.until(testbed.results)
-    assert "may be lost" in testbed.results()[0] and "lamp" not in testbed.leader().values
+    assert "may be lost" in testbed.results()[0]
+    assert "lamp" not in testbed.leader().values
 
 
 def test_gateway_that_may_not_subscribe_to_commands_is_not_active():
@@ -417,4 +426,5 @@ def test_removed_node_loses_its_entity():
     testbed.kill(number)
     testbed.at_leader(membership.change_role, number, REMOVED)
     testbed.run(3000)
-    assert config not in testbed.broker.kept and testbed.retained("node/%d" % number) is None
+    assert config not in testbed.broker.kept
+    assert testbed.retained("node/%d" % number) is None

@@ -54,7 +54,8 @@ def test_a_leader_does_not_activate_an_app_that_it_does_not_have():
 
 def with_two_apps(nodes=3, **options):
     """Return a world that has just switched apps, and the numbers of the old and the new one."""
-    world, numbers = World(3, nodes, **options), []
+    world = World(3, nodes, **options)
+    numbers = []
     assert world.run_until_true(world.leader, 5000)
     for app in 1, 2:
         world.admin.app(app)
@@ -150,4 +151,6 @@ def test_failure_reports_of_former_members_are_neither_kept_nor_counted():
     for incarnation in range(2, 100):
         apps.note_failure(incarnation << 8 | 2, number)
     world.run(1000)
-    assert number and apps.running_app == number and apps._failed_nodes == []
+    assert number
+    assert apps.running_app == number
+    assert apps._failed_nodes == []

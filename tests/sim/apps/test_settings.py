@@ -163,7 +163,8 @@ def test_cluster_that_can_spare_no_voter_changes_its_settings():
 
 
 def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
-    site, learners = Site(), {2: {"vote": False}, 3: {"vote": False}}
+    site = Site()
+    learners = {2: {"vote": False}, 3: {"vote": False}}
     site.roll_out(1, learners)
     assert site.world.run_until_true(
         lambda: site.world.nodes[1].raft.configuration.majority == 1, 3000
@@ -176,9 +177,8 @@ def test_only_voter_keeps_new_settings_only_if_a_learner_answers():
 def test_node_that_reaches_no_leader_rolls_all_back_to_the_previous_push(site):
     last = site.world.nodes[site.world.leader()]
     assert site.roll_out(2, {last.id: MUTE}) == [1, 1, 1]
-    assert (
-        all(node.revisions == [0, 1, 2, 1] for node in site.world.nodes.values()) and last.trial < 0
-    )
+    assert all(node.revisions == [0, 1, 2, 1] for node in site.world.nodes.values())
+    assert last.trial < 0
     assert site.roll_out(3) == [3, 3, 3]
 
 
@@ -265,10 +265,10 @@ def test_flash_overrules_earlier_pushes_but_not_later_ones(site):
     site.world.crash(node.id)
     node.flash(node.first_settings | marks_of(1) | {"txpower": 8})
     site.world.restart(node.id)
-    assert (
-        site.roll_out(2, {site.world.leader(): INVALID}) == [1, 1, 1] and node.config.txpower == 8
-    )
-    assert site.roll_out(3) == [3, 3, 3] and node.config.txpower == 20
+    assert site.roll_out(2, {site.world.leader(): INVALID}) == [1, 1, 1]
+    assert node.config.txpower == 8
+    assert site.roll_out(3) == [3, 3, 3]
+    assert node.config.txpower == 20
 
 
 def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
@@ -276,7 +276,8 @@ def test_node_that_a_push_leaves_out_keeps_its_pushed_settings(site):
     left_out = site.world.nodes[site.world.leader()]
     site.world.admin.push(bundle_of(older_copy), ADMIN_CONFIGURE)
     site.world.run(1000)
-    assert sorted(site.settled()) == [1, 2, 2] and left_out.revisions == [0, 1, 1]
+    assert sorted(site.settled()) == [1, 2, 2]
+    assert left_out.revisions == [0, 1, 1]
 
 
 def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_ones(site):
@@ -289,7 +290,8 @@ def test_node_that_keeps_crashing_with_proven_settings_alone_uses_its_flashed_on
     site.world.crash(crashing.id)
     assert give_up(crashing.files, crashing.identity.numbers)
     site.world.restart(crashing.id)
-    assert sorted(site.settled()) == [0, 2, 2] and crashing.revisions == [0, 1, 2, 0]
+    assert sorted(site.settled()) == [0, 2, 2]
+    assert crashing.revisions == [0, 1, 2, 0]
     assert site.roll_out(3) == [3, 3, 3]
 
 
@@ -307,14 +309,16 @@ def test_node_whose_file_is_lost_fetches_its_settings_again(site):
     for name in node.files.names():
         node.files.remove(name)
     site.world.reset(node.id)
-    assert site.settled() == [1, 1, 1] and node.revisions == [0, 1, 0, 1]
+    assert site.settled() == [1, 1, 1]
+    assert node.revisions == [0, 1, 0, 1]
 
 
 def test_node_whose_nvs_is_full_rolls_all_back_without_a_restart():
     site = Site()
     full = site.world.nodes[site.world.leader()]
     full.identity.numbers.set = lambda name, value: False
-    assert site.roll_out(1) == [0, 0, 0] and full.boots == 1
+    assert site.roll_out(1) == [0, 0, 0]
+    assert full.boots == 1
 
 
 @pytest.mark.slow
@@ -329,7 +333,8 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
         site.roll_out(1)
         leader = site.world.nodes[site.world.leader()]
         victim = leader if case in ("leader", "fails") else site.followers()[0]
-        victim.cut_in, site.cuts_all = operation, cuts_all
+        victim.cut_in = operation
+        site.cuts_all = cuts_all
         must_fail = case in ("goes back", "fails")
         assert site.roll_out(2, {leader.id: INVALID} if must_fail else {}) == [2 - must_fail] * 3
         assert all(0 not in node.revisions[1:] for node in site.world.nodes.values())
@@ -341,7 +346,8 @@ def test_power_cut_in_any_write_leaves_old_or_new_settings(case, cuts_all):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_cluster_ends_with_one_revision_and_one_app_despite_random_faults(seed):
-    site, draws = Site(seed, nodes=3 + 2 * (seed % 2)), Random(seed)
+    site = Site(seed, nodes=3 + 2 * (seed % 2))
+    draws = Random(seed)
     site.checks_turns = False  # faults may outlast a turn
     RandomFaults(site.world, 20)
     for revision in range(1, 5):

@@ -77,7 +77,8 @@ def test_every_finally_runs_before_the_next_app_starts(statement):
     push(world, "idle", IDLE)
     world.run(2000)
     assert app_endings.cleaned_up(texts(output)) == app_endings.TASKS
-    assert texts(output)[-1] == "idle" and boots(world) == [1]
+    assert texts(output)[-1] == "idle"
+    assert boots(world) == [1]
 
 
 def test_app_reactivated_while_stopping_starts_again():
@@ -153,7 +154,8 @@ async def main(cluster):
     count = world.stores()[1]["count"]
     gc.collect()
     world.run(500)
-    assert world.stores()[1]["count"] == count and boots(world) == [1]
+    assert world.stores()[1]["count"] == count
+    assert boots(world) == [1]
 
 
 CROWD = """
@@ -197,7 +199,8 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
     world, output = runs(CROWD % tasks)
     assert world.run_until_true(lambda: "restarts in 2 s" in str(texts(output)), 5000), output
     assert re.search(r"line \d+ ran out of memory and was stopped", reports(world)[0].error)
-    assert min(lowest) >= -500 and boots(world) == [1]
+    assert min(lowest) >= -500
+    assert boots(world) == [1]
     gc.collect()  # the task that was refused
 
 
@@ -211,10 +214,11 @@ def test_tasks_and_calls_never_take_more_than_is_free(monkeypatch, seed):
 def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, starts, slow_chip):
     source = "import asyncio, time\nasync def main(cluster):\n  while True:\n"
     world, output = runs(
-        source + "    try:\n      while True: pass\n    except:\n      %s\n" % handler
+        source + f"    try:\n      while True: pass\n    except:\n      {handler}\n"
     )
     assert world.run_until_true(lambda: "app.py restarts in 8 s" in texts(output), 12_000)
-    assert report in reports(world)[0].error and boots(world) == [starts]
+    assert report in reports(world)[0].error
+    assert boots(world) == [starts]
 
 
 @pytest.mark.parametrize(
@@ -230,7 +234,9 @@ def test_app_that_computes_and_catches_interrupts_is_stopped(handler, report, st
 def test_any_exception_is_reported_and_the_node_stays_up(statement):
     world, _ = runs("async def main(cluster):\n    " + statement, for_ms=500)
     (report,) = reports(world)
-    assert report.error.startswith("app.py") and not report.failed and boots(world) == [1]
+    assert report.error.startswith("app.py")
+    assert not report.failed
+    assert boots(world) == [1]
 
 
 @pytest.mark.parametrize("source", [CRASHES_THE_NODE, CRASHES_THE_RUNNER])
@@ -240,7 +246,8 @@ def test_nodes_in_a_crash_loop_come_up_without_the_app_and_accept_the_next(sourc
     assert ["app.py is disabled" in report.error for report in reports(world)] == 3 * [True]
     push(world, "idle", IDLE)
     world.run(5000)
-    assert texts(output).count("idle") == 3 and boots(world) == [3, 3, 3]
+    assert texts(output).count("idle") == 3
+    assert boots(world) == [3, 3, 3]
     assert [(report.name, report.app_error) for report in reports(world)] == 3 * [("idle.py", "")]
 
 
@@ -249,7 +256,8 @@ def test_disabled_app_is_tried_again_after_a_long_pause(monkeypatch):
     world, _ = runs(CRASHES_THE_NODE, for_ms=20_000)
     assert boots(world) == [3]
     world.run(5000)
-    assert boots(world) == [5] and "app.py is disabled" in reports(world)[0].error
+    assert boots(world) == [5]
+    assert "app.py is disabled" in reports(world)[0].error
 
 
 def test_app_that_resets_its_board_restarts_with_backoff_and_is_never_disabled():
@@ -297,7 +305,8 @@ def test_after_a_rollback_to_a_faulty_app_both_errors_are_reported():
     for report in reported:
         assert report.failed.startswith("new.py line 2: ValueError: newnew")
         assert report.error.startswith("app.py line 2: ValueError: old")
-        assert report.failed in report.app_error and report.error in report.app_error
+        assert report.failed in report.app_error
+        assert report.error in report.app_error
 
 
 def test_standard_streams_are_the_output_of_the_node(capsys):
@@ -309,7 +318,8 @@ async def main(cluster):
     sys.stderr.write("two\\nthree\\n")
 """
     world, output = runs(source, for_ms=500)
-    assert texts(output) == ["one, two", "three"] and capsys.readouterr() == ("", "")
+    assert texts(output) == ["one, two", "three"]
+    assert capsys.readouterr() == ("", "")
 
 
 def test_a_learner_whose_app_sleeps_at_once_still_gets_the_next_app():
@@ -343,7 +353,8 @@ def with_a_sleeper():
 def test_each_wake_up_continues_the_search_for_the_channel():
     world, sleeper = with_a_sleeper()
     world.links.partition([[1, 2, 3], [LEARNER]])
-    visited, boots = set(), sleeper.boots
+    visited = set()
+    boots = sleeper.boots
     world.run_until_true(
         lambda: visited.add(sleeper.radio.channel) or sleeper.boots > boots + 5, 40_000
     )
@@ -415,7 +426,8 @@ def test_examples_switch_their_outputs_off_when_they_are_replaced(name):
     assert world.run_until_true(lambda: any(map(is_on, chip.parts.values())), 5000)
     push(world, "idle", IDLE)
     world.run(1000)
-    assert shown(world) == {1: None} and not any(map(is_on, chip.parts.values()))
+    assert shown(world) == {1: None}
+    assert not any(map(is_on, chip.parts.values()))
 
 
 def test_node_stays_in_safe_mode_after_three_crashes_in_a_row():
@@ -423,14 +435,17 @@ def test_node_stays_in_safe_mode_after_three_crashes_in_a_row():
     for _ in range(3):
         assert world.run_until_true(world.alive, 1000)
         world.nodes[1].reset("after an error", is_crash=True)
-    assert not world.run_until_true(world.alive, 2000) and "safe mode" in texts(output)[-1]
+    assert not world.run_until_true(world.alive, 2000)
+    assert "safe mode" in texts(output)[-1]
 
 
 def test_starting_a_task_does_not_examine_all_others():
-    testbed, task = Testbed(), Mock(**{"done.return_value": False})
+    testbed = Testbed()
+    task = Mock(**{"done.return_value": False})
     testbed.boot(1)
     platform = Mock(create_task=lambda coroutine: coroutine.close() or task)
-    platform.free_memory.return_value, platform.is_heap_full.return_value = 1 << 20, False
+    platform.free_memory.return_value = 1 << 20
+    platform.is_heap_full.return_value = False
     run = Run(testbed[1].driver.replica, platform)
     for _ in range(200):
         run.create_task(Mock())

@@ -64,7 +64,8 @@ def test_display_follows_its_commands(chip, machine, commands, pixels, is_one_tr
 
 def test_only_the_display_answers_on_i2c(chip, machine):
     i2c = machine.I2C(0)
-    assert i2c.scan() == [ADDRESS] and not chip.parts
+    assert i2c.scan() == [ADDRESS]
+    assert not chip.parts
     with pytest.raises(OSError, match="ENODEV") as caught:
         i2c.readfrom_mem(0x76, 0xD0, 1)
     assert caught.value.errno == errno.ENODEV
@@ -79,7 +80,8 @@ def test_transfers_block_the_node_while_their_bits_are_on_the_wire(chip, machine
     assert blocked_ms(machine.SPI(1, baudrate=80_000).read, 100) == (bytes(100), 10)
     uart = machine.UART(1, 10_000, tx=17, rx=16, timeout=7)
     assert blocked_ms(uart.readline) == (None, 7)
-    assert blocked_ms(uart.write, "fits") == (4, 0) and not uart.txdone()
+    assert blocked_ms(uart.write, "fits") == (4, 0)
+    assert not uart.txdone()
     assert blocked_ms(uart.write, bytes(400)) == (400, 20)
 
 

@@ -65,8 +65,9 @@ def drawing(random, format):
     stride = width + random.choice([0, 0, 1, 5])
     yield "smallest(%d, %d, framebuf.%s, %d)" % (width, height, format, stride)
     for _ in range(3):
-        c, f = random.choice([0, 1, 2, -1, random.getrandbits(17)]), random.random() < 0.5
-        corners = "array('h', %r)" % numbers(random.randrange(12), -8, 16)
+        c = random.choice([0, 1, 2, -1, random.getrandbits(17)])
+        f = random.random() < 0.5
+        corners = f"array('h', {numbers(random.randrange(12), -8, 16)!r})"
         palette = random.choice([None, bitmap(16, 1, framebuf.RGB565)])
         source = bitmap(*numbers(2, 1, 9), random.choice([0, 2, 3, 4, 5] if palette else range(7)))
         calls = [
@@ -85,7 +86,7 @@ def drawing(random, format):
             ("blit", source, *numbers(2), random.randint(-1, 1), palette),
         ]
         for name, *arguments in random.sample(calls, len(calls)):
-            yield "fb.%s(%s)" % (name, ", ".join(map(str, arguments)))
+            yield "fb.{}({})".format(name, ", ".join(map(str, arguments)))
 
 
 @pytest.mark.needs("micropython")

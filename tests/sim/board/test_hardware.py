@@ -158,7 +158,8 @@ def test_missing_i2c_device_raises_enodev_with_advice(output):
         print(error.args[0] == errno.ENODEV, error)
     """
     [line] = output(app)
-    assert line.startswith("True") and "board.i2c[0x76] = device" in line
+    assert line.startswith("True")
+    assert "board.i2c[0x76] = device" in line
 
 
 def test_fakes_differ_between_nodes_and_survive_a_restart(simulate):
@@ -235,7 +236,8 @@ def test_pin_ends_a_deep_sleep(simulate, chip, pull, call, presses, reason):
         sim.run_until(lambda: node.asleep)
         for pin in presses:
             sim.run(0.1)
-            assert node.asleep and not node.pin(5)
+            assert node.asleep
+            assert not node.pin(5)
             node.press(pin)
         sim.run(0.8)
         assert node.output == ["1 0 b''", "4 %d b'kept'" % reason]
@@ -283,7 +285,8 @@ def test_chaos_never_wakes_a_sleeper_except_by_a_power_cut(simulate):
 
 
 def test_demo_shows_a_sleeping_learner_and_its_controls():
-    cluster, output = ClusterConfig.create("demo", [1]), Output()
+    cluster = ClusterConfig.create("demo", [1])
+    output = Output()
     cluster.boards.append(BoardEntry("02", "node", 2, vote=False))
     world = LiveCluster(cluster, 1, observers=[output]).world
     world.own_app = example_app("sleeper")

@@ -65,7 +65,8 @@ def test_app_sees_the_same_whether_or_not_idle_steps_are_skipped(app_file, monke
 
 def test_app_that_wakes_once_a_second_is_stepped_only_a_few_times_a_second(app_file, monkeypatch):
     app = app_file("import asyncio\nasync def main(cluster):\n while 1: await asyncio.sleep(1)\n")
-    steps, step = [], SimulatedPlatform.step
+    steps = []
+    step = SimulatedPlatform.step
     monkeypatch.setattr(SimulatedPlatform, "step", lambda *both: steps.append(step(*both)))
     with Simulation(app, nodes=3) as sim:
         sim.run(seconds=2)

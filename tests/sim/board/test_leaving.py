@@ -83,7 +83,8 @@ def test_output_is_off_when_the_app_is_replaced(body):
     pumps = Pumps(lock_apps.source(body))
     push(pumps.world, "idle", IDLE)
     assert pumps.world.run_until_true(lambda: pumps.lines.count("idle") == 3, 8000), pumps.lines
-    assert not pumps.on() and not pumps.overlaps
+    assert not pumps.on()
+    assert not pumps.overlaps
     assert [report.error for report in reports(pumps.world)] == 3 * [""]
 
 
@@ -92,7 +93,8 @@ def test_holder_that_is_removed_returns_as_a_learner_and_stays_the_only_one():
     assert pumps.world.admin.change(REMOVED, pumps.first)
     pumps.world.run(4000)
     assert pumps.world.nodes[pumps.first].raft.configuration.find(pumps.first)[1] == LEARNER
-    assert len(pumps.on()) == 1 and not pumps.overlaps
+    assert len(pumps.on()) == 1
+    assert not pumps.overlaps
 
 
 @pytest.mark.parametrize(
@@ -103,7 +105,8 @@ def test_body_that_leaves_in_time_causes_no_restart(body):
     pumps = Pumps(lock_apps.source(body))
     pumps.cut_off()
     pumps.await_next_holder()
-    assert pumps.lines == ["lost"] and boots(pumps.world) == [1, 1, 1]
+    assert pumps.lines == ["lost"]
+    assert boots(pumps.world) == [1, 1, 1]
 
 
 @pytest.mark.parametrize(
@@ -147,7 +150,8 @@ def test_app_runs_again_however_often_an_outage_ends_it_by_force():
         assert pumps.world.run_until_true(lambda: not pumps.on(), 2000)
         pumps.world.links.heal()
         assert pumps.world.run_until_true(pumps.on, 8000)
-    assert sum(boots(pumps.world)) == 6 and not any("disabled" in line for line in pumps.lines)
+    assert sum(boots(pumps.world)) == 6
+    assert not any("disabled" in line for line in pumps.lines)
 
 
 def test_handler_that_blocks_causes_the_overlap_that_a_board_would_have():
@@ -165,7 +169,8 @@ def test_app_that_is_being_stopped_cannot_enter_again():
     pumps = Pumps(source)
     push(pumps.world, "idle", IDLE)
     pumps.world.run(3000)
-    assert not pumps.on() and boots(pumps.world) == [1, 1, 1]
+    assert not pumps.on()
+    assert boots(pumps.world) == [1, 1, 1]
 
 
 def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopped():
@@ -176,7 +181,8 @@ def test_body_is_not_cancelled_twice_if_it_loses_its_lock_while_its_app_is_stopp
         pumps.world.run(delay_ms)
         pumps.world.own_app = {"app": IDLE.encode()}
         pumps.world.run(700)
-        assert not pumps.on() and boots(pumps.world) == [1, 1, 1]
+        assert not pumps.on()
+        assert boots(pumps.world) == [1, 1, 1]
 
 
 def test_every_finally_runs_before_the_firmware_restarts():

@@ -106,7 +106,8 @@ def test_output(run_until, case):
 def test_every_finally_runs_when_an_app_ends(run_until, ending):
     statement, report = app_endings.ENDINGS[ending]
     output, boots = run_until(app_endings.SOURCE % statement, report)
-    assert app_endings.cleaned_up(output.splitlines()) == app_endings.TASKS and boots == 1
+    assert app_endings.cleaned_up(output.splitlines()) == app_endings.TASKS
+    assert boots == 1
 
 
 def test_node_runs_during_every_spelling_of_sleep_but_not_in_a_handler(run_until):

@@ -31,7 +31,8 @@ async def main(cluster):
 @pytest.mark.costly(fast_cases=1)
 def test_sleeping_apps_cause_no_election_and_keep_their_locks(sleep_ms):
     row = measure(sleep_ms, seconds=6)
-    assert (row["elections"], row["locks_lost"]) == (0, 0) and row["longest_gap"] <= 130
+    assert (row["elections"], row["locks_lost"]) == (0, 0)
+    assert row["longest_gap"] <= 130
 
 
 @pytest.mark.parametrize("body", ["sleeps", "sleeps briefly", "another task sleeps"])
@@ -42,7 +43,8 @@ def test_holder_that_is_cut_off_in_a_sleep_leaves_well_before_the_next_enters(bo
     assert pumps.world.run_until_true(lambda: not pumps.on(), 3000)
     left_ms = pumps.world.now_ms
     pumps.await_next_holder()
-    assert pumps.world.now_ms - left_ms >= 300 and "restarts by force" not in pumps.lines
+    assert pumps.world.now_ms - left_ms >= 300
+    assert "restarts by force" not in pumps.lines
 
 
 @pytest.mark.parametrize(
@@ -100,7 +102,7 @@ def test_holders_that_never_await_are_replaced(slow_chip, work):
 def test_one_push_outlasts_nodes_that_block_in_turn(delays, wait_s, tmp_path, monkeypatch):
     monkeypatch.setattr(Link, "is_simulated", True)
     (tmp_path / "idle.py").write_text(IDLE)
-    source = BLOCKS % ("%r[cluster.node.id - 1]" % (delays,), True, 20_000)
+    source = BLOCKS % (f"{delays!r}[cluster.node.id - 1]", True, 20_000)
     with DemoCluster(3) as cluster:
         cluster.world.own_app = {"app": source.encode()}
         cluster.sleep(wait_s)
@@ -131,7 +133,8 @@ def test_app_may_block_for_seconds_while_the_cluster_goes_on():
     world, output = runs(BLOCKS % (3, "cluster.node.id == 1", 5000), 3, for_ms=5000)
     assert world.leader() in (2, 3)
     world.run(12_000)
-    assert "stopped" not in str(output) and boots(world) == [1, 1, 1]
+    assert "stopped" not in str(output)
+    assert boots(world) == [1, 1, 1]
     errors = [report.error for report in reports(world)]
     assert errors == ["app.py line 7 blocked this node for 5000 ms: " + ADVICE, "", ""]
 
@@ -141,7 +144,8 @@ def test_holder_may_block_if_its_ttl_is_as_long_as_the_guide_says(seconds):
     work = "while True: await asyncio.sleep(2); time.sleep_us(%d_000_000)" % seconds
     pumps = Pumps(lock_apps.source("careful", 2 * seconds + 1).replace("await forever()", work))
     pumps.world.run(2000 * (2 + seconds))
-    assert pumps.on() == [pumps.first] and all("blocked this node" in line for line in pumps.lines)
+    assert pumps.on() == [pumps.first]
+    assert all("blocked this node" in line for line in pumps.lines)
 
 
 def test_app_that_leaves_its_node_no_time_between_long_calls_is_stopped():

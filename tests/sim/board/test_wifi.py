@@ -56,7 +56,8 @@ RETRIES = {
 
 def running(way: str, nodes: int, channel: int, seed=1, settings=None, **options):
     """Return a world whose apps retry in that way, its Wi-Fi, and their output."""
-    output, wifi = Output(), Wifi()
+    output = Output()
+    wifi = Wifi()
     settings = settings or {"app_wifi": True}
     world = World(seed, nodes, kind=AppNode, observers=[output, wifi], settings=settings, **options)
     world.own_app = {"app": (HOLDS % RETRIES[way]).encode()}
@@ -84,24 +85,28 @@ def test_five_apps_retry_for_two_minutes_without_an_election_or_a_lost_lock():
 @pytest.mark.parametrize("way", ["waits", "pauses"])
 @pytest.mark.costly(fast_cases=1)
 def test_all_nodes_join_and_the_cluster_follows_the_router(way):
-    channel, nodes = random.choice((1, 6, 13)), random.choice((1, 2, 3))
+    channel = random.choice((1, 6, 13))
+    nodes = random.choice((1, 2, 3))
     world, _, lines = running(way, nodes, 0, random.randrange(1000))
     world.run(8000)
     assert len(world.checks.leaders) == 1
     world.set_router(channel)
     assert world.run_until_true(lambda: len({*lines}) == nodes, 60_000)
-    assert {text for _, text in lines} == {"joined"} and len(world.checks.leaders) <= 2
+    assert {text for _, text in lines} == {"joined"}
+    assert len(world.checks.leaders) <= 2
     assert {node.channels.home for node in world.alive()} == {world.network.channel}
 
 
 def test_app_leaves_the_connection_of_the_active_gateway_alone():
     world, wifi, _ = running("waits", 3, 1, settings=GATEWAY_SETTINGS)
     assert world.run_until_true(lambda: wifi.has_gateway() and len(connected(world)) == 3, 20_000)
-    connection, probes = wifi.broker.connection, wifi.probes()
+    connection = wifi.broker.connection
+    probes = wifi.probes()
     way = "wlan.active(False); wlan.connect('home', b'at the door'); wlan.disconnect()"
     world.own_app = {"app": (HOLDS % (way + "; await asyncio.sleep(1)")).encode()}
     world.run(5000)
-    assert not connected(world) and (wifi.broker.connection, wifi.probes()) == (connection, probes)
+    assert not connected(world)
+    assert (wifi.broker.connection, wifi.probes()) == (connection, probes)
 
 
 CONNECTS = """
@@ -269,6 +274,8 @@ def test_no_server_answers_and_what_cannot_work_says_why(tmp_path, status, refus
             sim.router_off()
         sim.run(14)
     first, accepted, *connections, ap, scan, last = sim.nodes[0].output
-    assert (first, last) == (status + " home", "[] 0") and accepted.endswith("EAGAIN")
+    assert (first, last) == (status + " home", "[] 0")
+    assert accepted.endswith("EAGAIN")
     assert connections == 3 * [refusal]
-    assert "the cluster's channel, 1" in ap and "cut this node off" in scan
+    assert "the cluster's channel, 1" in ap
+    assert "cut this node off" in scan

@@ -96,7 +96,8 @@ def test_violation_includes_a_command_that_reproduces_it(monkeypatch, capsys):
     inject("no node campaigns", monkeypatch)
     monkeypatch.setattr(campaign, "workers", ThreadPoolExecutor)  # threads see the injected bug
     fuzzed = fuzz(1, 0, 2, first_seed=7)
-    assert not fuzzed["ok"] and fuzzed["violation"]["seed"] == 7
+    assert not fuzzed["ok"]
+    assert fuzzed["violation"]["seed"] == 7
     assert fuzzed["violation"]["property"] == "liveness"
     assert fuzzed["violation"]["replay"] in capsys.readouterr().err
     make, *arguments = fuzzed["violation"]["replay"].split()

@@ -68,7 +68,8 @@ GOOD = {
     "a restarted node goes back": SET + stale(30, 40, {"a": 1}) + stale(50, 60, {}, (1, 2)),
     "overlapping stale reads": SET + stale(30, 40, {"a": 1}) + stale(35, 60, {}),
 }
-_NONE, _NOT_PENDING = "matches none of the states", "no such write is pending"
+_NONE = "matches none of the states"
+_NOT_PENDING = "no such write is pending"
 BAD = {
     "a lost write": (SET + read(30, 40, {}), _NONE),
     "an overwritten value": (SET + write(A2, 21, [22], 23) + read(30, 40, {"a": 1}), _NONE),
@@ -117,8 +118,11 @@ def test_wrong_log_index_is_rejected():
 @pytest.mark.parametrize("bytes_max", [100, 300])
 @pytest.mark.costly(fast_cases=1)
 def test_specification_agrees_with_the_store_on_random_commands(bytes_max):
-    store, random = KeyValueStore(bytes_max), Random(bytes_max)
-    values, workload, codes = contents(store), Workload(store), set()
+    store = KeyValueStore(bytes_max)
+    random = Random(bytes_max)
+    values = contents(store)
+    workload = Workload(store)
+    codes = set()
     for number in range(3000):
         command = workload.command(random, number)
         values, code, _ = execute(values, command, bytes_max)

@@ -84,7 +84,8 @@ def test_firmware_airtime_estimate_matches_the_model():
 def test_throughput_matches_published_measurements(rate, measured):
     air = stations("radio", macs=(A, B))
     air.station(A, rate=rate)
-    deliveries = now_us = 0
+    deliveries = 0
+    now_us = 0
     while now_us < 1_000_000:
         air.submit(now_us, A, 250)
         while (due_us := air.next_us()) is not None:
@@ -164,7 +165,8 @@ def test_on_a_full_channel_frames_overlap_only_if_they_begin_in_the_same_slot():
     sent = sorted([frame for _, frame, _, _ in sent + events_of(air)], key=lambda f: f.begin_us)
     assert len(sent) == 1000 == len({id(frame) for frame in sent})
     apart = [b.begin_us - a.begin_us for a, b in itertools.pairwise(sent) if b.begin_us < a.end_us]
-    assert apart and max(apart) < SLOT_US
+    assert apart
+    assert max(apart) < SLOT_US
     stats = air.stats()
     airtime = sum(station["airtime_us"] for station in stats["stations"].values())
     assert 600_000 < stats["channels"]["1"]["busy_us"] < airtime < 2_000_000
@@ -258,7 +260,8 @@ def test_delayed_frames_may_be_reordered(air):
         if deliveries:
             assert 1000 <= at_us - frame.end_us <= 20_000
             arrivals += [frame.token for mac, _ in deliveries if mac == B]
-    assert len(arrivals) == 100 and arrivals != sorted(arrivals)
+    assert len(arrivals) == 100
+    assert arrivals != sorted(arrivals)
 
 
 def test_frames_may_arrive_twice(air):
@@ -272,7 +275,8 @@ def test_jamming_destroys_frames_and_defers_senders(profile):
     air.submit(0, A, 250)
     events_of(air, 1000)
     air.jam(1000, 50_000)
-    assert receivers(air, 5000) == [[]] and air.lost["jammed"] == 2
+    assert receivers(air, 5000) == [[]]
+    assert air.lost["jammed"] == 2
     air.submit(10_000, A, 50)
     assert events_of(air)[0][1].begin_us >= 50_000
 
@@ -327,6 +331,8 @@ def test_nodes_elect_a_leader_with_a_realistic_radio(rate):
     assert world.run_until_true(world.leader, 5000)
     asked = [world.propose(world.leader(), set_command(0, 1))]
     world.run(2000)
-    assert asked[0].code == COMMITTED and world.checks.all_equal()
+    assert asked[0].code == COMMITTED
+    assert world.checks.all_equal()
     rssi = [node.radio.rssi for node in world.nodes.values()]
-    assert len(set(rssi)) > 1 and all(-100 < level < 0 for level in rssi)
+    assert len(set(rssi)) > 1
+    assert all(-100 < level < 0 for level in rssi)

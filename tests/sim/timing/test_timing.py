@@ -52,7 +52,8 @@ def test_cost_table_is_not_stale():
 
 def test_every_kind_of_work_is_charged(monkeypatch):
     """A probe is silently bypassed if the firmware keeps a reference to the original method."""
-    charged, charge = set(), Processor.charge
+    charged = set()
+    charge = Processor.charge
     monkeypatch.setattr(Processor, "charge", lambda *args: (charged.add(args[1]), charge(*args))[1])
     cluster = BenchCluster(3, snapshot_entries=4, keep_entries=0)
     behind = cluster.followers()[0]
@@ -87,18 +88,22 @@ def test_only_a_sleeping_loop_waits_for_a_tick(monkeypatch):
     waits_us = [node.processor.wait(at_us, False) - at_us for at_us in range(TICK_US)]
     assert (min(waits_us), max(waits_us)) == (10_000, 10_000 + TICK_US - 1)
     monkeypatch.setattr(node.driver, "sleep_ms", lambda: 0)
-    assert node.processor.wait(5, False) == 12_005 and node.processor.notices_us(5) < 1005
+    assert node.processor.wait(5, False) == 12_005
+    assert node.processor.notices_us(5) < 1005
 
 
 def test_sectors_are_erased_in_the_background_when_idle():
     built = world()
     storage = built.nodes[built.leader()].driver.persistence.journal.storage
-    assert storage.ready == SECTORS - 1 and not storage.dirty
+    assert storage.ready == SECTORS - 1
+    assert not storage.dirty
     for _ in range(300):
         write_ms(built)
-    assert storage.writes > 300 and storage.forced == 0
+    assert storage.writes > 300
+    assert storage.forced == 0
     built.run(2000)
-    assert storage.forced == 0 and not storage.dirty
+    assert storage.forced == 0
+    assert not storage.dirty
 
 
 def test_followers_stagger_their_acks():

@@ -36,13 +36,16 @@ def test_router_on_the_last_channel_is_found_although_every_node_holds_a_short_l
         command = node.leases.as_ephemeral(set_command(node.id, 1))
         world.propose(node.id, command)
     world.run(1000)
-    tokens, leader = [holder.token for holder in holders], world.leader()
+    tokens = [holder.token for holder in holders]
+    leader = world.leader()
     wifi.set_router(0)
     world.run(15_000)
     wifi.set_router(13)
     assert world.run_until_true(wifi.has_gateway, 30_000)
-    assert all(tokens) and [holder.token for holder in holders] == tokens
-    assert len(world.stores()[leader]) == 3 and len(world.checks.leaders) == 1
+    assert all(tokens)
+    assert [holder.token for holder in holders] == tokens
+    assert len(world.stores()[leader]) == 3
+    assert len(world.checks.leaders) == 1
 
 
 def gateway_id(world: World) -> int:
@@ -179,13 +182,15 @@ def test_apps_router_collector_recorder_and_faults_work_in_one_world():
     wifi = Wifi()
     world = World(1, 3, kind=AppNode, observers=[wifi], settings=GATEWAY_SETTINGS)
     world.own_app = {"app": b"async def main(cluster):\n    await cluster.set('up', 1)"}
-    radio, recorder = CollectorRadio(world), Recorder(world)
+    radio = CollectorRadio(world)
+    recorder = Recorder(world)
     AssumedFaults(world, 2, 0)
     world.run(2000)
     settle(world)
-    topic = "raftnow/%s/store/up" % CLUSTER
+    topic = f"raftnow/{CLUSTER}/store/up"
     assert world.run_until_true(lambda: topic in wifi.broker.kept, 100_000)
-    assert radio.receive() and recorder.live.model.events
+    assert radio.receive()
+    assert recorder.live.model.events
     check_linearizability(world)
 
 

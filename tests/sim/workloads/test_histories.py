@@ -62,7 +62,8 @@ def test_history_records_all_operations_and_results():
 
 @pytest.mark.costly
 def test_runs_with_faults_have_reads_of_every_level():
-    levels, count = set(), 0
+    levels = set()
+    count = 0
     for seed in (1, 2, 5, 7):
         world = FaultRun(plan_run(seed, 3, 5)).world
         world.run_until(8000)
@@ -76,7 +77,8 @@ def test_runs_with_faults_have_reads_of_every_level():
 
 def test_every_forged_read_that_mixes_two_moments_is_detected():
     """Each key of a forged read has a value that it had during the call, but not all at once."""
-    world, random = led(nodes=3), Random(1)
+    world = led(nodes=3)
+    random = Random(1)
     workload = Workload(KeyValueStore())
     for number in range(60):
         done(world, world.propose(1 + number % 3, workload.command(random, number)))
@@ -107,4 +109,5 @@ def test_wrong_read_result_is_detected_at_the_end_of_a_run(monkeypatch):
 
     monkeypatch.setattr(runs, "settle", lie)
     result = campaign.run(3, 3, 3)
-    assert not result["ok"] and result["violation"]["property"] == LINEARIZABILITY
+    assert not result["ok"]
+    assert result["violation"]["property"] == LINEARIZABILITY

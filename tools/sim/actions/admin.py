@@ -58,7 +58,8 @@ class AdminActions(Actions):
         The `operation` for a bundle of settings is ADMIN_CONFIGURE.
         """
         message = Message()
-        message.type, message.src = APP_CHUNK, FIRST_CLIENT_ID
+        message.type = APP_CHUNK
+        message.src = FIRST_CLIENT_ID
         message.digest, message.total = number_of(sha256(bundle).digest()), len(bundle)
         for node in running(self.nodes):
             for message.offset in range(0, len(bundle), APP_CHUNK_MAX):

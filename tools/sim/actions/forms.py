@@ -43,7 +43,7 @@ def _read_ms(word: str) -> float:
 
 def milliseconds(ms: float) -> str:
     """Format `ms` as a scenario time, exact to the microsecond: 12.5ms."""
-    return ("%.3f" % ms).rstrip("0").rstrip(".") + "ms"
+    return (f"{ms:.3f}").rstrip("0").rstrip(".") + "ms"
 
 
 def read_settings(words: Iterable[str]) -> dict[str, Any]:
@@ -52,7 +52,7 @@ def read_settings(words: Iterable[str]) -> dict[str, Any]:
     for word in words:
         name, equals, value = word.partition("=")
         if not equals:
-            raise CommandError("'%s' is not a setting: write name=value" % word)
+            raise CommandError(f"'{word}' is not a setting: write name=value")
         is_text = value.isalpha() and value not in ("true", "false")
         settings[name] = value if is_text else json.loads(value)
     return settings
@@ -111,7 +111,7 @@ def form(*forms: str) -> Callable[[Command], Command]:
 
 @cache
 def _pattern(form: str) -> re.Pattern[str]:
-    return re.compile(_CAPITALS.sub(lambda name: "(%s)" % _KINDS[name[0]].pattern, form))
+    return re.compile(_CAPITALS.sub(lambda name: f"({_KINDS[name[0]].pattern})", form))
 
 
 def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any, list]:
@@ -138,7 +138,7 @@ def find(table: dict[str, Any], line: str, nodes: list[int] | None) -> tuple[Any
                 product(*[_parse_argument(name, text, nodes) for name, text in arguments])
             )
     examples = [_CAPITALS.sub(lambda name: _KINDS[name[0]].example, form) for form in table]
-    raise CommandError("cannot parse '%s': write '%s'" % (line, "' or '".join(examples)))
+    raise CommandError("cannot parse '{}': write '{}'".format(line, "' or '".join(examples)))
 
 
 def spelled(forms: tuple[str, ...], arguments: tuple) -> str:

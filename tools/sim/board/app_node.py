@@ -51,7 +51,8 @@ class AppNode(SimulatedNode):
         super().__init__(world, settings, timing, drift_ppm)
         self.circuit = Circuit()
         self.platform = SimulatedPlatform(world, self, self.circuit, self.sleep)
-        self.is_asleep = self.is_restarting = False
+        self.is_asleep = False
+        self.is_restarting = False
         self.random_range = 0.0, 1.0
         self._reset_cause = PWRON_RESET  # for which `halt` stands
         self._return_us: int | None = None  # when it starts again by itself
@@ -143,7 +144,8 @@ class AppNode(SimulatedNode):
 
     def kill(self, lasts_s: float = 0) -> None:
         """Cut the power in any state, for `lasts_s` seconds, or until `start` if that is 0."""
-        self._return_us, self.is_restarting = None, False
+        self._return_us = None
+        self.is_restarting = False
         self._stop_chip(PWRON_RESET)
         super().power_off()
         if lasts_s:
@@ -153,7 +155,8 @@ class AppNode(SimulatedNode):
         """Boot now, unless the node is running. If it is asleep, cut its power first."""
         if self.is_asleep:
             self.kill()
-        self._return_us, self.is_restarting = None, False
+        self._return_us = None
+        self.is_restarting = False
         self.power_on()
 
     def reset(self, why: str = "", is_crash: bool = False) -> None:
@@ -202,20 +205,23 @@ class AppNode(SimulatedNode):
         super().halt()
 
     def _stop(self, cause: int) -> None:
-        self._return_us, self.is_restarting = None, True
+        self._return_us = None
+        self.is_restarting = True
         self._reset_cause = cause
         super().power_off()
         self._reset_cause = PWRON_RESET
 
     def _stop_chip(self, cause: int) -> None:
-        self._awake_us, self._is_awake = self.awake_us(), False
+        self._awake_us = self.awake_us()
+        self._is_awake = False
         self.is_asleep = cause == DEEPSLEEP_RESET
         self.circuit.stop(cause)
 
     def _wake_chip(self) -> None:
         """Begin a boot, unless it has begun."""
         if not self._is_awake:
-            self._is_awake, self.is_asleep = True, False
+            self._is_awake = True
+            self.is_asleep = False
             self.circuit.woke_us = self.world.now_us
             self.circuit.wake_sources.clear()
 

@@ -59,8 +59,9 @@ class Loop(asyncio.BaseEventLoop):
 
     def is_due(self, now_us: int) -> bool:
         """Return True if a callback is ready, or a timer expires by `now_us`."""
-        ready, timers = vars(self)["_ready"], vars(self)["_scheduled"]
-        return bool(ready or timers and timers[0].when() <= now_us / 1_000_000)
+        ready = vars(self)["_ready"]
+        timers = vars(self)["_scheduled"]
+        return bool(ready or (timers and timers[0].when() <= now_us / 1_000_000))
 
     def step(self) -> None:
         """Run what is due. After a round that has taken a step's time, the node is due instead."""
@@ -92,7 +93,10 @@ class SimulatedPlatform:
         sleep: Callable[[float | None], None],
     ) -> None:
         self.chip: FakeChip | None = None
-        self._world, self._node, self._circuit, self._sleep = world, node, circuit, sleep
+        self._world = world
+        self._node = node
+        self._circuit = circuit
+        self._sleep = sleep
         self._random = Random("%d/app %d" % (world.seed, node.id))
         self._runner: Runner | None = None
         self._is_boot = True
@@ -153,7 +157,8 @@ class SimulatedPlatform:
             runner.finish()
             return
         assert runner.run is not None
-        run, had_failed = runner.run, runner.run.error is not None
+        run = runner.run
+        had_failed = runner.run.error is not None
         with self._restarting_by_force():
             self._run_tasks(runner)
             if (took_ms := self._chip.slice_ms()) >= SLOW_MS:
@@ -172,7 +177,8 @@ class SimulatedPlatform:
 
         Only the node's own clock advances meanwhile.
         """
-        node, runner = self._node, self._runner
+        node = self._node
+        runner = self._runner
         if runner is None or runner.run is None:
             return
         runner.halt(crash)
@@ -210,7 +216,8 @@ class SimulatedPlatform:
         """Drop the app without running any more of its code."""
         if self._runner is not None and self._runner.run is not None:
             self._runner.run.close()
-        self._runner, self._is_boot = None, True
+        self._runner = None
+        self._is_boot = True
 
     def _current_runner(self, own: dict[str, bytes]) -> Runner | None:
         """Return the Runner to step. It is replaced only after the previous app has stopped."""
@@ -220,7 +227,8 @@ class SimulatedPlatform:
                 runner.retire()  # the built-in app was edited in the browser
             if runner.run or not runner.is_replaced():
                 return runner
-        self._own, self._runner = own, None
+        self._own = own
+        self._runner = None
         if self._node.apps.running_app or own:
             replica = recorded(self._world, self._node)
             self._runner = Runner(replica, self._node.apps, self, self._node.crashes, self._is_boot)
@@ -271,11 +279,14 @@ class SimulatedPlatform:
 
     def _sleep_ms(self, ms: int, library_calls: int = 0) -> None:
         """Implement time.sleep_ms as a board does: the node runs meanwhile, if that is needed."""
-        chip, runner = self._chip, self._runner
-        assert runner is not None and runner.run is not None
+        chip = self._chip
+        runner = self._runner
+        assert runner is not None
+        assert runner.run is not None
         end_us = chip.ticks_us() + 1000 * operator.index(ms)
         is_safe = not (chip.is_in_handler or chip.interrupts or chip.halted)
-        tasks, run = self._tasks, runner.run
+        tasks = self._tasks
+        run = runner.run
         is_needed = must_serve(ms, chip.slice_ms())
         if tasks and is_safe and is_needed and self._has_stack_for(ms, library_calls):
             run.cancel_if_late(chip.now_ms())
@@ -332,7 +343,7 @@ class SimulatedPlatform:
         frames = [frame for frame in self.traceback(error) if frame[0][:-3] in self._sources]
         lines = ['  File "%s", line %d\n' % frame for frame in frames]
         text = "Traceback (most recent call last):\n" + "".join(lines)
-        text += "%s: %s" % (type(error).__name__, error)
+        text += f"{type(error).__name__}: {error}"
         self._node.print(text)
         return self._node.log(prefix + type(error).__name__, text.encode(errors="replace") + b"\n")
 
@@ -354,7 +365,8 @@ class SimulatedPlatform:
         return list(self._sources), bool(packed)
 
     def open(self, run: Run) -> None:
-        node, circuit = self._node, self._circuit
+        node = self._node
+        circuit = self._circuit
         loop = self._loop = Loop(lambda: self._chip.ticks_us() / 1_000_000)
 
         def task_factory(
@@ -411,7 +423,8 @@ class SimulatedPlatform:
                 unwind()
         sys.settrace(before)
         self._loop.close()
-        circuit, parts = self._circuit, self._chip.parts
+        circuit = self._circuit
+        parts = self._chip.parts
         circuit.stop_watching()
         self._wake_buttons = {pin: parts[pin] for pin in circuit.wake_pins() if pin in parts}
         self.chip = None
@@ -449,7 +462,8 @@ class SimulatedPlatform:
     def suspended_at(self, task: asyncio.Task) -> list[tuple[str, int]]:
         while isinstance(awaited := getattr(task, "_fut_waiter", None), asyncio.Task):
             task = awaited
-        frames, coroutine = [], task.get_coro()
+        frames = []
+        coroutine = task.get_coro()
         while isinstance(coroutine, CoroutineType) and coroutine.cr_frame is not None:
             frames.append((coroutine.cr_code.co_filename, coroutine.cr_frame.f_lineno))
             coroutine = coroutine.cr_await

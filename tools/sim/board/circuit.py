@@ -48,7 +48,8 @@ class Circuit:
         self.modules: dict[str, Any] = {}
         self.pads: dict[int, tuple[float | None, int]] = {}
         self.wake_sources: dict[str, tuple[tuple[int, ...], bool]] = {}
-        self.reset_cause, self.wake_reason = PWRON_RESET, 0
+        self.reset_cause = PWRON_RESET
+        self.wake_reason = 0
         self.woke_us = 0
         self.outputs: dict[int, dict] = {}
         self.rtc = BytesIO(bytes(RTC_BYTES))
@@ -100,7 +101,8 @@ class Circuit:
 
     def stop(self, cause: int) -> None:
         """Stop the chip until a boot with this `cause`. Only a reset leaves the outputs on."""
-        self.reset_cause, self.wake_reason = cause, 0
+        self.reset_cause = cause
+        self.wake_reason = 0
         if cause != HARD_RESET:
             self.outputs.clear()
         if cause == DEEPSLEEP_RESET:
@@ -115,7 +117,8 @@ class Circuit:
 
     def check_wake_sources(self) -> None:
         """Raise the ValueError of machine.deepsleep if a pin cannot wake this chip."""
-        pins, valid = self.wake_sources.get("gpio", ((), False))[0], MODELS[self.chip].gpio
+        pins = self.wake_sources.get("gpio", ((), False))[0]
+        valid = MODELS[self.chip].gpio
         if pins and not valid:
             raise ValueError("DEEPSLEEP with gpio pins not supported on this chip")
         if not set(pins) <= set(valid):

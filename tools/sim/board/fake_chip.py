@@ -181,7 +181,7 @@ class FakeChip:
 
     def explain(self, text: str, advice: str) -> str:
         """Return a chip's error `text`, with the `advice` on how to change the simulation."""
-        return "%s: %s %s" % (text, advice, stdlib.HOW_TO_SUPPLY)
+        return f"{text}: {advice} {stdlib.HOW_TO_SUPPLY}"
 
     def start_timer(
         self, number: int, period_ms: int, is_periodic: bool, callback: Callable, timer: object
@@ -216,8 +216,12 @@ class FakeChip:
 
     def begin_step(self, app_files: set[str], now_ms: int) -> None:
         """Begin a time slice, in which `resume_counting` counts the lines of `app_files`."""
-        self._app_files, self._began_ms = app_files, now_ms
-        self.held_us = self.interrupts = self.busy_us = self._slice_began_us = 0
+        self._app_files = app_files
+        self._began_ms = now_ms
+        self.held_us = 0
+        self.interrupts = 0
+        self.busy_us = 0
+        self._slice_began_us = 0
 
     def begin_slice(self) -> None:
         """Begin a new time slice within the step, as Stopper.begin_slice does."""
@@ -283,7 +287,8 @@ class FakeChip:
             self._interrupt(LOCK_OVERDUE)
 
     def _interrupt(self, violation: str) -> None:
-        assert self.runner is not None and self.runner.run is not None
+        assert self.runner is not None
+        assert self.runner.run is not None
         self.begin_slice()
         self.interrupts += 1
         if self.interrupts > INTERRUPTS_MAX:

@@ -14,7 +14,8 @@ from raftnow.tools.sim.timing.model import ERASE_US
 
 _BLOCK = 4096
 _INLINE_MAX = 128  # a longer file has blocks of its own, each of which is erased before a write
-_IS_FILE, _IS_FOLDER = 0x8000, 0x4000
+_IS_FILE = 0x8000
+_IS_FOLDER = 0x4000
 _NOT_FOLDER, _NOT_EMPTY = 20, 39  # errors of littlefs for which MicroPython has no name
 _ERRORS = {1: "EPERM", 2: "ENOENT", 5: "EIO", 9: "EBADF", 11: "EAGAIN", 12: "ENOMEM", 13: "EACCES"}
 _ERRORS |= {17: "EEXIST", 19: "ENODEV", 21: "EISDIR", 22: "EINVAL", 95: "EOPNOTSUPP"}
@@ -46,7 +47,9 @@ class FileSystem:
     def __init__(
         self, files: MemoryFiles, block: Callable[[int], object], has_power: Callable[[], bool]
     ) -> None:
-        self._files, self._block, self._has_power = files, block, has_power
+        self._files = files
+        self._block = block
+        self._has_power = has_power
         self._cwd = "/"
 
     def _name(self, path: str | bytes) -> str:
@@ -94,7 +97,8 @@ class FileSystem:
         self._cwd = "/" + self._folder(self._name(path))
 
     def ilistdir(self, path: str = "") -> Iterator[tuple[str, int, int, int]]:
-        folder, files = self._folder(self._name(path)), self._files
+        folder = self._folder(self._name(path))
+        files = self._files
         names = sorted(
             one for one in [*files.contents, *files.folders] if posixpath.dirname(one) == folder
         )
@@ -110,7 +114,8 @@ class FileSystem:
         return self._kind(name), 0, 0, 0, 0, 0, len(self._files.contents.get(name, b"")), 0, 0, 0
 
     def statvfs(self, path: str) -> tuple[int, ...]:
-        total, free = self._files.capacity_kb // 4, max(0, self._files.space()) // _BLOCK
+        total = self._files.capacity_kb // 4
+        free = max(0, self._files.space()) // _BLOCK
         return _BLOCK, _BLOCK, total, free, free, 0, 0, 0, 0, 255
 
     def mkdir(self, path: str) -> None:
@@ -128,7 +133,9 @@ class FileSystem:
     unlink = rmdir = remove
 
     def rename(self, path: str, new_path: str) -> None:
-        old, new, files = self._name(path), self._name(new_path), self._files
+        old = self._name(path)
+        new = self._name(new_path)
+        files = self._files
         kind = self._kind(old)
         if not self._is_new(new) and old != new:
             if self._kind(new) != kind:
@@ -161,7 +168,9 @@ class File:
         self._save = save
         self._data = io.BytesIO(b"" if "w" in mode else files.contents.get(name, b""))
         self._written = int("w" in mode)  # bytes since the last flush; truncating counts
-        self.seek, self.tell, self.readinto = self._data.seek, self._data.tell, self._data.readinto
+        self.seek = self._data.seek
+        self.tell = self._data.tell
+        self.readinto = self._data.readinto
         if "a" in mode:
             self.seek(0, io.SEEK_END)
 
@@ -200,7 +209,8 @@ class File:
         return self._data.write(data)
 
     def flush(self) -> None:
-        written, self._written = self._written, 0
+        written = self._written
+        self._written = 0
         if written:
             self._save(self._name, self._data.getvalue(), written)
 

@@ -5,7 +5,8 @@ from operator import index
 from pathlib import Path
 from typing import Any
 
-MONO_VLSB = MVLSB = 0
+MONO_VLSB = 0
+MVLSB = 0
 RGB565 = 1
 GS4_HMSB = 2
 MONO_HLSB = 3
@@ -25,7 +26,7 @@ def text_columns(text: str | bytes) -> bytes:
     """Return the pixels of `text`: a byte for each column, with the top row in the lowest bit."""
     data = text.encode() if isinstance(text, str) else text
     if not isinstance(data, bytes):
-        raise TypeError("can't convert '%s' object to str implicitly" % type(text).__name__)
+        raise TypeError(f"can't convert '{type(text).__name__}' object to str implicitly")
     return b"".join(_FONT[c - 32 if 32 <= c < 128 else -1] for c in data.partition(b"\0")[0])
 
 
@@ -41,7 +42,10 @@ class _Canvas:
         if format not in _BITS:
             raise ValueError("invalid format")
         self.data = memoryview(buffer).cast("B")
-        self.width, self.height, self.format, self.bits = width, height, format, _BITS[format]
+        self.width = width
+        self.height = height
+        self.format = format
+        self.bits = _BITS[format]
         self.mask = (1 << self.bits) - 1
         # Rows begin at a byte, except in MONO_VLSB, where a byte is a column of eight rows.
         self.row_bytes = stride if format == MONO_VLSB else (stride * self.bits + 7) // 8
@@ -102,7 +106,10 @@ class _Canvas:
 
 def _arc(a: int, b: int) -> list[tuple[int, int]]:
     """Return the points of an ellipse from (a, 0) until its slope is 1 (Kennedy's algorithm)."""
-    points, x, y, error = [], a, 0, 0
+    points = []
+    x = a
+    y = 0
+    error = 0
     while b * b * x >= a * a * y:
         points.append((x, y))
         error += a * a * (2 * y + 1)
@@ -172,7 +179,8 @@ class FrameBuffer:
                 self._framebuf_canvas.fill_rect(x + left, y + down * dy, width, 1, c)
 
     def poly(self, x: int, y: int, coords: Any, c: int, f: bool = False, /) -> None:
-        canvas, numbers = self._framebuf_canvas, memoryview(coords).tolist()
+        canvas = self._framebuf_canvas
+        numbers = memoryview(coords).tolist()
         x, y, c = map(index, (x, y, c))
         corners = list(zip(numbers[::2], numbers[1::2], strict=False))
         edges = [(*corner, *corners[at - 1]) for at, corner in enumerate(corners)]
@@ -218,7 +226,9 @@ class FrameBuffer:
         palette: "FrameBuffer | Sequence | None" = None,
         /,
     ) -> None:
-        source, x, y = _canvas_of(fbuf), index(x), index(y)
+        source = _canvas_of(fbuf)
+        x = index(x)
+        y = index(y)
         colours = None if palette is None else _canvas_of(palette)
         for dy in range(source.height):
             for dx in range(source.width):

@@ -53,7 +53,9 @@ class Board:
             ValueError: `name` is not one of the supported chips, such as `"ESP32-S3"`.
         """
         if name not in MODELS:
-            raise ValueError("there is no chip %r: choose one of %s" % (name, ", ".join(MODELS)))
+            raise ValueError(
+                "there is no chip {!r}: choose one of {}".format(name, ", ".join(MODELS))
+            )
         self._circuit.chip = name
         for pin in self._circuit.drivers:
             self._check_pin(pin)
@@ -104,7 +106,7 @@ class Board:
         `set_sensor`.
         """
         if not low <= value <= high or low == high:
-            raise ValueError("the slider %r needs low <= value <= high, and low < high" % name)
+            raise ValueError(f"the slider {name!r} needs low <= value <= high, and low < high")
         return self._add_control(name, value, kind="slider", range=[low, high])
 
     def _check_pin(self, pin: int) -> None:
@@ -113,11 +115,12 @@ class Board:
             raise ValueError(text % (self._circuit.chip, pin))
 
     def _add_control(self, name: str, value: float, **how: object) -> Callable[[], float]:
-        controls, user_inputs = self._circuit.controls, self._circuit.user_inputs
+        controls = self._circuit.controls
+        user_inputs = self._circuit.user_inputs
         if not isinstance(name, str) or not name:
-            raise TypeError("the name of a control must be a string, not %r" % (name,))
+            raise TypeError(f"the name of a control must be a string, not {name!r}")
         if any(control["name"] == name for control in controls.values()):
-            raise ValueError("%s already has a control named %r" % (self.name, name))
+            raise ValueError(f"{self.name} already has a control named {name!r}")
         pin = -1 - len(controls)
         controls[pin], user_inputs[pin] = {"pin": pin, "name": name, **how}, value
         return lambda: user_inputs[pin]
@@ -132,7 +135,7 @@ def load(file: str | PathLike[str]) -> Callable[[Board], object]:
         sys.path.append(folder)
     function = runpy.run_path(str(file)).get("attach")
     if function is None:
-        raise UserError("%s has no `def attach(board)`, which adds your hardware" % file)
+        raise UserError(f"{file} has no `def attach(board)`, which adds your hardware")
     return function
 
 
@@ -140,13 +143,14 @@ def attach_to(board: Board, function: Callable[[Board], object]) -> None:
     """Call the user's `function(board)`. Raises TypeError or ValueError for its mistakes."""
     if iscoroutinefunction(function):
         raise TypeError("`attach` must be a plain function: remove `async`")
-    i2c, modules = board.i2c, board.modules
+    i2c = board.i2c
+    modules = board.modules
     function(board)
     if board.i2c is not i2c or board.modules is not modules:
         raise TypeError("do not replace `board.i2c` or `board.modules`: assign to their items")
     for address in i2c:
         if address not in _I2C_ADDRESSES:
-            raise ValueError("%r is no I2C address: use an integer of 7 bits, like 0x76" % address)
+            raise ValueError(f"{address!r} is no I2C address: use an integer of 7 bits, like 0x76")
 
 
 def attach(file: Path, nodes: Iterable[AppNode]) -> None:
@@ -165,4 +169,4 @@ def attach(file: Path, nodes: Iterable[AppNode]) -> None:
         frames = walk_tb(error.__traceback__)
         lines = [line for frame, line in frames if frame.f_code.co_filename == str(file)]
         where = "%s, line %d" % (file, lines[-1]) if lines else file
-        raise UserError("%s: %s: %s" % (where, type(error).__name__, error)) from None
+        raise UserError(f"{where}: {type(error).__name__}: {error}") from None

@@ -188,13 +188,19 @@ def _setting(settings: dict[str, Any], name: str, *value: object) -> Any:
 class WLAN:
     """What firmware.apps.wlan leaves to the chip's class of that name."""
 
-    IF_STA, IF_AP = 0, 1
-    PM_NONE, PM_PERFORMANCE, PM_POWERSAVE = 0, 1, 2
-    SEC_OPEN, SEC_WPA2, SEC_WPA_WPA2 = 0, 3, 4
+    IF_STA = 0
+    IF_AP = 1
+    PM_NONE = 0
+    PM_PERFORMANCE = 1
+    PM_POWERSAVE = 2
+    SEC_OPEN = 0
+    SEC_WPA2 = 3
+    SEC_WPA_WPA2 = 4
     active = _nothing
 
     def __init__(self, network: Networking, interface: int) -> None:
-        self._network, self._is_ap = network, interface == self.IF_AP
+        self._network = network
+        self._is_ap = interface == self.IF_AP
         mac = network.mac[:5] + bytes([network.mac[5] + interface])
         self._values = {"mac": mac, "hostname": "mpy-esp32", "dhcp_hostname": "mpy-esp32"}
         self._values |= {"pm": 0, "reconnects": 0, "txpower": 19.5}
@@ -320,7 +326,8 @@ class MQTTClient:
 class _Server:
     def __init__(self) -> None:
         self._closed = asyncio.Event()
-        self.close, self.wait_closed = self._closed.set, self._closed.wait
+        self.close = self._closed.set
+        self.wait_closed = self._closed.wait
 
     async def __aenter__(self) -> Self:
         return self

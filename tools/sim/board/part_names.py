@@ -34,7 +34,8 @@ def _call_names(source: bytes) -> dict[tuple[int | None, int | None], str]:
     names = {}
     for node in ast.walk(parse(source)):  # an assignment comes before the calls in it
         if isinstance(node, ast.Assign):
-            target, value = node.targets[0], node.value
+            target = node.targets[0]
+            value = node.value
             pairs = [(target, value)]
             if isinstance(target, ast.Tuple) and isinstance(value, ast.Tuple):
                 pairs = zip(target.elts, value.elts, strict=False)

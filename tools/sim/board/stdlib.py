@@ -37,7 +37,9 @@ _SLEEP_MAX_MS = (1 << 29) - 1  # half the period of the ticks
 _WITHOUT_STEPS = (str, bytes, bytearray, memoryview, tuple, array.array)  # in a slice
 _32_BITS = str.maketrans("lLP", "iII")  # formats of `struct` that have 64 bits on a host
 # The names of the tests in an app.
-_ATTRIBUTE, _SLICE, _ASYNC_FOR = "__attribute__", "__slice__", "__async_for__"
+_ATTRIBUTE = "__attribute__"
+_SLICE = "__slice__"
+_ASYNC_FOR = "__async_for__"
 _BUFFER = "__as_buffer__"
 
 
@@ -54,7 +56,7 @@ def why_absent(owner: str, name: str) -> str | None:
     is_opaque = subset.module_named(owner) and not subset.names_in(owner)  # such as `flashbdev`
     if name not in subset.names_in(owner) and not is_opaque:
         return None
-    return not_simulated("%s.%s" % (owner, name), "" if subset.module_named(owner) else owner)
+    return not_simulated(f"{owner}.{name}", "" if subset.module_named(owner) else owner)
 
 
 class _NotSimulated(type):
@@ -84,7 +86,7 @@ def stand_in(module: str, name: str) -> type | None:
 
 def why_no_module(name: str) -> str:
     """Return the error for a module that boards do not have."""
-    return ": ".join(filter(None, ["no module named '%s'" % name, subset.replacement(name)]))
+    return ": ".join(filter(None, [f"no module named '{name}'", subset.replacement(name)]))
 
 
 def explain(error: BaseException | None) -> None:
@@ -109,7 +111,7 @@ def _owner(kind: type) -> str:
     module = "machine" if kind.__module__ in ("_buses", "_pin") else kind.__module__
     if module.endswith(".networking"):
         module = "network" if kind.__name__ == "WLAN" else "socket"
-    return subset.HOST_TYPES.get(kind, "%s.%s" % (module, kind.__name__))
+    return subset.HOST_TYPES.get(kind, f"{module}.{kind.__name__}")
 
 
 # Modules
@@ -174,7 +176,7 @@ def contents(
             names = vars(sys) | _identity()
             names |= {"path": [], "modules": {}}  # an app that changes them must not harm the host
             names["print_exception"] = lambda error, file=None: built_in["print"](
-                "%s: %s" % (type(error).__name__, error), file=file
+                f"{type(error).__name__}: {error}", file=file
             )
         case _ if name in _ALIKE:
             names = vars(importlib.import_module(name)) | {"open": built_in["open"]}
@@ -230,7 +232,10 @@ class Partition:
     """`esp32.Partition`, as far as it describes the flash of a node."""
 
     __module__ = "esp32"
-    BOOT, RUNNING, TYPE_APP, TYPE_DATA = 0, 1, partitions.TYPE_APP, partitions.TYPE_DATA
+    BOOT = 0
+    RUNNING = 1
+    TYPE_APP = partitions.TYPE_APP
+    TYPE_DATA = partitions.TYPE_DATA
     _table = {entry.label: entry for entry in partitions.with_file_system(partitions.RAFTNOW)}
 
     def __init__(self, which: int | str, block_size: int = 4096) -> None:
@@ -299,7 +304,8 @@ class ThreadSafeFlag:
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
-        self.set, self.clear = self._event.set, self._event.clear
+        self.set = self._event.set
+        self.clear = self._event.clear
 
     async def wait(self) -> None:
         await self._event.wait()

@@ -39,7 +39,9 @@ class FrameChecks(Observer[SimulatedNode]):
     """The checker of what the nodes of `world` accept and repeat. It reports to `checks`."""
 
     def __init__(self, world: Environment, checks: SafetyChecks, drift_ppm: int) -> None:
-        self._world, self._checks, self._drift_ppm = world, checks, drift_ppm
+        self._world = world
+        self._checks = checks
+        self._drift_ppm = drift_ppm
         self._sent_at = {}  # frame -> (send time, {(node, boot) that accepted it})
         self._accepted = {}  # node id -> the frame that it accepted last, until it has relayed it
         self._asked_ms = {}  # (node id, boot) -> its clock at the last request that it should relay
@@ -93,7 +95,7 @@ class FrameChecks(Observer[SimulatedNode]):
         receivers.add((node.id, node.boots))
         self._accepted[node.id] = frame
         is_stuck = message.type == VOTE_REQUEST and _has_long_had_no_leader(node)
-        if is_stuck or message.type == RELAY_REQUEST and message.via == node.id:
+        if is_stuck or (message.type == RELAY_REQUEST and message.via == node.id):
             self._asked_ms[node.id, node.boots] = node.clock_ms()
 
     def _check_copy(self, node: SimulatedNode, frame: bytes) -> None:
@@ -110,9 +112,11 @@ class FrameChecks(Observer[SimulatedNode]):
             self._checks.broken("relaying", "node %d relays without a recent request", node.id)
 
     def _check_repeats(self, node: SimulatedNode, message: Message) -> None:
-        second, kind = self._world.now_us // 1_000_000, message.type
+        second = self._world.now_us // 1_000_000
+        kind = message.type
         if second != self._second:
-            self._second, self._reads = second, 0
+            self._second = second
+            self._reads = 0
             self._repeat_counts.clear()
         signature = node.id, kind, *[str(getattr(message, name)) for name in _REPEAT_FIELDS[kind]]
         self._repeat_counts[signature] += 1

@@ -59,7 +59,9 @@ class History:
         self, proposal: Proposal, code: int, index: int, term: int, output: int
     ) -> None:
         """Record the result that the proposer received."""
-        proposal.code, proposal.index, proposal.term = code, index, term
+        proposal.code = code
+        proposal.index = index
+        proposal.term = term
         proposal.answered_us = self.environment.now_us
         if code == COMMITTED:
             proposal.output = output
@@ -71,4 +73,5 @@ class History:
     def forget_results(self) -> None:
         """Make all writes so far indeterminate, and forget the reads: a recovery loses entries."""
         self.proposals = [Proposal(each.node, each.command, each.at_us) for each in self.proposals]
-        self.readings, self._known_index = [], 0
+        self.readings = []
+        self._known_index = 0

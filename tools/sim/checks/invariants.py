@@ -118,7 +118,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         self._index = 0  # index of the entry that self.store is applying
         self._erased = []  # DurableViews of nodes whose flash was erased later
         self.store = config.new_state_machine()  # after all committed entries
-        self._apply, self.store.apply = self.store.apply, self._execute
+        self._apply = self.store.apply
+        self.store.apply = self._execute
         self._sessions = Sessions(self.store)
         self._digests = [self.store.digest()]  # of the store, by applied index
         self._tables = [snapshot_digest(self._sessions.snapshot_parts())]  # of the sessions
@@ -167,7 +168,8 @@ class Checks(SafetyChecks, Observer[SimulatedNode]):
         message = self.world.message_of(frame)
         if message is None or message.type > VOTE or original_of(frame) != frame:
             return
-        kind, term = message.type, message.term
+        kind = message.type
+        term = message.term
         durable = node.durable
         if term > durable.term:
             template = "node %d sends %s of term %d, its flash holds term %d"

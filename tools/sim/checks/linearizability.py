@@ -93,7 +93,7 @@ class Write:
     def __str__(self) -> str:
         result = RESULT_TEXTS.get(self.code) or "rejected with code %d" % self.code
         facts = self.called_us, self.returned_us or "", self.client, command_text(self.command)
-        return "%d..%s %s: %s" % facts + " (%s)" % result
+        return "%d..%s %s: %s" % facts + f" ({result})"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,7 +125,7 @@ class Read:
     def __str__(self) -> str:
         what = self.prefix + "*" if self.key is None else self.key
         facts = self.called_us, self.returned_us, self.client, _LEVELS[self.level], what
-        return "%d..%d %s: %s read of %s" % facts + " = %r" % self.values
+        return "%d..%d %s: %s read of %s" % facts + f" = {self.values!r}"
 
 
 @dataclass(slots=True)
@@ -139,13 +139,14 @@ class OperationHistory:
 
     def __str__(self) -> str:
         calls = sorted([*self.writes, *self.reads], key=attrgetter("called_us"))
-        return "".join("%s\n" % line for line in [*calls, *self.applied])
+        return "".join(f"{line}\n" for line in [*calls, *self.applied])
 
 
 def check(history: OperationHistory) -> None:
     """Raise NotLinearizable unless the applied writes explain all responses in `history`."""
     states: list[Values] = [{}]  # states[n]: after n applied writes
-    codes, totals = [], []
+    codes = []
+    totals = []
     for applied in history.applied:
         state, code, total = execute(states[-1], applied.command, history.bytes_max)
         states.append(state)
@@ -153,9 +154,9 @@ def check(history: OperationHistory) -> None:
         totals.append(total)
     for write, code, total in zip(_requests(history, codes), codes, totals, strict=True):
         if write.code not in (code, INDETERMINATE):
-            raise NotLinearizable("%s: the result should be: %s" % (write, RESULT_TEXTS[code]))
+            raise NotLinearizable(f"{write}: the result should be: {RESULT_TEXTS[code]}")
         if write.value not in (total or 0, None):
-            raise NotLinearizable("%s: returned %s instead of %s" % (write, write.value, total))
+            raise NotLinearizable(f"{write}: returned {write.value} instead of {total}")
     _check_reads(history, states)
 
 
@@ -233,7 +234,7 @@ def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
             same.append(Write(client="a node", command=applied.command, called_us=applied.at_us))
         possible = [write for write in same if _may_cause(write, applied)]
         if not possible:
-            text = "%s is applied, but no such write is pending then" % applied
+            text = f"{applied} is applied, but no such write is pending then"
             others = [write for write in history.writes if write.command == applied.command]
             raise NotLinearizable("\n  ".join(map(str, [text, *others[-_STATES_SHOWN:]])))
         # Of equal writes with the right result, the first to return has the fewest chances.
@@ -243,7 +244,7 @@ def _requests(history: OperationHistory, codes: list[int]) -> list[Write]:
     for writes in waiting.values():
         for write in writes:
             if write.code in _STORE_CODES:
-                raise NotLinearizable("%s was never applied" % write)
+                raise NotLinearizable(f"{write} was never applied")
     return found
 
 
@@ -277,7 +278,7 @@ def _check_reads(history: OperationHistory, states: list[Values]) -> None:
         # The oldest matching state leaves the most choices to later reads.
         found = next((n for n in possible if _is_same(read.view(states[n]), read.values)), None)
         if found is None:
-            lines = ["%s matches none of the states that it may see:" % read]
+            lines = [f"{read} matches none of the states that it may see:"]
             lines += [repr(read.view(states[n])) for n in possible[-_STATES_SHOWN:]]
             raise NotLinearizable("\n  ".join(lines))
         earlier.append((read.returned_us, max(found, earlier[-1][1])))

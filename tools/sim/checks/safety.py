@@ -169,7 +169,8 @@ class SafetyChecks:
 
     def _complete(self, node_id: int, raft: Raft, index: int) -> None:
         """Check that leader `raft` has entry `index`, committed in an earlier term (§5.4.3)."""
-        log, entry = raft.log, self.committed[index - 1]
+        log = raft.log
+        entry = self.committed[index - 1]
         if index > log.base_index and (log.last_index < index or log.entry(index) != entry):
             held = log.entry(index) if index <= log.last_index else "nothing"
             template = "node %d leads term %d with %s at index %d, but term %d committed %s"

@@ -18,7 +18,9 @@ class Attacker:
     """An attacker in `world`. `later(delay_us, function, *arguments)` schedules its next steps."""
 
     def __init__(self, world: World, random: Random, later: Callable[..., None]) -> None:
-        self._world, self._random, self._later = world, random, later
+        self._world = world
+        self._random = random
+        self._later = later
         self._ids = list(world.nodes)
 
     def keep_replaying(self, mean_ms: float) -> None:

@@ -31,7 +31,7 @@ from raftnow.tools.build import ROOT
 
 FOLDERS = ("raft", "firmware")
 _CHANGE = re.compile(r"in ([\w.]+)\n- (.+)\n((?:\+ .+\n)+)")
-_MUTANT = re.compile(r"(.+)\nsource: (.+)\nkillers: (.+)\n((?:%s)+)\n*" % _CHANGE.pattern)
+_MUTANT = re.compile(rf"(.+)\nsource: (.+)\nkillers: (.+)\n((?:{_CHANGE.pattern})+)\n*")
 
 
 class CatalogueError(UserError):
@@ -66,7 +66,7 @@ class Mutant:
         try:
             edits = [_edit(*change) for change in self.changes]
         except (LookupError, SyntaxError) as error:
-            raise CatalogueError("%s: mutant '%s': %s" % (self.location, self.name, error))
+            raise CatalogueError(f"{self.location}: mutant '{self.name}': {error}")
         texts = {}
         # From the end, so that an edit does not move those that are left.
         for file, begin, end, code in sorted(edits, reverse=True):
@@ -102,10 +102,10 @@ def read_catalogue(path: Path) -> list[Mutant]:
         location = "%s:%d" % (path, number)
         if read is None:
             what = "a mutant needs a name, source, killers, and the lines 'in', '-' and '+'"
-            raise CatalogueError("%s: %s" % (location, what))
+            raise CatalogueError(f"{location}: {what}")
         name, source, killers, patch = read.group(1, 2, 3, 4)
         if name in found:
-            raise CatalogueError("%s: there are two mutants '%s': rename one" % (location, name))
+            raise CatalogueError(f"{location}: there are two mutants '{name}': rename one")
         changes = [
             (function, old, "\n".join(line[2:] for line in new.splitlines()))
             for function, old, new in _CHANGE.findall(patch)
@@ -127,16 +127,17 @@ def _edit(function: str, old: str, new: str) -> tuple[str, int, int, str]:
         raise LookupError("`%s` is %d times in %s: quote more of it" % (old, len(found), function))
     if not found:
         places = ", ".join(sorted({name for _, name, _ in _occurrences(old)})) or "no function"
-        raise LookupError("`%s` is not in %s, but in %s" % (old, function, places))
+        raise LookupError(f"`{old}` is not in {function}, but in {places}")
     [(file, _, node)] = found
     if isinstance(node, ast.expr):
         ast.parse(new, mode="eval")
-        code = "(%s)" % new
+        code = f"({new})"
     else:
         ast.parse(new)
         code = new.replace("\n", "\n" + " " * node.col_offset)
     text = _sources()[file]
-    assert node.end_lineno is not None and node.end_col_offset is not None
+    assert node.end_lineno is not None
+    assert node.end_col_offset is not None
     begin = _offset(text, node.lineno, node.col_offset)
     return file, begin, _offset(text, node.end_lineno, node.end_col_offset), code
 

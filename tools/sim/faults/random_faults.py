@@ -90,8 +90,9 @@ class RandomFaults:
             raise ValueError("unknown kind of fault; choose from: " + ",".join(kinds))
         for name in kinds:
             # Draw both numbers for every kind, so that omitting one kind does not affect others.
-            exists, strength = random.random() < _SHARES.get(name, _SHARE), random.random()
-            if name in required or exists and not only:
+            exists = random.random() < _SHARES.get(name, _SHARE)
+            strength = random.random()
+            if name in required or (exists and not only):
                 self.kinds.append(name)
                 getattr(self, _KIND + name)(strength)
         self._every(random.uniform(100, 3000), self._repair)
@@ -297,7 +298,8 @@ class RandomFaults:
         return self._any_node()
 
     def _cut(self) -> None:
-        a, b = self._victim(), self._any_node()
+        a = self._victim()
+        b = self._any_node()
         if self.random.random() < 0.5:
             a, b = b, a
         if a != b:

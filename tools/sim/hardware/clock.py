@@ -32,7 +32,9 @@ class NodeClock:
         self._stopped_ms = 0
 
     def begin_work(self, now_us: int) -> None:
-        self.began_us, self.elapsed_us, self.stale_us = now_us, 0, None
+        self.began_us = now_us
+        self.elapsed_us = 0
+        self.stale_us = None
 
     @property
     def time_us(self) -> int:

@@ -44,7 +44,9 @@ class SimulatedStorage(MemoryStorage):
         self, image: Buffer, faults: FlashFaults, clock: NodeClock, random: Random
     ) -> None:
         super().__init__(image)
-        self._faults, self._clock, self._random = faults, clock, random
+        self._faults = faults
+        self._clock = clock
+        self._random = random
 
     def sync(self) -> None:
         # If the power is cut, raw flash keeps what was programmed until then.
@@ -91,7 +93,9 @@ class DurableView:
         self.clear()
 
     def clear(self) -> None:
-        self.term = self.vote = self.base = 0
+        self.term = 0
+        self.vote = 0
+        self.base = 0
         self.terms = []
 
     @property
@@ -102,7 +106,8 @@ class DurableView:
         self.identity = identity(member, incarnation)
 
     def set_hard_state(self, term: int, vote: int) -> None:
-        self.term, self.vote = term, vote
+        self.term = term
+        self.vote = vote
 
     def append(self, index: int, term: int) -> None:
         del self.terms[index - self.base - 1 :]

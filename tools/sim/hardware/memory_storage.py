@@ -40,7 +40,8 @@ class MemoryStorage(WearCounters):
         self.spool = MemorySpool()
         self.image = bytearray(image)
         self.pending = bytearray()
-        self._at = self._whole = 0
+        self._at = 0
+        self._whole = 0
         self.failing = False
 
     def find(self) -> None:

@@ -50,7 +50,10 @@ class SimulatedRadio:
         self.is_mute: Callable[[], bool] = lambda: False
         self.misses: Callable[[bytes], bool] = lambda frame: False
         self.router: MemoryRouter | None = None
-        self._world, self._clock, self._mac, self._on_send = world, clock, mac, on_send
+        self._world = world
+        self._clock = clock
+        self._mac = mac
+        self._on_send = on_send
         self._rxbuf: deque[tuple[bytes, int]] = deque()
         self._rxbuf_bytes = 0
         self._power_cuts = 0
@@ -120,7 +123,8 @@ class SimulatedRadio:
             return 0
         frame, self.rssi = self._rxbuf.popleft()
         self.received += 1
-        self.original, self.read_us = original_of(frame), self._clock.elapsed_us
+        self.original = original_of(frame)
+        self.read_us = self._clock.elapsed_us
         length = len(frame)
         self._rxbuf_bytes -= length + RXBUF_OVERHEAD
         self.frame[:length] = frame

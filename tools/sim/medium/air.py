@@ -140,7 +140,8 @@ class Air(Links):
         if station is None:
             station = self.stations[mac] = Station(bytes(mac), medium)
         station.rate = rate or station.rate
-        before, station.medium = station.medium, medium
+        before = station.medium
+        station.medium = medium
         station.on = on
         if before is not station.medium and station in self._waiting:
             self._plan(station)
@@ -195,7 +196,8 @@ class Air(Links):
             time. `done` is True when the transmission ends; only delayed deliveries can follow.
         """
         self._run(now_us)
-        output, self._output = self._output, []
+        output = self._output
+        self._output = []
         return output
 
     def _run(self, now_us: int) -> None:
@@ -280,7 +282,8 @@ class Air(Links):
         """Begin transmitting `frame` from `station`."""
         if frame.medium is not station.medium:
             self._find_listeners(frame)  # the sender has changed its channel
-        medium, now_us = frame.medium, self._now_us
+        medium = frame.medium
+        now_us = self._now_us
         frame.rate = station.rate
         frame.begin_us = now_us
         frame.end_us = end_us = now_us + airtime_us(frame.length, frame.rate)

@@ -53,7 +53,7 @@ class SentFrame:
         self.text = frames.described(message)
 
     def fits(self, kind: str) -> bool:
-        return kind in ("*", self.kind) or kind == "AppendEntries" and self.type == APPEND
+        return kind in ("*", self.kind) or (kind == "AppendEntries" and self.type == APPEND)
 
     def is_for(self, node_id: int) -> bool:
         return self.dst in (node_id, EVERYONE)
@@ -62,7 +62,7 @@ class SentFrame:
 def check_kind(word: str) -> None:
     """Raise CommandError unless `word` is a frame name or `*`."""
     if word != "*" and word not in _KINDS:
-        raise CommandError("there are no frames '%s'; there are %s" % (word, ", ".join(_KINDS)))
+        raise CommandError("there are no frames '{}'; there are {}".format(word, ", ".join(_KINDS)))
 
 
 class ScenarioOutput(ABC):
@@ -87,7 +87,7 @@ class ScenarioOutput(ABC):
         lines = []
         for node, terms, commit in rows:
             glyph = _GLYPHS[node.raft.role] if node.alive else "x"
-            committed = "[%s]" % label(terms[:commit]) if commit else " "
+            committed = f"[{label(terms[:commit])}]" if commit else " "
             line = "%d %s %s%s" % (node.id, glyph, committed, label(terms[commit:]))
             lines.append(line.rstrip())
         return lines
@@ -117,7 +117,7 @@ class ScenarioOutput(ABC):
             state = node.raft if node.alive else node.durable
             terms, _ = _terms(node)
             count = sum(term in ("s", known) for term, known in zip(terms, committed, strict=False))
-            log = ("[%s]" % _each(terms[:count]) if count else " ") + _each(terms[count:])
+            log = (f"[{_each(terms[:count])}]" if count else " ") + _each(terms[count:])
             facts = node.id, role, state.term, state.vote & 0xFF or "-", log
             lines.append(("%d %-14s %4d  %4s  %s" % facts).rstrip())
         return lines
@@ -143,7 +143,7 @@ class ScenarioOutput(ABC):
             counts = Counter(proposal.code for proposal in several)
             for code, count in counts.items():
                 share = "%d of them " % count if len(counts) > 1 else ""
-                lines.append("%s: %s%s" % (label, share, _result(code)))
+                lines.append(f"{label}: {share}{_result(code)}")
         return lines or ["no proposals"]
 
     @form("reads")
@@ -206,7 +206,7 @@ def _listed(values: dict[str, object]) -> str:
     items = sorted(values.items(), key=lambda item: natural_order(item[0]))
     return (
         " ".join(
-            str(value) if key == str(at) else "%s=%s" % (key, value)
+            str(value) if key == str(at) else f"{key}={value}"
             for at, (key, value) in enumerate(items)
         )
         or "empty"
@@ -222,7 +222,7 @@ def _together(label: Iterable[tuple[int, str]]) -> list[str]:
     nodes = {}
     for node_id, text in label:
         nodes.setdefault(text, []).append(str(node_id))
-    return ["%s: %s" % (" ".join(ids), text) for text, ids in nodes.items()]
+    return ["{}: {}".format(" ".join(ids), text) for text, ids in nodes.items()]
 
 
 def _members(node: SimulatedNode) -> str:
@@ -232,7 +232,7 @@ def _members(node: SimulatedNode) -> str:
         return "!"
     voters = " ".join(map(format_identity, node.raft.configuration.voters))
     learners = " ".join(map(format_identity, node.raft.configuration.learners))
-    return voters + (" [%s]" % learners if learners else "") or "nobody"
+    return voters + (f" [{learners}]" if learners else "") or "nobody"
 
 
 def _terms(node: SimulatedNode) -> tuple[list[int | str], int]:

@@ -25,7 +25,8 @@ class Transcript(Observer[SimulatedNode]):
     """An observer that appends each action to `lines`, as (time in us, scenario line)."""
 
     def __init__(self, world: World, lines: list[tuple[int, str]]) -> None:
-        self._world, self._lines = world, lines
+        self._world = world
+        self._lines = lines
         world.observers.append(self)
 
     def acted(self, forms: tuple[str, ...], arguments: tuple) -> None:
@@ -85,7 +86,8 @@ class StateRecorder(Recorder):
 
 def report_of(world: World, node: SimulatedNode) -> Report:
     """Return the true state of `node`."""
-    durable, now_ms = node.durable, world.now_us // 1000
+    durable = node.durable
+    now_ms = world.now_us // 1000
     rafts = [one.raft for one in world.alive() if one.raft.configuration.voters]
     newest = max(rafts, key=lambda raft: (raft.log.last_term, raft.log.last_index), default=None)
     member = newest.configuration.find(node.id)[1] if newest else VOTER
@@ -96,7 +98,8 @@ def report_of(world: World, node: SimulatedNode) -> Report:
         if not durable.base or not terms:
             first, terms = 0, [0, *terms]
         return known(first, terms, durable.last_index, member)
-    raft, log = node.raft, node.raft.log
+    raft = node.raft
+    log = node.raft.log
     terms = [log.base_term, *(log.entry(at + 1)[0] for at in range(log.base_index, log.last_index))]
     return partial(known, log.base_index, terms, durable.last_index, member)(
         role=raft.role,

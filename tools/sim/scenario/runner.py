@@ -48,7 +48,7 @@ def run_line(runner: "ScenarioRunner", line: str) -> list[str]:
     name = line.split()[0]
     if name not in COMMANDS:
         raise CommandError(
-            "unknown command '%s'; there are %s" % (name, ", ".join(sorted(COMMANDS)))
+            "unknown command '{}'; there are {}".format(name, ", ".join(sorted(COMMANDS)))
         )
     command, found = find(COMMANDS[name], line, runner.given and list(runner.given.nodes))
     target = _ACTIONS[command](runner.world) if command in _ACTIONS else runner
@@ -73,7 +73,8 @@ class _Events(Observer[SimulatedNode]):
         self._before = {}  # node -> (role, term), once it has changed
 
     def take(self) -> list[str]:
-        lines, self._lines = self._lines, []
+        lines = self._lines
+        self._lines = []
         return lines
 
     def stepped(self, node: SimulatedNode) -> None:
@@ -314,7 +315,8 @@ class ScenarioRunner(ScenarioOutput):
         if self._client is None:
             client_id = FIRST_CLIENT_ID + len(self.world.clients)
             self._client = SimulatedClient(self.world, client_id, Random(client_id), LIMIT_MS)
-            self._client.keeps_running, self._client.loss = False, 0
+            self._client.keeps_running = False
+            self._client.loss = 0
             self.world.clients.append(self._client)
         proposal = self._client.write(node_id, update_command(read_settings(words)))
         self.proposed.append(("client, " + " ".join(words), [proposal]))

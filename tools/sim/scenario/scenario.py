@@ -61,7 +61,7 @@ class Scenario:
 
     def _header_field(self, head: str) -> str:
         """Return the header field `head`, joined with its indented continuation lines."""
-        found = re.search(r"^# %s: (.+(?:\n#   .+)*)" % head, self.text, re.M)
+        found = re.search(rf"^# {head}: (.+(?:\n#   .+)*)", self.text, re.M)
         return re.sub(r"\n# +", " ", found[1]) if found else ""
 
     @property
@@ -81,7 +81,8 @@ class Scenario:
             ScenarioError: A line is invalid, or a property is violated.
         """
         runner = ScenarioRunner()
-        made, output = [], []
+        made = []
+        output = []
         expected = False
         for number, line in enumerate(self.text.splitlines(), 1):
             if expected and line:
@@ -98,8 +99,7 @@ class Scenario:
                 output += self._run_line(runner, number, line)
         if output:
             raise ScenarioError(
-                "%s: the last command prints something: add a line '%s'"
-                % (self._location(number), _DIVIDER)
+                f"{self._location(number)}: the last command prints something: add a line '{_DIVIDER}'"
             )
         return "\n".join(made) + "\n"
 
@@ -143,7 +143,7 @@ class Scenario:
 
         self.played(before_line)
         if recorder is None:
-            raise ScenarioError("%s has no nodes: begin with 'nodes 5'" % self.path)
+            raise ScenarioError(f"{self.path} has no nodes: begin with 'nodes 5'")
         return recorder.live
 
     def _note_command(
@@ -154,7 +154,7 @@ class Scenario:
             recorder.note(QUESTION + self.question)
         elif command == "answer":
             answer = runner.answer(words)[0].capitalize()
-            recorder.note("%s%s. %s" % (ANSWER, answer, self.moral))
+            recorder.note(f"{ANSWER}{answer}. {self.moral}")
         elif command in ("propose", "write"):
             recorder.note(" ".join((command, *words)))
 
@@ -162,9 +162,9 @@ class Scenario:
         try:
             return run_line(runner, line)
         except CommandError as error:
-            raise ScenarioError("%s: %s" % (self._location(number), error))
+            raise ScenarioError(f"{self._location(number)}: {error}")
         except Violation as error:
-            raise ScenarioError("%s: broken: %s" % (self._location(number), error)) from error
+            raise ScenarioError(f"{self._location(number)}: broken: {error}") from error
 
     def _location(self, number: int) -> str:
         path = self.path.resolve()
@@ -175,7 +175,9 @@ class Scenario:
 def manual() -> str:
     """Return the help text: the names and titles of the lessons, then every command."""
     paths = sorted(LESSONS_FOLDER.glob("*.txt"))
-    ours = ["%s: %s" % (path.stem, Scenario(path).title) for path in paths]
-    commands = ["%s: %s" % (", ".join(m.forms), " ".join(str(m.__doc__).split())) for m in METHODS]
+    ours = [f"{path.stem}: {Scenario(path).title}" for path in paths]
+    commands = [
+        "{}: {}".format(", ".join(m.forms), " ".join(str(m.__doc__).split())) for m in METHODS
+    ]
     topics = ["", "Words for a lesson's 'Shows:'", "", *map(": ".join, TOPICS.items())]
     return "\n".join(["Lessons", "", *ours, *topics, "", "Commands", "", *commands])

@@ -37,7 +37,8 @@ SECTORS = 64  # size of the `raft` partition that `make flash` creates: 256 KB
 
 # An ESP32's counts relative to those in the table, which come from the ESP32-C3's image with fake
 # hardware. docs/reference/benchmarks.md derives them under "Calibration".
-INSTRUCTIONS_FACTOR, MISSES_FACTOR = 0.8, 1.15
+INSTRUCTIONS_FACTOR = 0.8
+MISSES_FACTOR = 1.15
 
 SNAPSHOT_KINDS = ("pack", "save", "restore", "spool_read", "spool_write")
 _BY_ROLE = ("in", "out", "core", "tick", "loop", "wake")
@@ -96,7 +97,8 @@ class Costs:
             # Snapshots take time in proportion to their size. Other sizes were all measured.
             factor = size / points[-1][0] if kind in SNAPSHOT_KINDS else 1
             return [factor * count for count in points[-1][1:]]
-        low, high = points[above - 1], points[above]
+        low = points[above - 1]
+        high = points[above]
         share = (size - low[0]) / (high[0] - low[0])
         return [a + share * (b - a) for a, b in zip(low[1:], high[1:], strict=True)]
 
@@ -144,10 +146,13 @@ class Processor:
 
     def __init__(self, clock: NodeClock, driver: Driver, timing: Timing) -> None:
         self.busy_us = 0
-        self._clock, self._driver = clock, driver
-        self._mhz, self._flash_mhz = timing.mhz, timing.flash_mhz
+        self._clock = clock
+        self._driver = driver
+        self._mhz = timing.mhz
+        self._flash_mhz = timing.flash_mhz
         self._costs = costs()
-        self._allocated = self._frames = 0
+        self._allocated = 0
+        self._frames = 0
         self._garbage = IdleGc(self._collect, lambda: 0)
         self._poll_us = _WATCH_US
         self._results: list[tuple[int, Callable[[], object]]] = []  # (when due, in waits; resume)

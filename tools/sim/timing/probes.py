@@ -77,9 +77,16 @@ def attach(driver: "Driver", mark: "Mark") -> None:
     _attach_proposals(driver.replica, mark)
     _attach_leases(driver.replica, mark)
     _attach_relay(driver.transport.relay, mark)
-    raft, persistence, journal = driver.raft, driver.persistence, driver.persistence.journal
-    step, run_core, tick, persist = driver.step, driver.run_core, driver.tick, persistence.save
-    add_entry, sync, save = journal.entry, journal.sync, journal.snapshot
+    raft = driver.raft
+    persistence = driver.persistence
+    journal = driver.persistence.journal
+    step = driver.step
+    run_core = driver.run_core
+    tick = driver.tick
+    persist = persistence.save
+    add_entry = journal.entry
+    sync = journal.sync
+    save = journal.snapshot
 
     def marked_step() -> int:
         mark(ENTER, "step", 0, 0)
@@ -122,14 +129,20 @@ def attach(driver: "Driver", mark: "Mark") -> None:
         save(snapshot)
         mark(LEAVE, None, 0, 0)
 
-    driver.step, driver.run_core = marked_step, marked_run_core
-    driver.tick, persistence.save = marked_tick, marked_persist
-    journal.entry, journal.sync, journal.snapshot = marked_entry, marked_sync, marked_save
+    driver.step = marked_step
+    driver.run_core = marked_run_core
+    driver.tick = marked_tick
+    persistence.save = marked_persist
+    journal.entry = marked_entry
+    journal.sync = marked_sync
+    journal.snapshot = marked_save
 
 
 def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
     proposals = replica.proposals
-    propose, send, collect = replica.propose, proposals.send_batch, proposals.complete_applied
+    propose = replica.propose
+    send = proposals.send_batch
+    collect = proposals.complete_applied
 
     def marked_propose(
         command: bytes, answer: "Answer", fence: bytes = b""
@@ -152,12 +165,14 @@ def _attach_proposals(replica: "Replica", mark: "Mark") -> None:
         mark(LABEL, "results", 0, max(0, pending - len(proposals.pending)))
         mark(LEAVE, None, 0, 0)
 
-    replica.propose, proposals.send_batch = marked_propose, marked_send
+    replica.propose = marked_propose
+    proposals.send_batch = marked_send
     proposals.complete_applied = marked_collect
 
 
 def _attach_spool(spool: "Spool", mark: "Mark") -> None:
-    read, write = spool.read, spool.write
+    read = spool.read
+    write = spool.write
 
     def marked_read(offset: int, size: int) -> "Buffer":
         mark(ENTER, "spool_read", 0, size)
@@ -170,7 +185,8 @@ def _attach_spool(spool: "Spool", mark: "Mark") -> None:
         write(offset, data)
         mark(LEAVE, None, 0, 0)
 
-    spool.read, spool.write = marked_read, marked_write
+    spool.read = marked_read
+    spool.write = marked_write
 
 
 def _attach_leases(replica: "Replica", mark: "Mark") -> None:
@@ -180,7 +196,8 @@ def _attach_leases(replica: "Replica", mark: "Mark") -> None:
     def attach_to(leases: "Any") -> None:
         if type(leases).__name__ != "Leases":
             return
-        tick, on_renewed = leases.tick, leases.on_renewed
+        tick = leases.tick
+        on_renewed = leases.on_renewed
 
         def marked_tick(now_ms: int) -> int:
             mark(ENTER, "leases", 0, len(leases.held))
@@ -193,7 +210,8 @@ def _attach_leases(replica: "Replica", mark: "Mark") -> None:
             on_renewed(code)
             mark(LEAVE, None, 0, 0)
 
-        leases.tick, leases.on_renewed = marked_tick, marked_on_renewed
+        leases.tick = marked_tick
+        leases.on_renewed = marked_on_renewed
 
     def attach_and_add(service: "Service") -> None:
         attach_to(service)
@@ -205,7 +223,9 @@ def _attach_leases(replica: "Replica", mark: "Mark") -> None:
 
 
 def _attach_relay(relay: "Relay", mark: "Mark") -> None:
-    inspect, on_frame, send_copy = relay.inspect, relay.on_frame, relay.repeater.send_copy
+    inspect = relay.inspect
+    on_frame = relay.on_frame
+    send_copy = relay.repeater.send_copy
 
     def marked_inspect(length: int, now_ms: int) -> bool:
         mark(ENTER, "relay", 0, len(relay.repeater.relays))
@@ -223,15 +243,20 @@ def _attach_relay(relay: "Relay", mark: "Mark") -> None:
         send_copy(length)
         mark(LEAVE, None, 0, 0)
 
-    relay.inspect, relay.on_frame = marked_inspect, marked_on_frame
+    relay.inspect = marked_inspect
+    relay.on_frame = marked_on_frame
     relay.repeater.send_copy = marked_send_copy
 
 
 def _attach_frames(driver: "Driver", mark: "Mark") -> None:
-    radio, codec = driver.transport.radio, driver.transport.codec
+    radio = driver.transport.radio
+    codec = driver.transport.codec
     # Taken from the class, because a simulated radio outlives its driver and is attached again.
-    receive, send, sleep_us = type(radio).receive, type(radio).send, type(radio).sleep_us
-    decode, to_radio = codec.decode, driver.transport.send
+    receive = type(radio).receive
+    send = type(radio).send
+    sleep_us = type(radio).sleep_us
+    decode = codec.decode
+    to_radio = driver.transport.send
 
     def marked_receive() -> int:
         length = receive(radio)
@@ -259,14 +284,20 @@ def _attach_frames(driver: "Driver", mark: "Mark") -> None:
         sleep_us(radio, us)
         mark(LEAVE, None, 0, 0)
 
-    radio.receive, radio.send, radio.sleep_us = marked_receive, marked_send, marked_sleep
-    codec.decode, driver.transport.send = marked_decode, marked_to_radio
+    radio.receive = marked_receive
+    radio.send = marked_send
+    radio.sleep_us = marked_sleep
+    codec.decode = marked_decode
+    driver.transport.send = marked_to_radio
 
 
 def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
-    raft, state_machine = driver.raft, driver.state_machine
-    apply_entries, apply = raft.apply, state_machine.apply
-    pack, restore = raft.pack_snapshot, state_machine.restore
+    raft = driver.raft
+    state_machine = driver.state_machine
+    apply_entries = raft.apply
+    apply = state_machine.apply
+    pack = raft.pack_snapshot
+    restore = state_machine.restore
     position = 0
 
     def marked_apply_entries(applied: "Callable") -> None:
@@ -297,5 +328,7 @@ def _attach_state_machine(driver: "Driver", mark: "Mark") -> None:
             mark(LABEL, "restore", 0, len(state_machine.snapshot_view()))
             mark(LEAVE, None, 0, 0)
 
-    raft.apply, state_machine.apply = marked_apply_entries, marked_apply
-    raft.pack_snapshot, state_machine.restore = marked_pack, marked_restore
+    raft.apply = marked_apply_entries
+    state_machine.apply = marked_apply
+    raft.pack_snapshot = marked_pack
+    state_machine.restore = marked_restore

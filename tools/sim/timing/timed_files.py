@@ -18,7 +18,9 @@ _BLOCK = 4096  # littlefs erases a block when a file first grows into it
 _CACHE = 128  # it programs this much at a time, and reads it back; a shorter file needs no block
 _COMMITS_MAX = 61  # each change of a folder is appended to its log, which is compacted when full
 # Reads, for each file in a folder and each commit in its log.
-_LIST_READS, _RENAME_READS, _COMPACT_READS = 2.4, 3.6, 10
+_LIST_READS = 2.4
+_RENAME_READS = 3.6
+_COMPACT_READS = 10
 _OPEN_READS = 180
 _FREE_READS = 2100  # to count the used blocks, and to list the reserve
 
@@ -87,7 +89,9 @@ class _TimedFile:
 
     def __init__(self, files: TimedFiles, name: str, file: BinaryIO, mode: str) -> None:
         self.tell = file.tell
-        self._files, self._name, self._file = files, name, file
+        self._files = files
+        self._name = name
+        self._file = file
         self._needs_commit = mode != "rb"
         self._has_block = False  # its last block was erased since it was opened
 
@@ -100,13 +104,15 @@ class _TimedFile:
         return data
 
     def write(self, data: Buffer) -> None:
-        start, end = self.tell(), self.tell() + len(data)
+        start = self.tell()
+        end = self.tell() + len(data)
         self._file.write(data)
         if end <= _CACHE:
             return
         if not self._has_block:
             # To append, littlefs copies what the last block holds to a new one.
-            self._has_block, start = True, start - start % _BLOCK
+            self._has_block = True
+            start = start - start % _BLOCK
             self._files.charge_erase()
         for _ in range(start // _BLOCK, end // _BLOCK):
             self._files.charge_erase()

@@ -73,7 +73,8 @@ class SimulatedClient:
 
     def _start(self) -> None:
         """Start or restart the client, discarding its session and any unfinished command."""
-        incarnation, epoch = 1 + self.random.randrange(0xFFFF), 1 + self.random.randrange(1 << 23)
+        incarnation = 1 + self.random.randrange(0xFFFF)
+        epoch = 1 + self.random.randrange(1 << 23)
         self._codec = codec_of(self.world.nodes[1].config, self.me, incarnation, epoch)
         self._commands = Commands(
             self._codec, self._send, self._new_request, lambda *_: self._some_node()
@@ -118,7 +119,8 @@ class SimulatedClient:
         self._proposal = self.world.history.begin_proposal(self.me, data)
         self._commands.note_commit(len(self.world.checks.committed), self._now_ms)
         command = Command(self._new_request(), node_id, self._now_ms, "", data)
-        command.result_timeout_ms, command.any_node = self._result_timeout_ms, node_id is None
+        command.result_timeout_ms = self._result_timeout_ms
+        command.any_node = node_id is None
         self._commands.start(command)
         self.world.after(_POLL_US, self._advance)
         return self._proposal
@@ -128,7 +130,9 @@ class SimulatedClient:
 
     def _overhear(self, frame: bytes) -> None:
         """Handle a frame sent by a node."""
-        if frame[DST_AT] != self.me and frame[TYPE_AT] != HELLO or self.random.random() < self.loss:
+        if (
+            frame[DST_AT] != self.me and frame[TYPE_AT] != HELLO
+        ) or self.random.random() < self.loss:
             return
         message = self.world.message_of(frame)
         if message is None:
@@ -150,7 +154,8 @@ class SimulatedClient:
             code = COMMITTED if command.state == DONE else max(command.code, REJECTED)
             if command.state == STATE_INDETERMINATE:
                 code = INDETERMINATE
-            proposal, self._proposal = self._proposal, None
+            proposal = self._proposal
+            self._proposal = None
             assert proposal is not None
             self.world.history.end_proposal(
                 proposal, code, command.log_index, command.log_term, command.output

@@ -72,8 +72,9 @@ def check_linearizability(world: World) -> None:
 
 
 def _write(proposal: Proposal) -> Write:
-    client, code = "node %d" % proposal.node, proposal.code
-    if code is None or code != COMMITTED and code < REJECTED:
+    client = "node %d" % proposal.node
+    code = proposal.code
+    if code is None or (code != COMMITTED and code < REJECTED):
         return Write(client=client, command=proposal.command, called_us=proposal.at_us)
     return Write(
         client=client,

@@ -85,7 +85,8 @@ class _Retention(Observer[SimulatedNode]):
     def lock_lost(self, node: SimulatedNode, claim: LockClaim) -> None:
         """Raise a Violation unless a fault explains that `node` has just lost the lock."""
         self._look()
-        world, configuration = self._world, node.raft.configuration
+        world = self._world
+        configuration = node.raft.configuration
         since_us = node.clock.world_us(claim.renewed_ms) - _RECOVERY_US
         off = {node_id for node_id, at_us in self._off_us.items() if at_us >= since_us}
         leaders = {node_id for node_id, at_us in self._led_us.items() if at_us >= since_us}
@@ -132,7 +133,8 @@ class Holder:
     @property
     def token(self) -> int:
         """The fencing token while the app is inside, otherwise 0."""
-        claim, node = self._claim, self.node
+        claim = self._claim
+        node = self.node
         is_running = node.alive and node.boots == self._boot
         return claim.token if is_running and claim is not None and claim.index else 0
 
@@ -140,7 +142,8 @@ class Holder:
         self._world.at(self.node.clock.time_us, self._poll, False)
 
     def _poll(self, repeats: bool) -> None:
-        world, node = self._world, self.node
+        world = self._world
+        node = self.node
         if node.alive and node.busy_until_us > world.now_us:
             world.at(node.busy_until_us, self._poll, repeats)
             return
@@ -153,12 +156,14 @@ class Holder:
             world.after(1000 * CHECK_MS, self._poll, True)
 
     def _run(self, leases: Leases) -> None:
-        claim, now_us = self._claim, self._world.real_us
+        claim = self._claim
+        now_us = self._world.real_us
         if not self.keeps_running:
             leases.release_all()
         elif claim is None or claim not in leases.claims:  # after a restart, or the end of an app
             self._claim = leases.claim(self.key, self._random.choice(self._ttls_ms), self._wake)
-            self._boot, self._is_lost = self.node.boots, False
+            self._boot = self.node.boots
+            self._is_lost = False
         elif not claim.token:
             if leases.enter(claim):
                 self._check_entry()
@@ -171,7 +176,8 @@ class Holder:
             if not self._is_lost:
                 for observer in self._world.observers:
                     observer.lock_lost(self.node, claim)
-            self._is_lost, self._leave_us = True, self.valid_us + _GRACE_US
+            self._is_lost = True
+            self._leave_us = self.valid_us + _GRACE_US
         else:
             self.valid_us = now_us
             if self._random.random() < self.write_share:
@@ -191,9 +197,11 @@ class Holder:
 
     def _check_entry(self) -> None:
         """Check that every other holder has left, or was paused for longer than the margin."""
-        world, checks = self._world, self._world.checks
+        world = self._world
+        checks = self._world.checks
         checks.counts["locks"] += 1
-        highest, checks.token = checks.token, max(checks.token, self.token)
+        highest = checks.token
+        checks.token = max(checks.token, self.token)
         if world.now_us < checks.clocks_wrong_until_us + 2000 * max(TTLS_MS):
             return  # a clock jump violates the bound on drift
         if self.token <= highest:

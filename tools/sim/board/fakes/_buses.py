@@ -163,13 +163,18 @@ class SPI(SoftSPI):
 class UART:
     """A serial port without a peer: reads time out, and writes block once the buffer is full."""
 
-    INV_RX, INV_CTS, INV_TX, INV_RTS = 4, 8, 32, 64
-    RTS, CTS = 1, 2
+    INV_RX = 4
+    INV_CTS = 8
+    INV_TX = 32
+    INV_RTS = 64
+    RTS = 1
+    CTS = 2
 
     def __init__(self, id: int, baudrate: int = 115200, *format: int, **options: object) -> None:
         if id not in (0, 1, 2):
             raise ValueError("UART(%d) does not exist" % id)
-        self._timeout_ms, self._txbuf = 0, 256
+        self._timeout_ms = 0
+        self._txbuf = 256
         self._sent_at_us = 0  # when the last byte will have left
         self.init(baudrate, **options)
 

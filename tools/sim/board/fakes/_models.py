@@ -38,13 +38,15 @@ class Peripherals:
     ) -> None:
         self.pins, self.input_only, self.analog = _pins(pins), _pins(input_only), _pins(analog)
         self.ext0, self.ext1, self.gpio = _pins(ext0), _pins(ext1), _pins(gpio)
-        self.timers, self.i2c = timers, i2c
+        self.timers = timers
+        self.i2c = i2c
 
 
 _RTC = "0 2 4 12-15 25-27 32-39"
 # MicroPython checks the ext1 pins of a C5 or C6 against the ESP32's, so only those in both work.
 _SHARED_RTC = "0 2 4"
-_BUS, _NEWER_BUS = (18, 19), (9, 8)
+_BUS = (18, 19)
+_NEWER_BUS = (9, 8)
 
 MODELS = {
     "ESP32": Peripherals("0-23 25-27 32-39", "32-39", 4, (_BUS, (25, 26)), "34-39", _RTC, _RTC),

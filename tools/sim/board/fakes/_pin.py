@@ -45,7 +45,9 @@ class Pin:
             pin = object.__new__(cls)
             pin._id = id
             pin._level = 1 if id in _chip.settings.get("high_pins", ()) else 0
-            pin._mode = pin._pull = pin._handler = None
+            pin._mode = None
+            pin._pull = None
+            pin._handler = None
             cls._pins[id] = pin
         return pin
 
@@ -85,12 +87,13 @@ class Pin:
 
     def _set_pad(self) -> None:
         is_open_drain = self._mode == Pin.OPEN_DRAIN  # it is assumed to have a pull-up
-        drives = self._mode == Pin.OUT or is_open_drain and not self._level
+        drives = self._mode == Pin.OUT or (is_open_drain and not self._level)
         pull = 1 if is_open_drain or self._pull == Pin.PULL_UP else 0
         _chip.set_pad(self._id, self._level if drives else None, pull)
 
     def _set(self, level: int) -> None:
-        is_change, self._level = level != self._level, level
+        is_change = level != self._level
+        self._level = level
         if is_change and self._mode in _OUTPUTS:
             _chip.tell({"pin": self._id, "level": level})
             self._set_pad()
@@ -136,7 +139,8 @@ class Pin:
             return
         if self._id in ext0_pins:
             del _chip.wake_sources["ext0"]
-        self._handler, self._trigger = handler, trigger
+        self._handler = handler
+        self._trigger = trigger
         _chip.watch(self._id, self._on_edge)
 
     def _on_edge(self, level: int) -> None:

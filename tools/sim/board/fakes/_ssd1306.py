@@ -23,12 +23,20 @@ class SSD1306:
         self._ram = bytearray(_WIDTH * _PAGES)
         self._command = []  # a command whose arguments are still to come
         self._mode = _BY_PAGE
-        self._columns, self._pages = (0, _WIDTH - 1), (0, _PAGES - 1)
-        self._column = self._page = 0
-        self._height, self._start_line, self._offset = _ROWS, 0, 0
-        self._is_on = self._has_pump = self._is_inverse = self._is_all_lit = False
+        self._columns = (0, _WIDTH - 1)
+        self._pages = (0, _PAGES - 1)
+        self._column = 0
+        self._page = 0
+        self._height = _ROWS
+        self._start_line = 0
+        self._offset = 0
+        self._is_on = False
+        self._has_pump = False
+        self._is_inverse = False
+        self._is_all_lit = False
         # Modules are wired so that the picture is upright if both directions are reversed.
-        self._is_mirrored = self._is_upside_down = True
+        self._is_mirrored = True
+        self._is_upside_down = True
         self._shown = None
 
     def read(self, count: int) -> bytes:
@@ -49,10 +57,11 @@ class SSD1306:
 
     def _store(self, byte: int) -> None:
         self._ram[self._page * _WIDTH + self._column] = byte
-        column_wraps, page_wraps = self._column == self._columns[1], self._page == self._pages[1]
+        column_wraps = self._column == self._columns[1]
+        page_wraps = self._page == self._pages[1]
         if self._mode != _VERTICAL or page_wraps:
             self._column = self._columns[0] if column_wraps else (self._column + 1) % _WIDTH
-        if self._mode == _VERTICAL or self._mode == _HORIZONTAL and column_wraps:
+        if self._mode == _VERTICAL or (self._mode == _HORIZONTAL and column_wraps):
             self._page = self._pages[0] if page_wraps else (self._page + 1) % _PAGES
 
     def _collect(self, byte: int) -> None:
@@ -112,7 +121,8 @@ class SSD1306:
         self._shown = ram, lines, self._is_mirrored
         rows = []
         for line in lines:
-            page, bit = line // 8 * _WIDTH, 1 << line % 8
+            page = line // 8 * _WIDTH
+            bit = 1 << line % 8
             pixels = ["1" if byte & bit else "0" for byte in ram[page : page + _WIDTH]]
             if self._is_mirrored:
                 pixels.reverse()

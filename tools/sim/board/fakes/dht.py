@@ -8,7 +8,8 @@ from machine import Pin
 class DHTBase:
     def __init__(self, pin: Pin) -> None:
         self.pin = pin
-        self._celsius = self._percent = 0
+        self._celsius = 0
+        self._percent = 0
         self._feel()
 
     def _feel(self) -> float:

@@ -145,7 +145,8 @@ class Timer:
         if id not in cls._timers:
             timer = cls._timers[id] = object.__new__(cls)
             timer._id = id
-            timer._mode = timer._period = 0
+            timer._mode = 0
+            timer._period = 0
         return cls._timers[id]
 
     def __init__(self, id: int, **options: object) -> None:
@@ -224,7 +225,8 @@ class Signal:
 
 def time_pulse_us(pin: Pin | int, pulse_level: int, timeout_us: int = 1000000) -> int:
     """Return the length of the next pulse; -2 if none begins in time, and -1 if it does not end."""
-    pin, level = Pin(pin), 1 if pulse_level else 0
+    pin = Pin(pin)
+    level = 1 if pulse_level else 0
     if _wait_for_level(pin, level, timeout_us) is None:
         return -2
     length_us = _wait_for_level(pin, level ^ 1, timeout_us)
