@@ -16,6 +16,17 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # With `make test ARGS=...`, the commands of make that the tests try would get those options too.
 os.environ.pop("MAKEFLAGS", None)
 
+# By default, pytest shows the values in a failed assertion only in test files, not in helpers.
+pytest.register_assert_rewrite(
+    "tests.client",
+    "tests.model",
+    "tests.portable",
+    "tests.sim",
+    "tests.support",
+    "tests.viewer",
+    "tests.virtual",
+)
+
 pytest_plugins = ["pytester", "tests.harness.isolation"]
 # Without Qt, pytest-qt would abort the whole run, so pyproject.toml disables its autoloading.
 if not needs.missing("qt"):

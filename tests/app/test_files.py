@@ -16,8 +16,8 @@ from raftnow.tools.app.budget import Footprint
 from raftnow.tools.sim.board.app_node import AppNode, Output
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-from tests.sim.apps.test_deploy import settled
 from tests.support.app_folder import MAIN, write
+from tests.support.worlds import settled
 
 FOLDER = "a.json b.json www/a.html www/en/b.css data/c.bin data/.hidden .env lib/README".split()
 

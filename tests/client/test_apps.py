@@ -17,7 +17,7 @@ from raftnow.raft.message import COMMITTED, STALE
 from raftnow.raft.wire import TAG_SIZE
 from raftnow.tools.sim.hardware.memory_storage import MemoryFiles
 from rigs.rng import Rng
-from tests.portable.apps.test_app_files import number_of
+from tests.portable.bundles import number_of
 from tests.portable.network import make_message
 from tests.portable.testbed import SECRET, Testbed
 

@@ -1,20 +1,16 @@
 """The sans-IO client: commands, polls, and random or hostile input."""
 
-import random
-
 import pytest
 
 from raftnow.collector import protocol
-from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.auth import cluster_hash
 from raftnow.firmware.config.values import FAR
-from raftnow.firmware.frame_types import HELLO, POLL, STATUS, Codec
+from raftnow.firmware.frame_types import HELLO, POLL
 from raftnow.firmware.node.admin import ADMIN_TRANSFER, STORE
 from raftnow.firmware.node.airtime import airtime_us
-from raftnow.firmware.node.peers import echo, find_echo
-from raftnow.firmware.store import pages
+from raftnow.firmware.node.peers import find_echo
 from raftnow.firmware.store.kvstore import add_command, set_command
 from raftnow.host_ui.client import requests
-from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.commands import RESEND_MS
 from raftnow.host_ui.client.names import LAST_CLIENT_ID
 from raftnow.host_ui.client.reads import TURNS
@@ -34,72 +30,11 @@ from raftnow.raft.message import (
     RESULT,
     SESSION_COMMAND,
     STALE,
-    Message,
 )
 from raftnow.raft.sessions import WINDOW, client_name, commands_entry
-from raftnow.raft.wire import FRAME_MAX, TAG_SIZE, VERSION
-from tests.portable.network import holding, make_message
-
-NAME = "test"
-SECRET = bytes(range(32))
-
-
-def make_client(seed=1, skips_handshake=True):
-    """Create a client. With `skips_handshake`, it treats all frames as fresh."""
-    client = Client(NAME, SECRET, random.Random(seed).randbytes)
-    if skips_handshake:
-        client._handshake.drop_reason = lambda message, now_ms: None
-    return client
-
-
-class FakeNode:
-    """A node whose frames arrive as datagrams from the collector."""
-
-    def __init__(self, node, secret=SECRET, incarnation=1):
-        self.codec = Codec(cluster_hash(NAME), SecretRing(secret), node, incarnation, 1)
-        self.batch = protocol.Batch()
-        self.ahead_ms = 0  # how far its clock is ahead of the client's
-
-    def says(self, kind, dst, **fields):
-        buf = bytearray(FRAME_MAX)
-        length = self.codec.encode(make_message(kind, self.codec.src, dst=dst, **fields), buf)
-        self.batch.add(1, -50, b"\2\0\0\0\0\1", buf, length)
-        return bytes(self.batch.take())
-
-    def greets(self, client, now_ms, asks, **fields):
-        """Return a HELLO that echoes the client's; with `asks`, it also requests a HELLO back."""
-        self.codec.now_ms = now_ms + self.ahead_ms
-        received = make_message(
-            HELLO, client.id, epoch=client.codec.epoch, seq=client.codec.clock(now_ms)
-        )
-        return self.says(HELLO, client.id, data=echo(received, asks), **fields)
-
-    def status(self, to, request, values, **fields):
-        """Return the response to a first poll, for a store whose `values` fit into one page."""
-        store = holding(values)
-        (page,) = pages.reply(store, b"")
-        given = {"applied_index": 7, "digest": store.digest(), **fields}
-        return self.says(STATUS, to, request=request, total=len(page), data=page, **given)
-
-
-def welcome(client, ticks_ms=1):
-    """Return the collector's response to the client's last datagram."""
-    subscription = client.subscription
-    fields = subscription.name, subscription._number, ticks_ms, 1, 0, bytes(protocol.NONCE_SIZE)
-    return protocol.welcome(subscription._authenticator, *fields)
-
-
-def sent(client):
-    """Return the frames that the client has sent, decoded as a node would."""
-    reader = Codec(cluster_hash(NAME), SecretRing(SECRET), 1, 1, 1)
-    messages = []
-    for data in client.outgoing():
-        if protocol.kind_of(data) == protocol.SEND:
-            message = Message()
-            frame = data[protocol.CONTENT_AT : -TAG_SIZE]
-            assert reader.decode(frame, len(frame), message) is None
-            messages.append(message)
-    return messages
+from raftnow.raft.wire import VERSION
+from tests.client.fake_node import NAME, FakeNode, make_client, poll_in, sent, welcome
+from tests.portable.network import holding
 
 
 def result(node, client, command, code, index=0, term=0, **fields):
@@ -449,17 +384,6 @@ def test_frames_with_a_wrong_secret_are_counted_and_ignored():
     (received,) = client.received()
     assert received.message is None
     assert received.reason == "tag"
-
-
-def poll_in(client, at_ms, has_collector=True):
-    """Return the poll that the client sends at `at_ms`, or None."""
-    if has_collector:
-        client.subscription.subscribe()
-        client.datagram(welcome(client), at_ms)
-    client.tick(at_ms)
-    polls = [m for m in sent(client) if m.type == POLL]
-    assert len(polls) <= 1
-    return polls[0] if polls else None
 
 
 def test_polls_use_only_their_share_of_the_airtime(client):

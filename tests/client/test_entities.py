@@ -9,7 +9,7 @@ from raftnow.firmware.store.kvstore import AS_EPHEMERAL
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig, ClusterError
 from raftnow.host_ui.client.entities import COMPONENTS, expand, readable
 from tests.firmware.home_assistant import each_component
-from tests.portable.wifi.test_gateway_entities import BASE, Home, expire
+from tests.portable.gateway_home import BASE, Home, expire
 
 CLIMATE = 'component = "climate", temperature = "goal", mode = "mode"'
 HEATING = f'heating = {{ {CLIMATE}, current_temperature = "temp/hall" }}\n'

@@ -22,7 +22,7 @@ from raftnow.host_ui.client.requests import DONE
 from raftnow.host_ui.client.store_text import contents, ephemeral_owners, lock_holders, store_of
 from raftnow.raft.message import ACK, COMMITTED, LINEARIZABLE, STALE
 from raftnow.tools.cluster import backup
-from tests.client.test_client import FakeNode, make_client, poll_in, sent
+from tests.client.fake_node import FakeNode, make_client, poll_in, sent
 from tests.support.demo_cluster import DemoCluster
 
 

@@ -10,9 +10,9 @@ from raftnow.host_ui.model.watch import Watch
 from raftnow.raft.message import ACK, APPEND
 from raftnow.tools.cluster import radio, status
 from raftnow.tools.sim.scenario.recorder import Recorder
-from tests.sim.test_relay import led_by
 from tests.support.cli import run_cli
 from tests.support.demo_cluster import DemoCluster
+from tests.support.worlds import led_by
 
 
 def test_status_and_radio_name_the_relay_node():

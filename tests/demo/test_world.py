@@ -5,26 +5,13 @@ from collections import deque
 import pytest
 
 from raftnow.firmware.store.kvstore import update_command
-from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.model.examples import EXAMPLES, FIRST, NO_APP
 from raftnow.host_ui.model.scene import caption_of
 from raftnow.tools.demo.live import STEP_MAX_MS, LiveCluster, random_ranges
-from raftnow.tools.sim.board.app_node import Output
 from raftnow.tools.sim.collector_radio import CollectorRadio
+from tests.support.app_worlds import LEADER_MS, live_cluster, lives
 
-LEADER_MS = 3000
 GROWS = list, dict, set, deque, bytearray
-
-
-def live_cluster(nodes=3, seed=1, observers=()):
-    cluster = ClusterConfig.create("live", range(1, nodes + 1), faults=True)
-    return LiveCluster(cluster, seed, observers=observers)
-
-
-def lives(nodes=3, seed=1):
-    """Return (a world, its output as a list of (node id, text))."""
-    output = Output()
-    return live_cluster(nodes, seed, [output]).world, output.lines
 
 
 def order(seed, nodes=3):

@@ -10,7 +10,7 @@ import json
 import tempfile
 
 from raftnow.host_ui.client import entities
-from tests.portable.wifi.test_gateway_entities import Home
+from tests.portable.gateway_home import Home
 
 VALUES = {"a b": 3, "lamp": True, "goal": 21.5, "raw": b"\1", "ü/+#": "hello"}
 

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftnow import Cluster
-from tests.portable.api.test_cluster import Nodes
-from tests.portable.api.test_cluster_arguments import (
+from tests.portable.app_nodes import Nodes
+from tests.portable.odd_arguments import (
     ODD_VALUES,
     PUBLIC_NAMES,
     VALID_ARGUMENTS,

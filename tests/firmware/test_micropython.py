@@ -6,16 +6,11 @@ import pytest
 
 from raftnow.tools.build import ROOT, inlined_sources, modules
 from rigs.interpreter import chosen, micropython
+from tests.firmware.portable_modules import MODULES
 from tests.harness.marks import slow_except
 
 pytestmark = pytest.mark.needs("micropython")
 
-PORTABLE = ROOT / "tests" / "portable"
-# {"raft.test_wire": the number of its tests}
-MODULES = {
-    f"{path.parent.name}.{path.stem}": path.read_text().count("\ndef test_")
-    for path in sorted(PORTABLE.glob("*/test_*.py"))
-}
 # `make test` runs every module on CPython. It repeats the core's here, and a few of the others.
 FAST = {name for name in MODULES if name.startswith(("raft.", "board.", "config."))}
 FAST -= {"raft.test_snapshot", "raft.test_membership"}

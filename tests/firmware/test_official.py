@@ -10,9 +10,10 @@ import re
 import pytest
 
 from raftnow.firmware.apps.run import NO_ESPNOW
+from raftnow.tools.build import ROOT
 from raftnow.tools.image.firmware import BLANK
 from rigs.chip.interpreter import OfficialInterpreter, ProgramError, with_firmware
-from tests.firmware.test_micropython import MODULES, PORTABLE, ROOT
+from tests.firmware.portable_modules import MODULES, PORTABLE
 from tests.support.emulated_chip import STUB_MODULES
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("images")]

@@ -1,5 +1,6 @@
 """The core as a library: its examples, and random runs under the simulator's safety checker."""
 
+import ast
 import contextlib
 import doctest
 import pickle
@@ -13,8 +14,9 @@ import pytest
 from raftnow import raft
 from raftnow.tools.build import ROOT
 from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
+from tests.firmware.portable_modules import PORTABLE
 from tests.harness.waiting import REAL_WAIT_S, wait_until
-from tests.portable.raft.test_raw_node import History, RandomRun
+from tests.portable.raw_cluster import History, RandomRun
 
 EXAMPLE = ROOT / "examples" / "host" / "five_integers.py"
 
@@ -79,7 +81,14 @@ def test_example_in_the_docstring_of_the_package_runs():
 
 
 def test_portable_tests_use_every_exported_name():
-    assert set(raft.__all__) <= set(vars(sys.modules[History.__module__]))
+    imported = set()
+    for name in ("raw_cluster.py", "raft/test_raw_node.py"):
+        for statement in ast.parse((PORTABLE / name).read_text()).body:
+            if isinstance(statement, ast.ImportFrom) and statement.module == "raftnow.raft":
+                imported.update(alias.name for alias in statement.names)
+
+    # The linter rejects unused imports, so each of these names is also used.
+    assert set(raft.__all__) <= imported
 
 
 def test_status_survives_pickling():

@@ -11,8 +11,8 @@ from raftnow.host_ui.model.recording import Note, Recording, RecordingWriter, he
 from raftnow.host_ui.model.timeline import load_history
 from raftnow.raft.message import APPEND, COMMAND, NOOP
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
-from tests.model.test_trace_checker import FrameSequence
 from tests.support.cli import run_cli
+from tests.support.frame_sequence import FrameSequence
 from tests.support.random_recording import CLUSTER, RandomRecording
 
 WALL_MS = 1_700_000_000_000

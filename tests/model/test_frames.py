@@ -10,7 +10,7 @@ from raftnow.host_ui.model.recording import Note, pack
 from raftnow.host_ui.model.timeline import Live
 from raftnow.raft.message import ACK, APPEND, VOTE
 from raftnow.raft.wire import FIELDS
-from tests.model.test_recording import play
+from tests.model.playback import play
 from tests.portable.network import make_message
 from tests.support.random_recording import CLUSTER, RandomRecording
 

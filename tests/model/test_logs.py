@@ -6,7 +6,7 @@ from raftnow.firmware.frame_types import STATUS
 from raftnow.host_ui.model.logs import ObservedLog
 from raftnow.raft.message import ACK, FOLLOWER, SUCCESS, VOTE_REQUEST
 from rigs.rng import Rng
-from tests.model.test_model import FrameSource
+from tests.model.frame_source import FrameSource
 
 
 def terms(log, last=None):

@@ -4,7 +4,7 @@ import pytest
 
 from raftnow.host_ui.model.player import SPEEDS, Player
 from raftnow.host_ui.model.timeline import load_history
-from tests.model.test_recording import live_after, play
+from tests.model.playback import live_after, play
 from tests.support.random_recording import RandomRecording, state
 
 

@@ -20,39 +20,16 @@ from raftnow.host_ui.model.recording import (
     header,
     pack,
 )
-from raftnow.host_ui.model.timeline import Live, apply, load_history
+from raftnow.host_ui.model.timeline import apply, load_history
 from raftnow.host_ui.watch import watch
 from raftnow.raft.wire import FIELDS, HEADER_FIELDS
 from rigs.fuzz import campaign, runs
+from tests.model.playback import live_after, play, straight
 from tests.support.demo_cluster import DemoCluster
 from tests.support.random_recording import CLUSTER, RandomRecording, state
 
 HASH = cluster_hash(CLUSTER)
 HEADER = header(HASH, 77)
-
-
-def straight(items):
-    """Return a model that has processed `items` directly."""
-    model = Model()
-    for item in items:
-        apply(model, item)
-    return model
-
-
-def play(live, items):
-    """Feed `items` to `live`."""
-    for item in items:
-        if isinstance(item, Note):
-            live.note(item.at_ms, item.node, item.text)
-        else:
-            live.take([item])
-
-
-def live_after(items, **options):
-    """Return a live history that has been fed `items`."""
-    live = Live(CLUSTER, 0, **options)
-    play(live, items)
-    return live
 
 
 @pytest.fixture(scope="module")

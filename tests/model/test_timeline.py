@@ -9,7 +9,7 @@ from raftnow.host_ui.model.events import SILENT
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import RecordingWriter
 from raftnow.host_ui.model.timeline import Cursor, Live, apply, load_history
-from tests.model.test_recording import live_after, play, straight
+from tests.model.playback import live_after, play, straight
 from tests.support.random_recording import CLUSTER, RandomRecording, state
 
 

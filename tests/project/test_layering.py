@@ -1,4 +1,4 @@
-"""What board code may import at run time. `lint-imports` checks the layers (pyproject.toml)."""
+"""What board code and tests may import. `lint-imports` checks the layers (pyproject.toml)."""
 
 import ast
 import graphlib
@@ -64,6 +64,19 @@ def test_boards_neither_have_nor_import_the_interfaces_or_the_library(module):
     assert f"/raftnow/raft/{module}.py" not in firmware_files()
     for path in BOARD_FILES:
         assert "raftnow.raft." + module not in runtime_imports(path.read_text()), path
+
+
+@pytest.mark.costly
+def test_no_test_file_is_imported():
+    """Shared helpers belong in tests/support/, or in a module beside the tests that use them."""
+    test_modules = {
+        ".".join(path.relative_to(ROOT).with_suffix("").parts)
+        for path in ROOT.glob("tests/**/test_*.py")
+    }
+    assert __name__ in test_modules
+
+    for path in ROOT.glob("tests/**/*.py"):
+        assert runtime_imports(path.read_text()) & test_modules == set(), path
 
 
 def test_imports_for_type_checkers_are_not_runtime_imports():

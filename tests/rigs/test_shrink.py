@@ -15,9 +15,9 @@ from rigs.fuzz.profiles import plan_run
 from rigs.fuzz.runs import FaultRun
 from rigs.fuzz.shrink import nodes_line, shrink
 from tests.harness.marks import slow_except
-from tests.sim.test_scenarios import written
 from tests.support.broken import inject
 from tests.support.cli import run_cli
+from tests.support.scenario_files import written
 
 NODES = 3
 SECONDS = 5

@@ -12,8 +12,7 @@ from raftnow.host_ui.client.counters import decode_neighbours as decode
 from raftnow.raft.message import COMMITTED, Message
 from raftnow.tools.sim.environment import OUTSIDER
 from raftnow.tools.sim.world import CLUSTER, SECRET_HEX, World
-from tests.sim.apps.test_deploy import settled
-from tests.sim.test_sim import write
+from tests.support.worlds import settled, write
 
 SECRET = bytes.fromhex(SECRET_HEX)
 

@@ -9,7 +9,7 @@ from raftnow.raft.message import COMMITTED
 from raftnow.tools.sim.workloads.holders import Holder
 from rigs.bench import catching_up
 from rigs.bench.cluster import BenchCluster
-from tests.sim.apps.test_deploy import settled
+from tests.support.worlds import settled
 
 
 def keep_reading(cluster: BenchCluster, node_id: int, tasks: int) -> list[int]:

@@ -11,23 +11,7 @@ from raftnow.raft.message import COMMITTED, LEARNER, REMOVED, VOTE, VOTE_REQUEST
 from raftnow.raft.wire import COPY
 from raftnow.tools.sim.timing.model import Timing
 from raftnow.tools.sim.world import World
-
-
-def is_busy(world):
-    return world.nodes[world.leader()].busy_until_us > world.now_us
-
-
-def led_by(leader, nodes, **options):
-    """Return a fully connected World in which all nodes follow `leader`."""
-    world = World(1, nodes, **options)
-    assert world.run_until_true(lambda: all_follow(world), 5000)
-    world.run(300)
-    if world.leader() != leader:
-        assert world.run_until_true(lambda: not is_busy(world), 1000)
-        assert world.admin.transfer(leader)
-    world.run(500)
-    assert world.leader() == leader
-    return world
+from tests.support.worlds import all_follow, led_by
 
 
 def in_a_row(leader, nodes, reach=1):
@@ -36,10 +20,6 @@ def in_a_row(leader, nodes, reach=1):
     world.run(2500)
     assert world.leader() == leader
     return world
-
-
-def all_follow(world):
-    return world.leader() and all(node.raft.leader == world.leader() for node in world.alive())
 
 
 def relaying(world):

@@ -5,7 +5,7 @@ import pytest
 from raftnow.firmware.services.time_of_day import SNTP
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.world import World
-from tests.sim.test_sim import led
+from tests.support.worlds import led
 
 
 def after_a_write(ms: int) -> World:

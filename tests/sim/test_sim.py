@@ -24,20 +24,8 @@ from rigs.fuzz.campaign import fuzz, run
 from rigs.fuzz.endurance import LONG_S
 from rigs.fuzz.profiles import PROFILES, plan_run, profile_of
 from rigs.fuzz.runs import FaultRun
-
-
-def led(seed=1, nodes=5, **options):
-    """Return a world with a leader and equal logs."""
-    world = World(seed, nodes, **options)
-    assert world.run_until_true(lambda: world.leader() and world.checks.all_equal(), 5000)
-    return world
-
-
-def write(world, node_id, index, value):
-    proposal = world.propose(node_id, set_command(index, value))
-    assert world.run_until_true(lambda: proposal.code is not None, 5000)
-    return proposal.code
-
+from tests.support.rig_commands import printed
+from tests.support.worlds import led
 
 # Determinism.
 
@@ -70,13 +58,6 @@ def test_no_violation(nodes, runs):
     assert result["runs"] == runs
     assert result["committed"] > runs
     assert nodes == 1 or result["elections"] > runs
-
-
-def printed(code, *words):
-    """Run a command, require exit status `code`, and return its last line parsed as JSON."""
-    result = CliRunner().invoke(rigs.group, words)
-    assert result.exit_code == code, result.output
-    return json.loads(result.stdout.splitlines()[-1])
 
 
 @pytest.mark.real_time

@@ -10,7 +10,7 @@ from raftnow.host_ui.viewer.app_drop import AppDrop
 from raftnow.tools.cli.view import load
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
-from tests.viewer.test_viewer import boxes, node_fact
+from tests.viewer.user import boxes, node_fact
 
 
 def drop(window, path):

@@ -10,9 +10,7 @@ from raftnow.host_ui.viewer.docks import is_seen
 from raftnow.host_ui.viewer.keys import NODE
 from raftnow.tools.demo.demo import Demo
 from tests.support.demo_cluster import DemoCluster
-from tests.viewer.test_parts import LEFT, click
-from tests.viewer.test_topology import written
-from tests.viewer.test_viewer import column, node_fact
+from tests.viewer.user import LEFT, click, column, node_fact, written
 
 
 @pytest.fixture

@@ -12,15 +12,9 @@ from raftnow.host_ui.model.active_faults import active_faults
 from raftnow.host_ui.model.model import Model
 from raftnow.host_ui.model.recording import FAULT
 from raftnow.host_ui.viewer.keys import NODE
-from tests.viewer.test_viewer import boxes
+from tests.viewer.user import acts, boxes
 
 pytestmark = pytest.mark.usefixtures("simulated")
-
-
-def acts(window):
-    """Return the faults noted in the history."""
-    texts = [event.text for event in window.history.events]
-    return [text.removeprefix(FAULT) for text in texts if text.startswith(FAULT)]
 
 
 def positions(window):

@@ -5,8 +5,8 @@ from PyQt6.QtWidgets import QLabel, QToolTip
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.message import COMMAND
-from tests.model.test_trace_checker import FrameSequence, appends, applied
-from tests.viewer.test_viewer import boxes, column, fill
+from tests.support.frame_sequence import FrameSequence, appends, applied
+from tests.viewer.user import boxes, column, fill
 
 
 def deliver(window, frames):

@@ -6,8 +6,7 @@ from PyQt6.QtWidgets import QApplication, QDialog, QFileDialog
 
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.keys import PANELS
-from tests.viewer.test_faults import acts
-from tests.viewer.test_viewer import boxes
+from tests.viewer.user import acts, boxes
 
 
 def at(window):

@@ -12,7 +12,7 @@ from raftnow.host_ui.viewer.window import TEXT_MS, Window
 from raftnow.raft.message import LEADER
 from raftnow.tools.sim.scenario.scenario import Scenario, found, run_scenario
 from tests.support.lesson_claims import Entry, Node, Picture, disagreements
-from tests.viewer.test_viewer import column
+from tests.viewer.user import column
 
 
 def open_lesson(name, open_window):

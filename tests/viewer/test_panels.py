@@ -16,7 +16,7 @@ from raftnow.host_ui.viewer import events, theme
 from raftnow.host_ui.viewer.keys import PANELS
 from raftnow.host_ui.viewer.preferences import Preferences
 from tests.support.random_recording import CLUSTER, RandomRecording
-from tests.viewer.test_viewer import do, node_fact
+from tests.viewer.user import do, node_fact
 
 LEFT = Qt.MouseButton.LeftButton
 AT_FIRST = {"store", "logs", "events"}

@@ -4,8 +4,8 @@ import pytest
 from PyQt6.QtCore import Qt
 
 from raftnow.tools.demo.demo import Demo
+from tests.viewer.user import areas, click
 
-LEFT = Qt.MouseButton.LeftButton
 SHIFT = Qt.KeyboardModifier.ShiftModifier
 ALL_PARTS = b"""
 import asyncio, dht, neopixel
@@ -34,20 +34,8 @@ def window(open_window, tmp_path, qtbot):
         yield window
 
 
-def areas(window):
-    """Return {(node id, kind, pin): (hit area, part)}."""
-    found = window.topology._parts._areas
-    return {(node, part["kind"], part["pin"]): (box, part) for box, node, part in found}
-
-
 def shown(window, node, kind, pin, what):
     return areas(window)[node, kind, pin][1][what]
-
-
-def click(window, qtbot, *which, share=0.5, **how):
-    box = areas(window)[which][0]
-    at = box.topLeft() + (box.bottomRight() - box.topLeft()) * share
-    qtbot.mouseClick(window.topology, LEFT, pos=at.toPoint(), **how)
 
 
 @pytest.mark.costly

@@ -10,7 +10,7 @@ from raftnow.raft.message import FOLLOWER, LEADER
 from raftnow.tools.cli import view
 from tests.support.cli import run_cli
 from tests.support.random_recording import state
-from tests.viewer.test_viewer import boxes, column, do
+from tests.viewer.user import boxes, column, do
 
 Key = Qt.Key
 

@@ -4,7 +4,6 @@ from itertools import combinations
 
 import pytest
 from PyQt6.QtCore import QPointF, QRectF
-from PyQt6.QtGui import QImage, QPainter
 
 from raftnow.host_ui.model.events import Mark
 from raftnow.host_ui.model.journeys import HOP_MS
@@ -16,26 +15,7 @@ from raftnow.host_ui.viewer.moving_marks import MARKS_MAX, MovingMarks
 from raftnow.host_ui.viewer.topology import TopologyView
 from raftnow.raft.message import ACK, CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, VOTE_REQUEST
 from raftnow.tools.demo.demo import Demo
-
-
-class Reader(QPainter):
-    """A painter that records each text that it draws, and its position."""
-
-    def drawText(self, *given):
-        box, align, text = given
-        drawn = self.transform().mapRect(self.boundingRect(box, align, text))
-        self.texts.append((text, *drawn.getRect()))
-        super().drawText(*given)
-
-
-def written(topology):
-    """Return (text, left, top, width, height) for each text in the topology view."""
-    image = QImage(topology.size(), QImage.Format.Format_RGB32)
-    reader = Reader(image)
-    reader.texts = []
-    topology.paint(reader)
-    reader.end()
-    return reader.texts
+from tests.viewer.user import written
 
 
 @pytest.mark.parametrize("percent", [100, 140])

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from PyQt6.QtCore import Qt
-from PyQt6.QtWidgets import QApplication, QMessageBox
+from PyQt6.QtWidgets import QApplication
 
 from raftnow.collector import protocol
 from raftnow.firmware.auth import cluster_hash
@@ -18,48 +18,10 @@ from raftnow.host_ui.client import link as link_module
 from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.viewer import theme
 from raftnow.host_ui.viewer.status import StatusMonitor
-from raftnow.host_ui.viewer.tables import FACTS
 from raftnow.tools.build import ROOT
 from tests.harness.waiting import REAL_WAIT_S
 from tests.support.demo_cluster import DemoCluster, is_forward
-
-
-def column(window, column):
-    """Return {key: value} for one column of the Store panel."""
-    table = window.panels.store
-    heads = [table.verticalHeaderItem(row) for row in range(table.rowCount())]
-    cells = [table.item(row, column) for row in range(table.rowCount())]
-    return {h.text().strip(): c.text() for h, c in zip(heads, cells, strict=True) if h and c}
-
-
-def node_fact(window, node, name):
-    """Return the text in the row `name` of the Nodes panel for `node`."""
-    window.docks.show("nodes")
-    item = window.panels.nodes.item([fact[0] for fact in FACTS].index(name), node - 1)
-    return item and item.text()
-
-
-def boxes(window):
-    """Return the texts of the open message boxes."""
-    return [box.text() for box in window.findChildren(QMessageBox) if box.isVisible()]
-
-
-def fill(window, node, key, *values):
-    form = window.panels.form
-    fields = (form.expected, form.value)[-len(values) :] if values else ()
-    for field, text in zip((form.node, form.key, *fields), (node, key, *values), strict=True):
-        field.setText(str(text))
-
-
-def do(window, qtbot, what, key, *values):
-    """Submit the operation `what` through node 3, and return the result text."""
-    form = window.panels.form
-    form.what.setCurrentText(what)
-    fill(window, 3, key, *values)
-    form.submit()
-    qtbot.waitUntil(lambda: form.command.finished)
-    qtbot.waitUntil(lambda: form.command.text in form.result.text())
-    return form.result.text()
+from tests.viewer.user import column, do, fill, node_fact
 
 
 def test_write_from_the_form_appears_on_all_five_nodes(window, qtbot):

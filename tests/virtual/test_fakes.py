@@ -2,9 +2,10 @@
 
 import pytest
 
+from tests.virtual.probing import HEAP_RATIO, answer
+
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
-HEAP_RATIO = 3  # as in rigs/virtual/fakes/_chip.py
 RADIO = (
     "import network, espnow, time, errno, machine, esp32",
     "BC=b'\\xff'*6; L=[]",
@@ -22,12 +23,6 @@ def start(boards, *names, **options):
         boards.wait_for(name, ">>> ")
         for line in RADIO:
             boards.ask(name, line)
-
-
-def answer(boards, name, line):
-    """Evaluate `line` on the board, and return the last line of output."""
-    lines = boards.ask(name, line).strip().splitlines()
-    return lines[-1] if lines else ""
 
 
 def test_queued_frames_time_out_and_are_settled_on_deactivation(boards):

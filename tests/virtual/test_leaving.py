@@ -1,44 +1,20 @@
 """However a lock's body, its app or the firmware ends on a virtual board, its output goes off."""
 
-import os
-
 import pytest
 
 from rigs import lock_apps
-from rigs.lock_apps import LEFT_ON, OUTPUT
+from rigs.lock_apps import LEFT_ON
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import wait_until
 from tests.support import app_endings
 from tests.support.cli import output_of
+from tests.virtual.pumps import Pumps
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 
 TTL_S = 60  # so that no lock expires during a test
 LATE = "did not leave the lock 'pump' in time"
 STOPPED = "stopped from the keyboard"
-
-
-class Pumps(VirtualCluster):
-    """Virtual boards that run `source`, one of which has switched its output on."""
-
-    def __init__(self, source: str, nodes: int = 1):
-        worker = os.environ.get("PYTEST_XDIST_WORKER", "")  # other test files use this class too
-        super().__init__("test-leaving" + worker, nodes=nodes, app=source)
-        try:
-            wait_until(self.on)
-        except BaseException:
-            self.__exit__()
-            raise
-
-    def on(self) -> list[str]:
-        names = map(self.board, self.cluster.nodes)
-        return [name for name in names if self.boards.level(name, OUTPUT)]
-
-    def console_after_restart(self) -> str:
-        """Wait until the board has restarted and switched its output on again."""
-        wait_until(lambda: self.console(1).count(", up") > 1)
-        wait_until(self.on)
-        return self.console(1)
 
 
 def press_ctrl_c(running: VirtualCluster, until: str) -> str:

@@ -18,7 +18,7 @@ from rigs.clock import Thread
 from rigs.virtual import airlink
 from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S
-from tests.virtual.test_fakes import answer
+from tests.virtual.probing import answer
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

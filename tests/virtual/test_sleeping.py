@@ -11,7 +11,7 @@ from rigs.virtual.cluster import VirtualCluster
 from tests.harness.waiting import WAIT_S, wait_until
 from tests.support import app_endings, sleeping_apps
 from tests.support.cli import output_of
-from tests.virtual.test_leaving import Pumps
+from tests.virtual.pumps import Pumps
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

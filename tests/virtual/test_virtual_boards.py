@@ -17,7 +17,7 @@ from raftnow.tools.image.partitions import JOURNAL
 from rigs.virtual import image, nor
 from rigs.virtual.boards import VirtualBoards
 from tests.harness.waiting import REAL_WAIT_S, wait_until
-from tests.virtual.test_fakes import HEAP_RATIO
+from tests.virtual.probing import HEAP_RATIO
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("virtual boards")]
 

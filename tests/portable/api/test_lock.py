@@ -3,7 +3,7 @@
 import asyncio
 
 import raftnow
-from tests.portable.api.test_cluster import Nodes, together
+from tests.portable.app_nodes import Nodes, together
 from tests.portable.network import raises
 
 

@@ -12,6 +12,7 @@ from raftnow.firmware.board.files import Files
 from raftnow.firmware.frame_types import APP_CHUNK_MAX
 from raftnow.tools.sim.hardware.memory_flash import FlashPowerCut, MemoryFlash
 from rigs.rng import Rng
+from tests.portable.bundles import number_of
 from tests.portable.folder import TemporaryFolder
 from tests.portable.network import raises
 
@@ -56,10 +57,6 @@ class AppFolder(TemporaryFolder):
 
 def bundle_of(letter, size=_SIZE):
     return (b"lamp %d rooms 100\n" % (size - 117) + letter * size)[:size]
-
-
-def number_of(bundle):
-    return app_files.number_of(sha256(bundle).digest())
 
 
 def arrive(bundle, rng):

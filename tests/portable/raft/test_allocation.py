@@ -8,7 +8,7 @@ from struct import unpack_from
 
 from raftnow.raft.message import ACK, APPEND, FIELDS, VOTE, Message
 from raftnow.raft.wire import FRAME_MAX, TAG_SIZE
-from tests.portable.raft.test_wire import codec
+from tests.portable.wire_codec import codec
 
 _TIMES = 20
 _KINDS = (APPEND, ACK, VOTE) if hasattr(gc, "mem_alloc") else ()

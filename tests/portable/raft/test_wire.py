@@ -16,6 +16,7 @@ from raftnow.raft.message import (
     Message,
 )
 from tests.portable.network import SECRET, raises
+from tests.portable.wire_codec import codec
 
 # The bytes that follow the cleartext header of a Forward, by the size of its data.
 SEALED = {
@@ -25,10 +26,6 @@ SEALED = {
     40: b"22055c90f3817c6181f0cacf2bb442ba7829bdfafd422c868725b2189122b3d923d0a3bc277b76f8"
     b"cf45a75e3938a124c0a5e166cd3ff94b30b8ae1d85fda5e81814ff5491b17036",
 }
-
-
-def codec(src=1, secret=SECRET, secret_number=0, cluster=7):
-    return wire.Codec(cluster, SecretRing(secret, secret_number), src, 3, 9)
 
 
 def filled(kind):

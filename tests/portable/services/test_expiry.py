@@ -15,7 +15,7 @@ from raftnow.firmware.store.kvstore import (
 from raftnow.firmware.store.results import MISMATCH
 from raftnow.raft import message as codes
 from raftnow.raft.core import Raft
-from tests.portable.api.test_cluster import Nodes
+from tests.portable.app_nodes import Nodes
 from tests.portable.network import raises
 from tests.portable.testbed import Testbed
 

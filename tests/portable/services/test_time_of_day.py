@@ -5,9 +5,9 @@ from struct import pack
 from raftnow.firmware.frame_types import HELLO, STATUS
 from raftnow.firmware.node import admin
 from raftnow.firmware.services.time_of_day import BOARD_EPOCH_S, END_S, FIRST_S, SNTP, TimeOfDay
-from tests.portable.api.test_cluster import Nodes
+from tests.portable.app_nodes import Nodes
+from tests.portable.gateway_testbed import GatewayTestbed
 from tests.portable.network import raises
-from tests.portable.wifi.test_gateway import GatewayTestbed
 
 NOON = 1_780_315_200  # 2026-06-01 12:00 UTC
 HOUR = 3600

@@ -2,25 +2,16 @@
 
 import json
 
-from raftnow.firmware.config.gateway import parse_gateway
-from raftnow.firmware.node.replica import Replica
 from raftnow.firmware.services.expiry import ttl_of, with_ttl
-from raftnow.firmware.store.encoding import LEASE_SIZE, OWNER_OF, RESERVED
+from raftnow.firmware.store.encoding import OWNER_OF, RESERVED
 from raftnow.firmware.store.kvstore import (
     AS_EPHEMERAL,
     AS_OWNER,
-    delete_command,
     set_command,
-    swap_command,
-    with_header,
 )
-from raftnow.firmware.wifi.entities import BrokerConnection
-from raftnow.raft.message import COMMITTED
-from rigs.memory_broker import MemoryBroker
 from rigs.rng import Rng
-from tests.portable.network import new_core, voters_of
+from tests.portable.gateway_home import BASE, Home, expire
 
-BASE = "raftnow/demo/"
 EXCLUDED = {"exclude": True}
 SENSORS = ("sensor", "binary_sensor")
 
@@ -30,88 +21,6 @@ def entry(component: str) -> dict:
     if component in ("switch", "light"):
         return {"component": component, "like": False}
     return {"component": component} | ({"sensor": True} if component in SENSORS else {})
-
-
-class Home:
-    """A store and its gateway's connection to a broker, without a cluster.
-
-    Attributes:
-        poll_ms: The time between two polls of the gateway.
-        round_trip_ms: How long the broker's packets take to arrive.
-    """
-
-    poll_ms = 10
-    round_trip_ms = 0
-    result = COMMITTED  # with `write`, this is the connection's GatewayWriter
-
-    def __init__(self, entities: dict) -> None:
-        self.now_ms = 0
-        raft = new_core(1, voters_of([1]))
-        self.store = raft.state_machine
-        self.broker = MemoryBroker(lambda: self.now_ms)
-        self._replica = Replica(raft, self.store, self.broker.clock)
-        self.connect(entities)
-
-    def connect(self, entities: dict, **others) -> None:
-        """Replace the gateway with one that has these settings."""
-        settings = {"wifi": "Home", "broker": "10.0.0.5", "entities": entities} | others
-        stream = self.broker.connect(None, "", 0, False)
-        in_flight = self._in_flight = []
-        self._arrive = stream.send_raw
-        stream.send_raw = lambda data: in_flight.append((self.now_ms, data))
-        self._connection = BrokerConnection(
-            self._replica, parse_gateway(settings, "demo"), stream, self
-        )
-
-    def run(self, ms: int) -> None:
-        for _ in range(ms // self.poll_ms):
-            self.now_ms += self.poll_ms
-            while self._in_flight and self._in_flight[0][0] + self.round_trip_ms <= self.now_ms:
-                self._arrive(self._in_flight.pop(0)[1])
-            self._connection.poll(self.now_ms)
-
-    def lose_connection_after(self, count: int) -> None:
-        """Run for a second, in which only the first `count` packets reach the broker."""
-        handle_packet = self.broker.handle_packet
-        packets = []
-
-        def handle_unless_lost(*packet):
-            packets.append(packet)
-            if len(packets) <= count:
-                handle_packet(*packet)
-
-        self.broker.handle_packet = handle_unless_lost
-        self.run(1000)
-        self.broker.handle_packet = handle_packet
-
-    def write(self, command: bytes, header: int = AS_OWNER) -> None:
-        if command[0] < AS_OWNER:
-            command = with_header(header, bytes(LEASE_SIZE), command)
-        assert self.store.apply(command) == COMMITTED
-
-    def set(self, key: str, value, header: int = AS_OWNER) -> None:
-        """Set `key`, or delete it if `value` is None."""
-        self.write(delete_command(key) if value is None else set_command(key, value), header)
-
-    def command(self, key: str, text: str) -> str:
-        """Send a command as Home Assistant does, and return its result."""
-        self.broker.want(BASE + "store/%s/set" % key, text)
-        self.run(200)
-        return [text for topic, text in self.broker.said if topic == BASE + "result"][-1]
-
-    def restart_home_assistant(self) -> None:
-        self.broker.publish_to_client("homeassistant/status", "online")
-
-    def entities(self) -> dict:
-        """Return {key: [(component, its state topic without BASE)]} of the announced entities."""
-        found = {}
-        for topic, text in self.broker.kept.items():
-            levels = topic.split("/")
-            if levels[0] == "homeassistant" and levels[3].startswith("store_"):
-                config = json.loads(text)
-                entity = levels[1], config.get("stat_t", "")[len("~/") :]
-                found.setdefault(config["name"], []).append(entity)
-        return found
 
 
 def test_configured_sensor_stays_while_its_ephemeral_key_is_gone():
@@ -325,13 +234,6 @@ def run_with_random_changes(seed: int) -> int:
 
 def test_broker_ends_with_what_the_store_and_the_settings_mean():
     assert sum([run_with_random_changes(seed) for seed in range(6)]) > 0
-
-
-def expire(home):
-    """Delete the first key that has a timer, as the leader does."""
-    key, timer = home.store.timer(0)
-    assert home.store.apply(swap_command(key, timer, None)) == COMMITTED
-    home.run(500)
 
 
 def test_expired_sensor_is_unavailable_and_keeps_its_entity():

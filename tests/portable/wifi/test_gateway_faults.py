@@ -8,7 +8,7 @@ from raftnow.raft import membership
 from raftnow.raft.message import FORWARD, REMOVED, TIMEOUT_NOW, VOTE_REQUEST
 from rigs.memory_broker import is_legal_topic
 from rigs.rng import Rng
-from tests.portable.wifi.test_gateway import GatewayTestbed
+from tests.portable.gateway_testbed import GatewayTestbed
 
 BASE = "raftnow/demo/"
 

@@ -6,17 +6,10 @@ from raftnow.raft.core import Busy
 from raftnow.raft.message import VOTER
 from raftnow.tools.app import packing
 from raftnow.tools.sim.world import World
-from tests.sim.test_sim import led
+from tests.support.worlds import settled
 
 MAIN = "import rooms\nasync def main(cluster):\n    print(rooms.NAMES)\n"
 ROOMS = "NAMES = %r\n" % [str(number) for number in range(2000)]
-
-
-def settled(seed, nodes=5, **options):
-    """Return a world that has had a leader for half a second."""
-    world = led(seed, nodes, **options)
-    world.run(500)
-    return world
 
 
 def running(world):

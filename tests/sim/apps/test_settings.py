@@ -16,7 +16,6 @@ from raftnow.tools.sim.hardware.journal import PowerCut
 from raftnow.tools.sim.node import SimulatedNode
 from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.workloads.liveness import settle
-from tests.sim.test_sim import led
 from tests.support.settings_pushes import (
     INVALID,
     demand_no_rollback,
@@ -25,6 +24,7 @@ from tests.support.settings_pushes import (
     push_settings,
     revision_of,
 )
+from tests.support.worlds import led
 
 MUTE = {"txpower": 2}
 OFF_MS = 400

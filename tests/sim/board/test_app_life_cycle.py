@@ -11,23 +11,16 @@ import pytest
 
 from raftnow.firmware.apps import runner
 from raftnow.firmware.apps.run import Run
-from raftnow.firmware.apps.trial_and_rollback import AppManager
 from raftnow.firmware.board.housekeeping import HEALTHY_MS
-from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
 from raftnow.firmware.store.kvstore import set_command
-from raftnow.host_ui.client.app_status import AppStatus
-from raftnow.raft.message import FIRST_CLIENT_ID
 from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board.app_platform import SimulatedPlatform
-from tests.demo.test_world import LEADER_MS
-from tests.portable.network import make_message
 from tests.portable.testbed import Testbed
-from tests.sim.board.test_app_platform import runs, shown
 from tests.support import app_endings
+from tests.support.app_worlds import IDLE, boots, push, reports, runs, shown, texts
 from tests.support.settings_pushes import push_settings, revision_of
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
-IDLE = "async def main(cluster):\n    print('idle')\n"
 RESETS = "import machine\nasync def main(cluster):\n    machine.reset()\n"
 CRASHES_THE_NODE = "async def main(cluster):\n    cluster._replica.raft.tick = None\n"
 CRASHES_THE_RUNNER = """
@@ -36,39 +29,6 @@ async def main(cluster):
     raise type("Odd", (Exception,), {"__str__": lambda self: sys.exit()})
 """
 LEARNER = 4
-
-
-def push(world, name, source):
-    """Upload an app to the leader and activate it. The other nodes must fetch it by radio."""
-    app = pack({name: source.encode()})
-    leader = world.run_until_true(world.leader, LEADER_MS)
-    assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
-    apps = world.nodes[leader].apps
-    for offset in range(0, len(app.bundle), APP_CHUNK_MAX):
-        chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
-        chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
-        world.admin.touch(
-            leader,
-            lambda _, p=chunk: world.nodes[leader].receive_app_chunk(
-                make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
-            ),
-        )
-    assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
-    world.admin.touch(leader, lambda _: apps.activate(app.number))
-
-
-def reports(world):
-    """Return the app status that each running node reports to a client."""
-    drivers = [node.driver for node in world.alive()]
-    return [AppStatus.read(driver.replica.find(AppManager).status()) for driver in drivers]
-
-
-def texts(output):
-    return [text for _, text in output]
-
-
-def boots(world):
-    return [node.boots for node in world.nodes.values()]
 
 
 @pytest.mark.parametrize("statement", ["pass", "while True: time.sleep(1)"])

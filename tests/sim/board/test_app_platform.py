@@ -2,27 +2,7 @@
 
 import pytest
 
-from raftnow.tools.demo.live import LiveCluster
-from tests.demo.test_world import LEADER_MS, lives
-
-
-def runs(source, nodes=1, for_ms=0):
-    """Return (a world with a leader whose nodes have run `source` for `for_ms`, its output)."""
-    world, output = lives(nodes)
-    assert world.run_until_true(world.leader, LEADER_MS)
-    world.own_app = {"app": source.encode()}
-    if for_ms:
-        world.run(for_ms)
-    return world, output
-
-
-def shown(world, kind="lamp", what="level"):
-    """Return {node id: the field `what` of its first part of this kind} for powered nodes."""
-    return {
-        node_id: next((part[what] for part in parts if part["kind"] == kind), None)
-        for node_id, parts in world.find(LiveCluster).parts().items()
-        if parts is not None
-    }
+from tests.support.app_worlds import runs, shown
 
 
 @pytest.mark.parametrize(

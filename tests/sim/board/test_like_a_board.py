@@ -7,8 +7,8 @@ import pytest
 
 from rigs import lock_apps
 from rigs.virtual.cluster import VirtualCluster
-from tests.sim.board.test_app_platform import runs
 from tests.support import app_endings, sleeping_apps
+from tests.support.app_worlds import runs
 
 _LIMIT_S = 30
 _BOARD = pytest.param("board", marks=[pytest.mark.slow, pytest.mark.needs("virtual boards")])

@@ -9,10 +9,9 @@ from raftnow.tools.app.packing import pack
 from raftnow.tools.sim.board import app_platform
 from rigs import lock_apps
 from rigs.bench.sleeping import SLEEPS, measure
-from tests.sim.board.test_app_life_cycle import IDLE, boots, push, reports, texts
-from tests.sim.board.test_app_platform import runs
-from tests.sim.board.test_leaving import Pumps
+from tests.sim.board.pumps import Pumps
 from tests.support import sleeping_apps
+from tests.support.app_worlds import IDLE, boots, push, reports, runs, texts
 from tests.support.cli import output_of
 from tests.support.demo_cluster import DemoCluster
 

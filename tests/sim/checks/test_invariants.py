@@ -19,8 +19,9 @@ from rigs.fuzz.campaign import fuzz
 from rigs.fuzz.household import invariants as household
 from rigs.mutants.campaign import catalogue
 from rigs.mutants.killers import Killer
-from tests.sim.test_sim import led, printed, write
 from tests.support.broken import inject
+from tests.support.rig_commands import printed
+from tests.support.worlds import led, write
 
 
 def test_each_property_is_the_killer_of_a_mutant():

@@ -12,7 +12,7 @@ from raftnow.tools.sim.workloads.holders import start_holder
 from rigs.bench import chip
 from rigs.bench.cluster import BenchCluster
 from rigs.costs.staleness import python_calls
-from tests.sim.test_sim import led
+from tests.support.worlds import led
 
 
 def is_quiescent(world):

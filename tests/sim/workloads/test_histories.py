@@ -22,7 +22,7 @@ from raftnow.tools.sim.workloads.writes import Workload
 from rigs.fuzz import campaign, runs
 from rigs.fuzz.profiles import plan_run
 from rigs.fuzz.runs import FaultRun
-from tests.sim.test_sim import led
+from tests.support.worlds import led
 
 
 def done(world, request):

@@ -1,0 +1,58 @@
+"""A model that receives whatever frames a test wants."""
+
+from raftnow.firmware.frame_types import STATUS
+from raftnow.host_ui.client.client import ReceivedFrame
+from raftnow.host_ui.model import observe
+from raftnow.host_ui.model.model import Model
+from raftnow.raft.message import APPEND, EVERYONE, FIRST_CLIENT_ID, FOLLOWER
+from tests.portable.network import holding, make_message
+
+
+class FrameSource:
+    """A source of arbitrary frames, which the model receives in call order."""
+
+    def __init__(self):
+        self.model = Model()
+        self.now_ms = 1000
+        self.seq = {}
+
+    def says(self, src, kind, term=1, dst=EVERYONE, **fields):
+        self.seq[src] = self.seq.get(src, 0) + 1
+        store = fields.pop("store", None)
+        message = make_message(
+            kind, src, term, **{"dst": dst, "seq": self.seq[src], "count": self.seq[src]} | fields
+        )
+        received = ReceivedFrame(
+            self.now_ms, b"", message, None, 1, -50, b"\2\0\0\0\0\1", False, store
+        )
+        observe.frame(self.model, received)
+        return message
+
+    def status(self, src, values, index, term=1, role=FOLLOWER, **fields):
+        store = holding(values)
+        given = {
+            "applied_index": index,
+            "digest": store.digest(),
+            "commit_index": index,
+            "last_index": index,
+            "durable_index": index,
+            "store": store.snapshot(),
+            **fields,
+        }
+        return self.says(src, STATUS, term, FIRST_CLIENT_ID, role=role, **given)
+
+    def append(self, src, term=1, prev=0, prev_term=0, entries=(), commit=0, **fields):
+        return self.says(
+            src,
+            APPEND,
+            term,
+            prev_index=prev,
+            prev_term=prev_term,
+            commit_index=commit,
+            durable_index=prev,
+            entries=list(entries),
+            **fields,
+        )
+
+    def texts(self, kind=None):
+        return [e.text for e in self.model.events if kind in (None, e.kind)]

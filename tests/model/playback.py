@@ -1,0 +1,30 @@
+"""Feeds recorded items to a model or to a live history."""
+
+from raftnow.host_ui.model.model import Model
+from raftnow.host_ui.model.recording import Note
+from raftnow.host_ui.model.timeline import Live, apply
+from tests.support.random_recording import CLUSTER
+
+
+def straight(items):
+    """Return a model that has processed `items` directly."""
+    model = Model()
+    for item in items:
+        apply(model, item)
+    return model
+
+
+def play(live, items):
+    """Feed `items` to `live`."""
+    for item in items:
+        if isinstance(item, Note):
+            live.note(item.at_ms, item.node, item.text)
+        else:
+            live.take([item])
+
+
+def live_after(items, **options):
+    """Return a live history that has been fed `items`."""
+    live = Live(CLUSTER, 0, **options)
+    play(live, items)
+    return live

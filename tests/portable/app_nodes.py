@@ -1,0 +1,77 @@
+"""A testbed whose nodes are used as an app uses them: through `Cluster` and coroutines."""
+
+import asyncio
+
+import raftnow
+from raftnow.firmware.api.backend import Backend
+from tests.portable.testbed import running
+
+TURN_MS = 5  # interval at which the apps' tasks run
+
+
+class Nodes:
+    """Three nodes, each with the `Cluster` that its app gets."""
+
+    def __init__(self, **settings):
+        self.testbed = running(**settings)
+        self.isolate = self.testbed.isolate
+        self.seen = {}
+        for node_id in self.testbed.nodes:
+            self.start_app(node_id)
+
+    def __getitem__(self, node_id):
+        return self.seen[node_id]
+
+    def start_app(self, node_id):
+        self.seen[node_id] = raftnow.Cluster(Backend(self.testbed[node_id].driver.replica))
+
+    def restart(self, node_id):
+        self.testbed.boot(node_id)
+        self.start_app(node_id)
+
+    def run(self, ms):
+        for _ in range(ms):
+            self.testbed.run(1)
+            for cluster in self.seen.values():
+                cluster._backend.wake_tasks()
+
+    def leader(self):
+        return self.testbed.leader().number
+
+    def follower(self):
+        return self.testbed.other_than()
+
+    async def sleep(self, ms):
+        """Wait for `ms` of the nodes' time. Only for coroutines that `do` runs."""
+        until_ms = self.testbed.now_ms + ms
+        while self.testbed.now_ms < until_ms:
+            await asyncio.sleep(0)
+
+    def do(self, coroutine, ms=400):
+        """Run the nodes until `coroutine` finishes, at most for `ms`, and return its result."""
+
+        async def caught():
+            try:
+                return await coroutine, None
+            except Exception as error:
+                return None, error
+
+        async def both():
+            task = asyncio.create_task(caught())
+            for _ in range(ms // TURN_MS):
+                for _ in range(8):
+                    await asyncio.sleep(0)
+                if task.done():
+                    break
+                self.run(TURN_MS)
+            assert task.done(), "the app still waits"
+            return await task
+
+        result, error = asyncio.run(both())
+        if error is not None:
+            raise error
+        return result
+
+
+async def together(*coroutines):
+    return await asyncio.gather(*coroutines)

@@ -1,0 +1,9 @@
+"""The number by which nodes identify an app bundle."""
+
+from hashlib import sha256
+
+from raftnow.firmware.apps import app_files
+
+
+def number_of(bundle):
+    return app_files.number_of(sha256(bundle).digest())

@@ -1,0 +1,237 @@
+"""Clusters of RawNode, built from the names that `raftnow.raft` exports and nothing else."""
+
+from raftnow.raft import (
+    BUSY,
+    COMMAND_MAX,
+    COMMITTED,
+    INDETERMINATE,
+    LEADER,
+    LEARNER,
+    NO_LEADER,
+    REMOVED,
+    VOTER,
+    ChangePending,
+    NotLeader,
+    RawNode,
+    Settings,
+)
+from rigs.rng import Rng
+
+
+class History:
+    """A state machine that lists its commands. The output of each is its position."""
+
+    def __init__(self):
+        self.commands = []
+
+    def apply(self, command):
+        self.commands.append(command.rstrip())
+        return len(self.commands)
+
+    def snapshot(self):
+        return b" ".join(self.commands)
+
+    def restore(self, data):
+        self.commands = data.split()
+
+
+class Cluster:
+    """Nodes that are ticked only at their deadlines, with their storage and their network."""
+
+    def __init__(self, ids=(1, 2, 3), voters=(1, 2, 3), seed=1, settings=None):
+        self.ids = ids
+        self.voters = voters
+        self.settings = settings
+        self.rng = Rng(seed)
+        self.now_ms = 1_000_000
+        self.nodes, self.histories = {}, {}  # of the nodes that are running
+        self.records = {node_id: [] for node_id in ids}
+        self.in_flight = []  # (time of arrival, receiver's id, frame)
+        for node_id in ids:
+            self.start(node_id)
+
+    def start(self, node_id):
+        history = self.histories[node_id] = History()
+        records = self.records[node_id]
+        self.nodes[node_id] = RawNode(node_id, self.voters, history, self.settings, None, records)
+
+    def leader(self):
+        return [node for node in self.nodes.values() if node.status().role == LEADER][0]
+
+    def follower_id(self):
+        return [node_id for node_id in self.ids if self.nodes[node_id] is not self.leader()][0]
+
+    def write(self, node, command):
+        """Propose `command` on `node`, and return its result."""
+        results = []
+        node.propose(command, lambda result, _: results.append(result))
+        while not results:
+            self.run(5)
+        return results[0]
+
+    def run(self, duration_ms):
+        for _ in range(duration_ms // 5):
+            self.now_ms += 5
+            arrived = [each for each in self.in_flight if each[0] <= self.now_ms]
+            self.in_flight = [each for each in self.in_flight if each[0] > self.now_ms]
+            for node_id in sorted(self.nodes):
+                node = self.nodes[node_id]
+                for _, receiver, frame in arrived:
+                    if receiver == node_id:
+                        node.step(frame, self.now_ms)
+                if node.deadline_ms() <= self.now_ms:
+                    node.tick(self.now_ms)
+                    self.finish_step(node_id)
+
+    def finish_step(self, node_id):
+        self.persist(node_id)
+        for frame in self.nodes[node_id].advance():
+            for receiver in self.ids:
+                self.send(node_id, receiver, frame)
+
+    def persist(self, node_id):
+        record = self.nodes[node_id].ready()
+        if record is not None:
+            earlier = [] if record.snapshot else self.records[node_id]
+            self.records[node_id] = earlier + [record]
+
+    def send(self, sender, receiver, frame):
+        self.in_flight.append((self.now_ms, receiver, frame))
+
+
+class RandomRun(Cluster):
+    """Random requests under random faults. It checks all that a user of RawNode can observe."""
+
+    FORGETFUL = 5  # this node returns from a crash with old records, or with none
+
+    def __init__(self, seed):
+        settings = Settings(snapshot_entries=12, keep_entries=2, log_bytes=2048)
+        super().__init__((1, 2, 3, 4, 5), (1, 2, 3), seed, settings)
+        self.is_faulty = True
+        self.isolated = []
+        self.leaders = {}  # {term: id}
+        self.longest = []  # the longest history of any node
+        self.results = {}  # {command: its code, or None while it is pending}
+        self.pending = {}  # {token of a request: the node that owes its result}
+        self.events = set()
+
+    def play(self, seconds):
+        for _ in range(50 * seconds):
+            self.act(self.rng.pick(self.ids))
+            self.run(20)
+        self.recover()
+        return self
+
+    def act(self, node_id):
+        rng = self.rng
+        if rng.one_in(60):
+            self.isolated = [each for each in self.ids if rng.one_in(4)]
+        if node_id not in self.nodes:
+            if rng.one_in(3):
+                self.restart(node_id)
+        elif rng.one_in(4):
+            self.administer(self.nodes[node_id], rng.pick(self.ids))
+        elif rng.one_in(3):
+            self.read(node_id)
+        else:
+            self.propose(node_id)
+
+    def restart(self, node_id):
+        # Raft tolerates lost records only on a node that never votes.
+        if node_id == self.FORGETFUL:
+            records = self.records[node_id]
+            del records[self.rng.below(len(records) + 1) :]
+        self.start(node_id)
+
+    def propose(self, node_id):
+        command = b"%d" % len(self.results)
+        history = self.histories[node_id]
+        earlier = len(self.longest)
+
+        def done(code, output):
+            del self.pending[command]
+            self.results[command] = code
+            if code == COMMITTED:
+                assert output > earlier
+                assert history.commands[output - 1] == command
+
+        self.results[command], self.pending[command] = None, self.nodes[node_id]
+        padding = b" " * self.rng.number(0, COMMAND_MAX - len(command))
+        self.nodes[node_id].propose(command + padding, done)
+
+    def read(self, node_id):
+        token = object()
+        history = self.histories[node_id]
+        earlier = len(self.longest)
+
+        def done(code):
+            del self.pending[token]
+            if code == COMMITTED:
+                assert len(history.commands) >= earlier, "a read is stale"
+                self.events.add("read")
+
+        self.pending[token] = self.nodes[node_id]
+        self.nodes[node_id].read(done)
+
+    def administer(self, node, other):
+        role = self.rng.pick((LEARNER, LEARNER, VOTER, VOTER, VOTER, VOTER, REMOVED, None))
+        if other == self.FORGETFUL:
+            role = LEARNER
+        try:
+            if role is None:
+                node.transfer(other)
+            else:
+                node.change_member(other, role)
+        except (NotLeader, ChangePending, ValueError):
+            return
+        self.events.add(
+            {LEARNER: "learner", VOTER: "voter", REMOVED: "removal"}.get(role, "transfer")
+        )
+
+    def finish_step(self, node_id):
+        if self.is_faulty and self.rng.one_in(300):
+            if self.rng.one_in(2):  # the crash comes after the write, but before the frames
+                self.persist(node_id)
+            del self.nodes[node_id]
+            self.events.add("crash")
+            return
+        super().finish_step(node_id)
+        self.check(node_id)
+
+    def send(self, sender, receiver, frame):
+        rng = self.rng
+        if not self.is_faulty:
+            super().send(sender, receiver, frame)
+        elif (sender in self.isolated) == (receiver in self.isolated):
+            for _ in range(rng.pick((0, 1, 1, 1, 1, 1, 1, 2))):
+                delay_ms = rng.below(1000 if rng.one_in(30) else 15)
+                copy = rng.damaged(frame) if rng.one_in(50) else frame
+                self.in_flight.append((self.now_ms + delay_ms, receiver, copy))
+
+    def check(self, node_id):
+        status = self.nodes[node_id].status()
+        commands = self.histories[node_id].commands
+        if status.leader is not None:
+            assert self.leaders.setdefault(status.term, status.leader) == status.leader
+        self.longest += commands[len(self.longest) :]
+        assert commands == self.longest[: len(commands)], "the state machines differ"
+
+    def recover(self):
+        """End the faults. Then every request must get its result, and every member catch up."""
+        self.is_faulty = False
+        for node_id in self.ids:
+            if node_id not in self.nodes:
+                self.start(node_id)
+        self.run(4000)
+        assert not any(node in self.nodes.values() for node in self.pending.values())
+        status = self.leader().status()
+        members = status.voters + status.learners
+        for node_id in members:
+            self.propose(node_id)
+        self.run(500)
+        assert all(self.histories[node_id].commands == self.longest for node_id in members)
+        for number in range(len(self.results) - len(members), len(self.results)):
+            assert self.results[b"%d" % number] == COMMITTED
+        copies = {COMMITTED: (1,), NO_LEADER: (0,), BUSY: (0,), INDETERMINATE: (0, 1), None: (0, 1)}
+        for command, code in self.results.items():
+            assert self.longest.count(command) in copies[code], (command, code)

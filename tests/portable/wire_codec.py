@@ -1,0 +1,9 @@
+"""A codec for tests of the wire format."""
+
+from raftnow.firmware.auth import SecretRing
+from raftnow.raft import wire
+from tests.portable.network import SECRET
+
+
+def codec(src=1, secret=SECRET, secret_number=0, cluster=7):
+    return wire.Codec(cluster, SecretRing(secret, secret_number), src, 3, 9)

@@ -1,0 +1,41 @@
+"""Simulated nodes whose app drives an output that only one of them may switch on."""
+
+from raftnow.tools.sim.board.app_node import AppNode
+from raftnow.tools.sim.observer import Observer
+from raftnow.tools.sim.world import World
+from rigs.lock_apps import LEFT_ON, OUTPUT
+from tests.support.app_worlds import reports
+
+
+class Pumps(Observer):
+    """Three nodes that run `source`, one of which has switched its output on."""
+
+    def __init__(self, source: str):
+        self.lines: list[str] = []
+        self.overlaps: list[list[int]] = []
+        self.world = World(1, 3, kind=AppNode, observers=[self], is_checked=False)
+        self.world.own_app = {"app": source.encode()}
+        [self.first] = self.world.run_until_true(self.on, 5000)
+
+    def on(self) -> list[int]:
+        """Return the nodes whose output is on, whether or not their firmware runs."""
+        return [node.id for node in self.world.nodes.values() if node.output_level(OUTPUT)]
+
+    def printed(self, node, text) -> None:
+        self.lines.append(text)
+
+    def output_changed(self, node) -> None:
+        if len(self.on()) > 1:
+            self.overlaps.append(self.on())
+
+    def cut_off(self) -> None:
+        self.world.links.partition([[self.first], [n for n in self.world.nodes if n != self.first]])
+
+    def await_next_holder(self) -> None:
+        assert self.world.run_until_true(lambda: set(self.on()) - {self.first}, 8000), self.lines
+        assert not self.overlaps and LEFT_ON not in self.lines, self.lines
+
+    def report(self) -> str:
+        """Return what the first holder tells a client, once it has had time to restart."""
+        self.world.run(600)
+        return reports(self.world)[self.first - 1].error

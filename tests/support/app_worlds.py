@@ -1,0 +1,77 @@
+"""Simulated clusters that run an app, and ways to see what the app does."""
+
+from raftnow.firmware.apps.trial_and_rollback import AppManager
+from raftnow.firmware.frame_types import APP_CHUNK, APP_CHUNK_MAX
+from raftnow.host_ui.client.app_status import AppStatus
+from raftnow.host_ui.client.cluster_config import ClusterConfig
+from raftnow.raft.message import FIRST_CLIENT_ID
+from raftnow.tools.app.packing import pack
+from raftnow.tools.demo.live import LiveCluster
+from raftnow.tools.sim.board.app_node import Output
+from tests.portable.network import make_message
+
+LEADER_MS = 3000
+IDLE = "async def main(cluster):\n    print('idle')\n"
+
+
+def live_cluster(nodes=3, seed=1, observers=()):
+    cluster = ClusterConfig.create("live", range(1, nodes + 1), faults=True)
+    return LiveCluster(cluster, seed, observers=observers)
+
+
+def lives(nodes=3, seed=1):
+    """Return (a world, its output as a list of (node id, text))."""
+    output = Output()
+    return live_cluster(nodes, seed, [output]).world, output.lines
+
+
+def runs(source, nodes=1, for_ms=0):
+    """Return (a world with a leader whose nodes have run `source` for `for_ms`, its output)."""
+    world, output = lives(nodes)
+    assert world.run_until_true(world.leader, LEADER_MS)
+    world.own_app = {"app": source.encode()}
+    if for_ms:
+        world.run(for_ms)
+    return world, output
+
+
+def shown(world, kind="lamp", what="level"):
+    """Return {node id: the field `what` of its first part of this kind} for powered nodes."""
+    return {
+        node_id: next((part[what] for part in parts if part["kind"] == kind), None)
+        for node_id, parts in world.find(LiveCluster).parts().items()
+        if parts is not None
+    }
+
+
+def push(world, name, source):
+    """Upload an app to the leader and activate it. The other nodes must fetch it by radio."""
+    app = pack({name: source.encode()})
+    leader = world.run_until_true(world.leader, LEADER_MS)
+    assert world.run_until_true(world.nodes[leader].raft.is_current, 1000)
+    apps = world.nodes[leader].apps
+    for offset in range(0, len(app.bundle), APP_CHUNK_MAX):
+        chunk = {"digest": app.number, "total": len(app.bundle), "offset": offset}
+        chunk["data"] = app.bundle[offset : offset + APP_CHUNK_MAX]
+        world.admin.touch(
+            leader,
+            lambda _, p=chunk: world.nodes[leader].receive_app_chunk(
+                make_message(APP_CHUNK, FIRST_CLIENT_ID, **p)
+            ),
+        )
+    assert world.run_until_true(lambda: apps.deployment().holds(app.number), 1000)
+    world.admin.touch(leader, lambda _: apps.activate(app.number))
+
+
+def reports(world):
+    """Return the app status that each running node reports to a client."""
+    drivers = [node.driver for node in world.alive()]
+    return [AppStatus.read(driver.replica.find(AppManager).status()) for driver in drivers]
+
+
+def texts(output):
+    return [text for _, text in output]
+
+
+def boots(world):
+    return [node.boots for node in world.nodes.values()]

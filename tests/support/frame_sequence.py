@@ -1,0 +1,48 @@
+"""Handwritten sequences of Raft frames, for testing the trace checker."""
+
+from raftnow.firmware.auth import SecretRing, cluster_hash
+from raftnow.firmware.frame_types import Codec
+from raftnow.host_ui.client.client import ReceivedFrame, decrypted_frame
+from raftnow.raft.message import ACK, APPEND, FIRST_CLIENT_ID, NOOP
+from raftnow.raft.wire import FRAME_MAX
+from tests.portable.network import make_message
+from tests.support.random_recording import CLUSTER, SECRET
+
+CLIENT_ID = FIRST_CLIENT_ID
+
+
+class FrameSequence:
+    """Frames as a collector would receive them. `frames` are (src, type, term, fields)."""
+
+    def __init__(self, frames=()):
+        self.now_ms = 1000
+        self._codecs = {}
+        self.received = [self.says(*frame[:3], **frame[3]) for frame in frames]
+
+    def says(self, src, kind, term, /, **fields):
+        """Build a frame from node `src`. `lost` is the number of frames missed before it."""
+        self.now_ms += 10
+        who = src, fields.pop("incarnation", 1)
+        secrets = SecretRing(SECRET)
+        codec = self._codecs.setdefault(who, Codec(cluster_hash(CLUSTER), secrets, *who, 1))
+        boot = fields.pop("boot", codec.epoch)
+        if boot != codec.epoch:
+            codec.epoch = boot
+            codec.seq = 0
+        codec.seq = fields.pop("seq", codec.seq + 1 + fields.pop("lost", 0)) - 1
+        codec.count = codec.seq & 0xFF
+        message = make_message(kind, src, term, **fields)
+        frame = bytearray(FRAME_MAX)
+        length = codec.encode(message, frame)
+        clear = decrypted_frame(secrets, bytes(frame[:length]))
+        return ReceivedFrame(self.now_ms, clear, message, None, ours=src >= CLIENT_ID)
+
+
+def appends(src, term, prev=0, prev_term=0, entries=(), commit=0, **fields):
+    position = {"prev_index": prev, "prev_term": prev_term, "commit_index": commit}
+    entries = [entry if isinstance(entry, tuple) else (entry, NOOP, b"") for entry in entries]
+    return src, APPEND, term, {**position, "entries": entries, **fields}
+
+
+def applied(src, term, index, digest, **fields):
+    return src, ACK, term, {"applied_index": index, "digest": digest, **fields}

@@ -1,0 +1,9 @@
+"""Scenarios that a test writes itself."""
+
+from raftnow.tools.sim.scenario.scenario import Scenario
+
+
+def written(tmp_path, text):
+    path = tmp_path / "scenario.txt"
+    path.write_text(text)
+    return Scenario(path)

@@ -1,0 +1,9 @@
+"""Evaluates code on a virtual board, and relates the board's heap to a real one."""
+
+HEAP_RATIO = 3  # as in rigs/virtual/fakes/_chip.py
+
+
+def answer(boards, name, line):
+    """Evaluate `line` on the board, and return the last line of output."""
+    lines = boards.ask(name, line).strip().splitlines()
+    return lines[-1] if lines else ""

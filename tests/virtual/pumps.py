@@ -1,0 +1,30 @@
+"""Virtual boards whose app drives an output that only one of them may switch on."""
+
+import os
+
+from rigs.lock_apps import OUTPUT
+from rigs.virtual.cluster import VirtualCluster
+from tests.harness.waiting import wait_until
+
+
+class Pumps(VirtualCluster):
+    """Virtual boards that run `source`, one of which has switched its output on."""
+
+    def __init__(self, source: str, nodes: int = 1):
+        worker = os.environ.get("PYTEST_XDIST_WORKER", "")  # other test files use this class too
+        super().__init__("test-leaving" + worker, nodes=nodes, app=source)
+        try:
+            wait_until(self.on)
+        except BaseException:
+            self.__exit__()
+            raise
+
+    def on(self) -> list[str]:
+        names = map(self.board, self.cluster.nodes)
+        return [name for name in names if self.boards.level(name, OUTPUT)]
+
+    def console_after_restart(self) -> str:
+        """Wait until the board has restarted and switched its output on again."""
+        wait_until(lambda: self.console(1).count(", up") > 1)
+        wait_until(self.on)
+        return self.console(1)
