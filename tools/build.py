@@ -4,9 +4,10 @@ import ast
 import contextlib
 import functools
 import pathlib
+import re
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from types import SimpleNamespace
 
 import platformdirs
@@ -21,7 +22,7 @@ DATA = ROOT / "build" if IN_CLONE else platformdirs.user_data_path("raftnow")
 FOLDERS = ("raft", "firmware", "collector")  # folders with code for boards
 # The interfaces are for type checkers, and RawNode is for users of the core as a library.
 HOST_ONLY = ("interfaces.py", "raw_node.py")
-_LIBRARY = "/raftnow/raft/__init__.py"  # it only exports RawNode, so a node gets an empty file
+_LIBRARY = "/raftnow/raft/__init__.py"  # This file only exports RawNode, so a node's is empty.
 
 # Any higher level removes assertions. They are the core's safety checks: a node that finds an
 # invariant broken must restart, not carry on.
@@ -30,7 +31,9 @@ _LITERALS = (int, str, bytes, tuple)  # the types of the constants that are inli
 # MicroPython puts `__name__` and `__file__` into each module, and `__module__` and `__qualname__`
 # into each class. Only packages need them: tracebacks and `type(x).__name__` have other sources.
 _FORGET_NAMES = "locals().clear()"
-_TABLE_MIN = 4  # fewer names take less heap than this function
+# `raftnow measure` runs this script on a board that has been flashed before.
+_MEASURE_SCRIPT = pathlib.Path(__file__).parent / "boards" / "measure_on_board.py"
+_TABLE_MIN = 4  # Fewer constants take less heap than the function in _TABLE does.
 _TABLE = """
 def __getattr__(name):
     for known, value in %r:
@@ -59,30 +62,43 @@ def firmware_files(root: pathlib.Path | str = ROOT) -> dict[str, pathlib.Path]:
     return files
 
 
-def modules(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
-    """Compile all board code except start_files(), to {"raftnow/raft/core.py": .mpy data}."""
-    sources = inlined_sources(root)
+def modules(root: pathlib.Path | str = ROOT, scripts: Iterable[bytes] = ()) -> dict[str, bytes]:
+    """Compile all board code except start_files(), to {"raftnow/raft/core.py": .mpy data}.
+
+    The arguments are those of `inlined_sources`.
+    """
+    sources = inlined_sources(root, scripts)
     paths = sorted(sources.keys() - start_files(root).keys())  # deterministic order
     return {path[1:]: compiled(path[1:], sources[path]) for path in paths}
 
 
-def inlined_sources(root: pathlib.Path | str = ROOT) -> dict[str, bytes]:
+def inlined_sources(
+    root: pathlib.Path | str = ROOT, scripts: Iterable[bytes] = ()
+) -> dict[str, bytes]:
     """Return {path on the board: source} of all board code, with constants replaced by values.
 
     Each global name costs a node 9 bytes of heap, and MicroPython folds `const` only within one
-    module. Private and imported constants lose their names here. If a module has many public ones,
-    its `__getattr__` serves them from a tuple, which stays in flash. Docstrings give way to
-    _FORGET_NAMES. Line numbers do not change.
+    module. So a constant loses its name here, unless some code looks it up at run time. If a module
+    keeps many constants, its `__getattr__` serves them from a tuple, which stays in flash.
+    Docstrings give way to _FORGET_NAMES. Line numbers do not change.
+
+    Args:
+        root: The source tree.
+        scripts: The sources of further code for the board, such as tests. The public constants that
+            they mention keep their names.
 
     Raises:
         ValueError: An inlined name is also a variable, an argument or the like.
     """
     sources = {path: file.read_bytes() for path, file in firmware_files(root).items()}
-    return dict(_inlined(tuple((sources | {_LIBRARY: b""}).items())))
+    sources[_LIBRARY] = b""
+    text = b"\n".join([_MEASURE_SCRIPT.read_bytes(), *scripts]).decode()
+    mentioned = frozenset(re.findall(r"\b[A-Z][A-Z0-9_]*\b", text))
+    return dict(_inlined(tuple(sources.items()), mentioned))
 
 
 @functools.cache
-def _inlined(sources: tuple[tuple[str, bytes], ...]) -> dict[str, bytes]:
+def _inlined(sources: tuple[tuple[str, bytes], ...], mentioned: frozenset[str]) -> dict[str, bytes]:
     trees = {}
     for path, source in sources:
         with contextlib.suppress(SyntaxError, ValueError):  # the compiler will report it
@@ -103,17 +119,35 @@ def _inlined(sources: tuple[tuple[str, bytes], ...]) -> dict[str, bytes]:
                     elif alias.name in constants(package + ".py"):
                         found[name] = constants(package + ".py")[alias.name]
             elif name := _defined_constant(node):
-                with contextlib.suppress(NameError, AttributeError):  # it is computed on the board
+                # After these errors, the value is left for the board to compute.
+                with contextlib.suppress(NameError, AttributeError):
                     value = eval(ast.unparse(node).split(" = ", 1)[1], {"__builtins__": {}}, found)
-                    found |= {name: value} if _is_literal(value) else {}
+                    if _is_literal(value):
+                        found[name] = value
         return found
 
+    kept = set(mentioned)
     for path, tree in trees.items():
         _check_names(path, tree, constants(path))
-    return {
-        path: _inline(path, source, trees[path], constants(path)) if path in trees else source
-        for path, source in sources
-    }
+        kept.update(_looked_up(tree, constants(path)))
+    inlined = dict(sources)
+    for path, tree in trees.items():
+        inlined[path] = _inline(path, inlined[path], tree, constants(path), kept)
+    return inlined
+
+
+def _looked_up(tree: ast.Module, constants: dict) -> Iterator[str]:
+    """Yield the names that a module may look up in other modules at run time.
+
+    Only an import at the top level is inlined, not one inside a function.
+    """
+    for node in ast.walk(tree):
+        match node:
+            case ast.ImportFrom() if node not in tree.body:
+                yield from (alias.name for alias in node.names)
+            case ast.Attribute() if node.attr.isupper():
+                if ast.unparse(node.value) not in constants:
+                    yield node.attr
 
 
 def _docstrings(path: str, tree: ast.Module) -> Iterator[ast.stmt]:
@@ -121,7 +155,8 @@ def _docstrings(path: str, tree: ast.Module) -> Iterator[ast.stmt]:
     is_plain = path not in start_files() and not path.endswith("/__init__.py")
     for node in ast.walk(tree):
         if isinstance(node, ast.ClassDef) or (isinstance(node, ast.Module) and is_plain):
-            yield from node.body[: ast.get_docstring(node) is not None]
+            if ast.get_docstring(node) is not None:
+                yield node.body[0]
 
 
 def _is_literal(value: object) -> bool:
@@ -170,8 +205,10 @@ def _check_names(path: str, tree: ast.Module, constants: dict) -> None:
             # A variable may have the name of a module, unless it is used like that module.
             uses = _attributes(statement, name) if name in modules else set()
             for clash in inlined & {name, *uses}:
-                text = "%s, line %d: %s is inlined as a constant, so it cannot be bound here"
-                raise ValueError(text % (path[1:], line, clash) + ": choose another name")
+                raise ValueError(
+                    f"{path[1:]}, line {line}: {clash} is inlined as a constant, so it cannot be"
+                    " bound here: choose another name"
+                )
 
 
 def _attributes(scope: ast.AST, name: str) -> set[str]:
@@ -180,8 +217,8 @@ def _attributes(scope: ast.AST, name: str) -> set[str]:
     return {text for text in found if text.startswith(name + ".")}
 
 
-def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> bytes:
-    """Replace the `constants` in a module, and remove the names that it no longer needs."""
+def _inline(path: str, source: bytes, tree: ast.Module, constants: dict, kept: set[str]) -> bytes:
+    """Replace the `constants` in a module, and remove their names unless they are in `kept`."""
     edits: list = [(node, _FORGET_NAMES) for node in _docstrings(path, tree)]
     used = set()
 
@@ -201,12 +238,12 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> byte
             for child in ast.iter_child_nodes(node):
                 visit(child)
 
-    public = {}  # scripts on a board may import these
+    public = {}
     for node in tree.body:
         name = _defined_constant(node)
         if name is None or name not in constants:
             visit(node)
-        elif name.startswith("_") or name == "TYPE_CHECKING":
+        elif name not in kept or name == "TYPE_CHECKING":
             edits.append((node, ""))
         else:
             public[name] = node
@@ -217,17 +254,24 @@ def _inline(path: str, source: bytes, tree: ast.Module, constants: dict) -> byte
     for node in tree.body:
         if isinstance(node, ast.ImportFrom):
             names = [alias for alias in node.names if (alias.asname or alias.name) not in unused]
-            edits.append((node, ast.unparse(ast.ImportFrom(node.module, names, 0)) * bool(names)))
+            shortened = ast.ImportFrom(node.module, names, 0)
+            edits.append((node, ast.unparse(shortened) if names else ""))
+    source = _edited(source, edits)
+    if has_table:
+        table = tuple((name, constants[name]) for name in public)
+        source += (_TABLE % (table,)).encode()
+    return source
+
+
+def _edited(source: bytes, edits: list) -> bytes:
+    """Return `source` with each (node, text) of `edits` applied. No line changes its number."""
     lines = source.splitlines(keepends=True)
     for node, text in sorted(edits, key=lambda edit: (-edit[0].lineno, -edit[0].col_offset)):
         first = node.lineno - 1
         last = node.end_lineno - 1
-        edited = (
-            lines[first][: node.col_offset] + text.encode() + lines[last][node.end_col_offset :]
-        )
-        lines[first : last + 1] = [edited] + [b"\n"] * (last - first)
-    if has_table:
-        lines.append((_TABLE % (tuple((name, constants[name]) for name in public),)).encode())
+        before = lines[first][: node.col_offset]
+        after = lines[last][node.end_col_offset :]
+        lines[first : last + 1] = [before + text.encode() + after] + [b"\n"] * (last - first)
     return b"".join(lines)
 
 

@@ -372,7 +372,7 @@ def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None =
     """
     more = {name: build.compiled(name, source) for name, source in sources.items()}
     official = images.get(images.KINDS["ESP32-C3"]).application[1]
-    return freeze(official, build.modules() | more | (compiled or {}))
+    return freeze(official, build.modules(scripts=sources.values()) | more | (compiled or {}))
 
 
 def _jump(distance: int) -> bytes:

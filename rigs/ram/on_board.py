@@ -25,7 +25,6 @@ os.umount("/")
 padding = bytearray(FAKES_BYTES - (used() - board_bytes) - 16)  # its header has 16 bytes
 os.mount(os.VfsLfs2(disk), "/")
 
-from raftnow.firmware.board import start  # noqa: E402
-from raftnow.firmware.board import supervisor  # noqa: E402
+from raftnow.firmware.board import start, supervisor  # noqa: E402
 
 supervisor.run(lambda: start.start(None))

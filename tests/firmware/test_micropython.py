@@ -21,7 +21,10 @@ FAST |= {"node.test_service", "services.test_restarts", "flash.test_journal", "s
 def built(tmp_path_factory):
     """A folder with the tests, and with the board code after its constants have been inlined."""
     folder = tmp_path_factory.mktemp("built")
-    for name, source in inlined_sources().items():
+    # The portable tests import from all of these folders.
+    paths = [*PORTABLE.rglob("*.py"), *ROOT.glob("host_ui/client/*.py")]
+    paths += [*ROOT.glob("tools/sim/*/*.py"), *ROOT.glob("rigs/*.py")]
+    for name, source in inlined_sources(scripts=[path.read_bytes() for path in paths]).items():
         path = folder / name[1:]
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)

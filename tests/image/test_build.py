@@ -27,9 +27,24 @@ def test_constants_are_inlined_without_moving_a_line(root):
     )
     assert build.inlined_sources(root)["/raftnow/raft/b.py"].decode().split("\n") == [
         *("", "from raftnow.raft.a import f", "", "", ""),
-        *("", "B = -1", "_SIZE = len(('éé'))"),
+        *("", "", "_SIZE = len(('éé'))"),
         *("x = 'é', (-2)**2, ('éé'), _SIZE, (-2)", ""),
     ]
+
+
+def test_constant_keeps_its_name_only_if_it_is_looked_up_at_run_time(root):
+    (root / "raft/a.py").write_text("IMPORTED = 1\nATTRIBUTE = 2\nSCRIPTED = 3\nINLINED = 4\n")
+    (root / "raft/b.py").write_text(
+        "from raftnow.raft.a import INLINED\n"
+        "def late():\n"
+        "    from raftnow.raft import a\n"
+        "    from raftnow.raft.a import IMPORTED\n"
+        "    return a.ATTRIBUTE\n"
+    )
+
+    built = build.inlined_sources(root, scripts=[b"print(a.SCRIPTED)"])
+
+    assert built["/raftnow/raft/a.py"] == b"IMPORTED = 1\nATTRIBUTE = 2\nSCRIPTED = 3\n\n"
 
 
 def test_tuples_are_inlined_only_if_they_hold_nothing_but_literals(root):
