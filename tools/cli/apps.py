@@ -35,8 +35,10 @@ commands = typer.Typer()
 group.add_typer(commands, name="app")
 ANSWER_S = 10
 DEPLOY_TRIES = 3
-FAILS_S = 4  # most errors in a new app appear within this time
-POLLS = 3  # waits of FAILS_S each: enough for crashed nodes to restart
+# Most errors in a new app appear within this time.
+FAILS_S = 4
+# The number of waits of FAILS_S each. Together they give crashed nodes the time to restart.
+POLLS = 3
 
 
 @commands.callback(invoke_without_command=True)
@@ -47,20 +49,22 @@ def show(context: typer.Context, cluster: ClusterName = "", as_json: Json = Fals
     """
     if context.invoked_subcommand is not None:
         if cluster:
-            words = context.invoked_subcommand, cluster
-            fail("put the option after the subcommand: raftnow app {} --cluster {}".format(*words))
+            corrected = f"raftnow app {context.invoked_subcommand} --cluster {cluster}"
+            fail(f"put the option after the subcommand: {corrected}")
         return
+
     with connect(find_cluster(cluster)) as link:
         reports = read_running(link, list(link.present()))
     if as_json:
-        nodes = {
-            node: status
-            and {"app": status.name, "since_s": status.since_s, "error": status.app_error}
-            for node, status in reports.items()
-        }
-        echo(json.dumps(nodes))
+        echo(json.dumps({node: _as_json(status) for node, status in reports.items()}))
     else:
         echo("\n".join(lines(reports, link.client.names)))
+
+
+def _as_json(status: AppStatus | None) -> dict | None:
+    if status is None:
+        return None
+    return {"app": status.name, "since_s": status.since_s, "error": status.app_error}
 
 
 @commands.command()
@@ -80,15 +84,17 @@ def push(
             report = footprint.describe_nodes(config, members)
         for line in report:
             progress(line)
+
         size_kb = len(app.bundle) / 1024
-        progress("sending %s (%.1f KB) to %d nodes" % (app.name, size_kb, len(members)))
+        progress(f"sending {app.name} ({size_kb:.1f} KB) to {len(members)} nodes")
         await_switch(link, members, deploy(link, app, members), app.number)
 
 
 def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
     """Send `app` and activate it. Return the members that have it.
 
-    The old app may block the leader just then, and the next leader may have missed the transfer.
+    The old app may block the leader at that moment. The next leader may have missed the transfer,
+    so each retry sends the app again.
     """
     tries_left = DEPLOY_TRIES
     while True:
@@ -100,7 +106,7 @@ def deploy(link: Link, app: PackedApp, members: dict[int, int]) -> list[int]:
             tries_left -= 1
             if not tries_left:
                 raise
-            progress("the leader has not switched to it: sending it again")
+            progress("the leader has not switched to the new app: sending it again")
 
 
 @commands.command()
@@ -112,6 +118,7 @@ def rollback(cluster: ClusterFile = "") -> None:
         status = reports[link.wait_leader(ANSWER_S)]
         if status is None or status.before == status.desired_app:
             fail("there is no previous app: use 'raftnow app push' to run another one")
+
         try:
             admin.request(link, ADMIN_RUN, status.before, ANSWER_S)
         except LinkError as error:
@@ -121,7 +128,7 @@ def rollback(cluster: ClusterFile = "") -> None:
 
 @commands.command()
 def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
-    """Restart the app, also one that has ended or failed. The nodes keep running."""
+    """Restart the app, even if it has ended or failed. The nodes keep running."""
     with connect(cluster) as link:
         chosen = node_ids(link, nodes) or list(link.present())
         link.wait_node(ANSWER_S)
@@ -129,11 +136,14 @@ def restart(nodes: Nodes = None, cluster: ClusterFile = "") -> None:
         now_ms = link.now_ms()
         requests = [client.admin_request(node, ADMIN_RESTART_APP, 0, now_ms) for node in chosen]
         link.run(lambda: all(request.finished for request in requests), ANSWER_S)
+
         failed = [request for request in requests if request.state != DONE]
         for request in failed:
             progress(f"{client.label(request.node or 0)}: {request.text}")
+
         link.run(lambda: False, FAILS_S)
         reports = read_running(link, chosen)
+
     echo("\n".join(lines(reports, link.client.names)))
     is_healthy = all(status and not status.error for status in reports.values())
     raise typer.Exit(0 if is_healthy and not failed else 1)
@@ -144,25 +154,28 @@ def await_switch(link: Link, members: dict[int, int], holders: list[int], number
 
     Args:
         members: {id: role}, from before the switch: the new app may keep the nodes from answering.
-        holders: The members that are up and have the app. It counts as a failure if a voter among
-            them goes silent; a learner may be asleep.
+        holders: The members that are up and have the app. A voter among them that goes silent
+            counts as a failure. A silent learner does not, because it may be asleep.
     """
     expected = [node for node in holders if members[node] == VOTER]
     reports: dict[int, AppStatus | None] = {}
     for _ in range(POLLS):
         link.run(lambda: False, FAILS_S)
-        # A node whose app has failed may be blocked by it again.
+        # A failed app may block its node again, so keep the last error of a node that is silent
+        # now.
         failed = {node: report for node, report in reports.items() if report and report.error}
         latest = read_running(link, list(members))
         reports = {node: report or failed.get(node) for node, report in latest.items()}
         if _runs_another_app(link, reports, number):
             _fail_as_replaced(reports, number, link.client.names)
-        is_healthy = all(
-            (report := reports[node]) and report.running_app == number for node in expected
-        )
-        is_healthy = is_healthy and not any(status and status.error for status in reports.values())
+
+        voter_reports = [reports[node] for node in expected]
+        have_switched = all(report and report.running_app == number for report in voter_reports)
+        has_errors = any(report and report.error for report in reports.values())
+        is_healthy = have_switched and not has_errors
         if is_healthy:
             break
+
     echo("\n".join(lines(reports, link.client.names)))
     raise typer.Exit(0 if is_healthy else 1)
 
@@ -184,10 +197,15 @@ def _fail_as_replaced(
     reports: dict[int, AppStatus | None], number: int, names: dict[int, str]
 ) -> None:
     """Print the errors of app `number`, but not those of the app that replaced it, and exit."""
-    errors = {
-        node: report and (report.error if report.running_app == number else report.failed)
-        for node, report in reports.items()
-    }
+    errors: dict[int, str | None] = {}
+    for node, report in reports.items():
+        if report is None:
+            errors[node] = None
+        elif report.running_app == number:
+            errors[node] = report.error
+        else:
+            errors[node] = report.failed
+
     if not any(errors.values()):
         fail("the nodes run a different app, and report no error for this one: try again")
     echo("\n".join(app_error_texts(errors, names)))
@@ -212,7 +230,7 @@ def lines(reports: dict[int, AppStatus | None], names: dict[int, str]) -> Iterat
             continue
         minutes, seconds = divmod(status.since_s, 60)
         name = status.name or "no app"
-        yield "%s  %s  for %d min %d s" % (label, name, minutes, seconds)
-    yield from app_error_texts(
-        {node: status and status.app_error for node, status in reports.items()}, names
-    )
+        yield f"{label}  {name}  for {minutes} min {seconds} s"
+
+    errors = {node: status.app_error if status else None for node, status in reports.items()}
+    yield from app_error_texts(errors, names)

@@ -74,7 +74,7 @@ def transfer(node: Node, cluster: ClusterFile = "") -> None:
 def restart(node: Node, cluster: ClusterFile = "") -> None:
     """Restart one node by radio, and wait until it is back.
 
-    Its app is stopped first. 'raftnow app restart' restarts only the app.
+    The node's app is stopped first. 'raftnow app restart' restarts only the app.
     """
     with connect(cluster) as link:
         (node_id,) = node_ids(link, [node])
@@ -84,9 +84,10 @@ def restart(node: Node, cluster: ClusterFile = "") -> None:
 
 @clock.command("set")
 def set_time(cluster: ClusterFile = "") -> None:
-    """Give the cluster this host's time of day.
+    """Set the cluster's time of day from this computer's clock.
 
-    It lasts as long as one node stays awake. 'raftnow status' shows it.
+    The cluster keeps the time as long as one node stays awake. 'raftnow status'
+    shows the time.
     """
     from raftnow.tools.cluster.status import ask_time, time_line
 
@@ -103,7 +104,8 @@ def set_time(cluster: ClusterFile = "") -> None:
 def remove(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
     """Remove a dead node from the cluster and from the cluster file.
 
-    Asks first. A node that is still running must be switched off.
+    The command asks for confirmation. If the node is still running, switch it
+    off first.
     """
     from raftnow.tools.cluster.removal import remove_node
 
@@ -112,7 +114,7 @@ def remove(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
 
 @members.command()
 def repair(node: Node, yes: Yes = False, cluster: ClusterFile = "") -> None:
-    """Replace the data of a node whose store has diverged.
+    """Replace the data of a node whose copy differs from the others.
 
     The node gives up its vote, restarts, and gets a copy from the leader. If
     it is the only voter, it keeps its data, which are then the cluster's.
@@ -138,6 +140,7 @@ def set_channel(
             f"the collector cannot open its network on channel {channel}, so you would lose the"
             f" cluster: choose a channel from 1 to {ACCESS_POINT_CHANNELS}"
         )
+
     with connect(cluster) as link:
         admin.request(link, ADMIN_MOVE, channel, ADMIN_TIMEOUT_S)
     echo(f"the leader begins to {ADMIN_TEXTS[ADMIN_MOVE]}")
@@ -160,12 +163,15 @@ def recover(
     found = recovery.examine(loaded)
     for text in recovery.warnings(found, loaded.names):
         progress(text)
+
     chosen = ports.choose(port, False, cluster)[0]
-    question = "Are the others permanently lost, and should node %d continue without them?"
-    ConsoleReporter(yes).confirm(question % found.seed[0])
+    ConsoleReporter(yes).confirm(
+        f"Are the others permanently lost, and should node {found.seed_id} continue without them?"
+    )
+
     with serial.SerialBoard(chosen) as board:
         fresh = recovery.recover(loaded, cluster, found, board)
-    progress("node %d leads generation %d of the cluster" % (found.seed[0], fresh.generation))
+    progress(f"node {found.seed_id} leads generation {fresh.generation} of the cluster")
 
 
 @members.command()
@@ -175,19 +181,21 @@ def rotate_secret(
         bool, typer.Option("--stolen", help="Lock out a thief. This deletes the boards' files.")
     ] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask. No absent board is then taken for stolen.")
+        bool, typer.Option("--yes", help="Ask no questions, and lock out no unplugged board.")
     ] = False,
     cluster: ClusterFile = "",
 ) -> None:
     """Rotate the cluster secret, one board at a time, without downtime.
 
-    Updates the boards that are on USB now. Connect the others later, and run
-    it again. Once all boards have the new secret, the old one stops working.
+    The secret is the key with which the boards encrypt their radio traffic.
+    This command gives a new one to the boards that are on USB now. Connect the
+    others later, and run the command again. Once all boards have the new
+    secret, the old one stops working.
 
-    With --stolen, it asks which of the absent boards to lock out. All others
-    lose their apps and other files, after a confirmation, and the cluster is
-    unavailable until most voters are done. For a board that has merely died,
-    use 'raftnow cluster remove'.
+    With --stolen, the command asks which of the unplugged boards to lock out.
+    After a confirmation, it deletes the apps and other files of all remaining
+    boards. The cluster is unavailable until most voting nodes have the new
+    secret. For a board that has merely died, use 'raftnow cluster remove'.
     """
     module = import_extra("raftnow.tools.boards.flash")
     from raftnow.tools.boards import ports
@@ -233,11 +241,15 @@ def destroy(
             f" then {cluster} with the secret?"
         )
         left = module.destroy(cluster, reporter, chosen)
+
     if left and force:
         pathlib.Path(cluster).unlink()
     elif left:
         labels = ", ".join(board.label for board in left)
-        fail(f"its data are still on {labels}: plug those in and try again, or add --force")
+        fail(
+            f"the cluster still exists, because its data are still on {labels}:"
+            " plug those in and try again, or add --force"
+        )
 
 
 group.add_typer(clock, name="time", help="Set the cluster's time of day.")

@@ -21,18 +21,22 @@ from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 def find_cluster(named: str) -> str:
     """Return the path of the cluster file to use: `named`, the running demo's, or the nearest.
 
-    The demo has priority, so that experiments spare real boards. But an unattended script must not
-    change its target because somebody has opened the demo.
+    The demo has priority, so that experiments do not change real boards. But an unattended script
+    must not change its target because somebody has opened the demo.
     """
     if named:
         return named
+
     nearest = nearest_cluster_file()
     if not is_running(CLUSTER_FILE):
         return str(nearest)
+
     if nearest.exists() and nearest != CLUSTER_FILE:
         if not sys.stderr.isatty():
-            text = "a demo is running: add --cluster %s for it, or --cluster %s for your own boards"
-            fail(text % (CLUSTER_FILE, nearest))
+            fail(
+                f"a demo is running: add --cluster {CLUSTER_FILE} for it, or --cluster {nearest}"
+                " for your own boards"
+            )
         progress(f"using the running demo; for your own boards, add --cluster {nearest}")
     return str(CLUSTER_FILE)
 
@@ -45,7 +49,8 @@ def _cluster_option(callback: Callable[[str], str] | None) -> typer.models.Optio
 
 
 ClusterFile = Annotated[str, _cluster_option(find_cluster)]
-ClusterName = Annotated[str, _cluster_option(None)]  # as it was typed, for `find_cluster`
+# This variant leaves the path as the user typed it. The command calls `find_cluster` itself.
+ClusterName = Annotated[str, _cluster_option(None)]
 Nodes = Annotated[
     list[str] | None, typer.Argument(show_default="all", help="The ids or names of nodes.")
 ]
@@ -73,9 +78,9 @@ def progress(text: str) -> None:
 
 
 def has_screen() -> bool:
-    return sys.platform in ("darwin", "win32") or bool(
-        os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
-    )
+    if sys.platform in ("darwin", "win32"):
+        return True
+    return bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))
 
 
 def connect(path: str) -> Link:

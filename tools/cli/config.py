@@ -22,10 +22,11 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
     """Apply the edited cluster file to all nodes by radio.
 
     Shows the differences, and asks for confirmation. The nodes restart one at
-    a time. If one reaches no leader with the new settings, all roll back.
-    The collector's settings and fast_flash are not compared: they need USB.
+    a time. If a node cannot reach the leader with the new settings, all nodes
+    go back to the old ones. This command does not compare the collector's
+    settings or fast_flash: change those by USB, with 'raftnow flash'.
 
-    The exit code is 3 if the settings were applied, but the gateway fails.
+    The exit code is 3 if the settings were applied, but the MQTT gateway fails.
     """
     config = ClusterConfig.load(cluster)
     with Link.to(config) as link:
@@ -34,14 +35,16 @@ def push(yes: Yes = False, cluster: ClusterFile = "") -> None:
             _show(config, found, found.usb_changes)
             fail("nothing was changed, because that needs USB: undo it, or run 'raftnow flash'")
         if not found.changes and not found.silent:
-            echo("all nodes have the settings of the file. Those of the collector need USB")
+            echo("all nodes have the settings of the file. A collector's settings need USB")
             return
+
         _show(config, found, found.changes)
         if found.silent:
-            text = "no answer from %s: differences there are unknown, and are applied later"
-            echo(text % settings.labels(config, found.silent))
+            silent = settings.labels(config, found.silent)
+            echo(f"no answer from {silent}: differences there are unknown, and are applied later")
         for text in settings.warnings(config, found):
             echo(WARNING + text)
+
         ConsoleReporter(yes).confirm("Restart the nodes with these settings, one at a time?")
         _report(config, settings.push(link, config, found, progress))
         if config.gateway:
@@ -55,15 +58,16 @@ def _show(config: ClusterConfig, found: settings.Plan, changes: dict[str, list[i
 
 def _report(config: ClusterConfig, outcome: settings.Outcome) -> None:
     if outcome.late:
-        text = "not reached yet: %s. Each gets the cluster's settings when it returns"
-        echo(text % settings.labels(config, outcome.late))
+        late = settings.labels(config, outcome.late)
+        echo(f"not reached yet: {late}. Each gets the cluster's settings when it returns")
     if outcome.failed:
         result = "only the others have them" if outcome.is_kept else "the nodes went back"
-        text = "the new settings failed on %s, so %s: 'raftnow logs' says why"
-        fail(text % (settings.labels(config, outcome.failed), result))
+        failed = settings.labels(config, outcome.failed)
+        fail(f"the new settings failed on {failed}, so {result}: 'raftnow logs' says why")
     if not outcome.is_kept:
         fail("a node has failed with the new settings, or another push has replaced them")
-    echo("%s nodes have the new settings" % ("the other" if outcome.late else "all"))
+    which = "the other" if outcome.late else "all"
+    echo(f"{which} nodes have the new settings")
 
 
 def _check_gateway(link: Link, config: ClusterConfig) -> None:
@@ -72,6 +76,6 @@ def _check_gateway(link: Link, config: ClusterConfig) -> None:
     if state is None:
         fail("the leader does not report on the gateway: see 'raftnow status'")
     if state["what"]:
-        echo("! {what}: {do}".format(**state))
+        echo(f"! {state['what']}: {state['do']}")
         raise typer.Exit(EXIT_CODES[DEGRADED])
     echo(gateway_status.line(state, config.names.get(state["active"])))

@@ -11,6 +11,7 @@ from raftnow.tools.cli.common import ClusterFile, connect, fail
 
 group = typer.Typer()
 WAIT_S = 10
+DISCOVER_S = 0.3  # The other nodes get this long to answer, once the first one has.
 
 
 @group.command(context_settings={"ignore_unknown_options": True})
@@ -48,10 +49,11 @@ def fault(
             if wanted.kind not in POWER:
                 link.wait_node(WAIT_S)
                 link.call_nodes()  # A muted node shows itself only in a handshake.
-                link.run(lambda: False, 0.3)  # discover the other nodes too
+                link.run(lambda: False, DISCOVER_S)
             commands = injector.do(wanted, link.now_ms())
         except FaultError as error:
             fail(error)
+
         if wanted.kind == "start" and _has_switched(simulated, wanted):
             echo(f"{wanted}: already on; 'raftnow status' shows which nodes are off")
         elif wanted.kind in POWER:
@@ -59,8 +61,10 @@ def fault(
                 fail(f"the demo has not confirmed '{wanted}': it may or may not be in effect")
             echo(f"{wanted}: {KINDS[wanted.kind][0]}")
         link.run(lambda: all(command.finished for command in commands), WAIT_S)
+
     for command in commands:
-        is_one_of_several = len(commands) > 1 and command.fault is None  # faults name their node
+        # The result of a fault already names its node. Other results need the command before them.
+        is_one_of_several = len(commands) > 1 and command.fault is None
         echo(f"{command.words}: {command.text}" if is_one_of_several else command.text)
     raise typer.Exit(0 if all(command.state == "committed" for command in commands) else 1)
 
@@ -68,5 +72,10 @@ def fault(
 def _has_switched(simulated: SimulationControl, fault: Fault) -> bool:
     """Return whether the demo reports the power that `fault`, a kill or a start, asks for."""
     state = simulated.state
-    is_off = fault.kind == "kill"
-    return state is not None and all((state.nodes[node] is None) == is_off for node in fault.nodes)
+    if state is None:
+        return False
+
+    off = {node for node, parts in state.nodes.items() if parts is None}
+    if fault.kind == "kill":
+        return off.issuperset(fault.nodes)
+    return off.isdisjoint(fault.nodes)

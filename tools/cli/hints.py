@@ -1,4 +1,4 @@
-"""Guesses at the command that a user meant. Each function returns its words, or None."""
+"""Guesses at the command that a user meant. A guess is a list of the command line's words."""
 
 import os
 import re
@@ -8,7 +8,7 @@ from typing import Any
 from raftnow.host_ui.client.faults import KINDS
 from raftnow.host_ui.model.examples import EXAMPLES
 
-# {a command of similar tools: ours}
+# Other tools have these names for our commands.
 SYNONYMS = {
     **dict.fromkeys(("list", "ls", "read"), "get"),
     **dict.fromkeys(("put", "write"), "set"),
@@ -33,7 +33,9 @@ def for_unknown(words: list[str], commands: Mapping[str, Any]) -> list[str] | No
             return [name, *words]
     if words[0] in KINDS:
         return ["fault", *words]
-    return [*SYNONYMS[words[0]].split(), *words[1:]] if words[0] in SYNONYMS else None
+    if words[0] in SYNONYMS:
+        return [*SYNONYMS[words[0]].split(), *words[1:]]
+    return None
 
 
 def for_arguments(words: list[str], command: Any) -> list[str] | None:
@@ -44,24 +46,37 @@ def for_arguments(words: list[str], command: Any) -> list[str] | None:
     if given.get("help"):
         return None
     if extra:
-        option = _option_for(extra[0])
-        if words[0] == "app" and option == "--app" and extra[0] not in command.commands:
-            return ["app", "push", *words[1:]]
-        if hasattr(command, "commands") or not any(option in one.opts for one in command.params):
-            return None
-        at = len(words) - 1 - words[::-1].index(extra[0])
-        return [*words[:at], str(option), *words[at:]]
+        return _for_extra_argument(words, command, extra[0])
     if any(word.startswith("-") for word in words):
-        return None  # the parser may have stopped at a wrong option
-    missing = [one.name for one in command.params if one.required and given.get(one.name) is None]
+        # The parser may have stopped at a wrong option, before it saw all arguments.
+        return None
+
+    required = [parameter.name for parameter in command.params if parameter.required]
+    missing = [name for name in required if given.get(name) is None]
     if missing == ["value"] and "=" in words[-1]:
         return [*words[:-1], *words[-1].split("=", 1)]
-    if missing and SAMPLES.keys() >= set(missing):
-        return [*words, *map(SAMPLES.__getitem__, missing)]
+    if missing and all(name in SAMPLES for name in missing):
+        return words + [SAMPLES[name] for name in missing]
     return None
+
+
+def _for_extra_argument(words: list[str], command: Any, extra: str) -> list[str] | None:
+    """Guess which option or subcommand the user has left out before the word `extra`."""
+    option = _option_for(extra)
+    if words[0] == "app" and option == "--app" and extra not in command.commands:
+        return ["app", "push", *words[1:]]
+
+    has_subcommands = hasattr(command, "commands")
+    has_option = any(option in parameter.opts for parameter in command.params)
+    if has_subcommands or not has_option:
+        return None
+    position = max(index for index, word in enumerate(words) if word == extra)
+    return [*words[:position], str(option), *words[position:]]
 
 
 def _option_for(word: str) -> str | None:
     """Return the option whose value `word` seems to be."""
-    fitting = (option for option, shape in SHAPES.items() if re.fullmatch(shape, word))
-    return next(fitting, "--app" if os.path.isdir(word) else None)
+    for option, shape in SHAPES.items():
+        if re.fullmatch(shape, word):
+            return option
+    return "--app" if os.path.isdir(word) else None

@@ -17,7 +17,8 @@ from raftnow.tools.cli.common import All, ClusterFile, Nodes, Ports, fail, node_
 
 group = typer.Typer()
 ANSWER_S = 10
-READ_S = 10  # for each node; its full crash log takes a quarter of that
+# The timeout for each node. Reading a full crash log takes a quarter of this time.
+READ_S = 10
 
 
 @group.command()
@@ -35,7 +36,7 @@ def logs(
 ) -> None:
     """Show what the nodes print, and their crash logs.
 
-    They are read by radio, which neither stops nor restarts a board.
+    The logs are read by radio, which neither stops nor restarts a board.
 
     For a board without radio contact, --port or --all reads the crash log by
     USB instead. That restarts the board.
@@ -45,37 +46,47 @@ def logs(
             fail("by USB, only the crash log can be read: leave out the nodes and --follow")
         _read_by_usb(port, every, cluster)
         return
+
     config = ClusterConfig.load(cluster)
     with quietly(), Link.to(config) as link:
         link.client.polls_in_background = False
         named = node_ids(link, nodes)
         link.wait_node(ANSWER_S)
         follower = LogFollower(link.client, named, with_old_crashes=True)
-        expected = named or [
-            node
-            for node, role in link.known_members().items()
-            if role != REMOVED and node not in config.sleepers
-        ]
-        # Crash logs are older than all output. The order of each node's lines stays.
+        expected = named or _awake_members(link, config)
+
+        # Crash logs are older than all other output. Sorting keeps each node's lines in order.
         lines = _read_kept(link, follower, expected, are_all=not named)
         _show(link, sorted(lines, key=lambda line: (not line.is_crash_log, line.at_ms)))
-        silent = [node for node in named or _all(link, expected) if not follower.is_complete(node)]
+
+        asked = named or _all(link, expected)
+        silent = [node for node in asked if not follower.is_complete(node)]
         for node in silent:
-            text = "%s does not answer: 'raftnow logs --port PORT' reads a board's crash log by USB"
-            progress(text % link.client.label(node))
+            progress(
+                f"{link.client.label(node)} does not answer: 'raftnow logs --port PORT' reads a"
+                " board's crash log by USB"
+            )
+
         if not follow:
             raise typer.Exit(1 if silent else 0)
         link.run(lambda: _show(link, follower.tick(link.now_ms())), seconds or float("inf"))
 
 
+def _awake_members(link: Link, config: ClusterConfig) -> list[int]:
+    """Return the members that never sleep, and so should answer."""
+    members = link.known_members()
+    return [node for node in members if members[node] != REMOVED and node not in config.sleepers]
+
+
 def _all(link: Link, expected: Collection[int]) -> list[int]:
+    """Return the `expected` nodes, and all others from which a frame has arrived."""
     return sorted({*expected, *link.client.nodes})
 
 
 def _read_kept(
     link: Link, follower: LogFollower, expected: Collection[int], are_all: bool
 ) -> list[Line]:
-    """Return what the `expected` nodes have kept. With `are_all`, wait for other nodes too."""
+    """Return the stored lines of the `expected` nodes. With `are_all`, wait for other nodes too."""
     lines: list[Line] = []
     began_ms = link.now_ms()
 
@@ -88,7 +99,8 @@ def _read_kept(
         lines.extend(follower.tick(link.now_ms()))
         if not are_all:
             return all(map(is_done, expected))
-        return link.now_ms() - began_ms > NODES_SPEAK_MS and all(map(is_done, _all(link, expected)))
+        are_all_discovered = link.now_ms() - began_ms > NODES_SPEAK_MS
+        return are_all_discovered and all(map(is_done, _all(link, expected)))
 
     link.run(are_done, READ_S * len(_all(link, expected)))
     return lines
@@ -107,6 +119,7 @@ def _read_by_usb(port: list[str] | None, every: bool, cluster: str) -> None:
     progress("the boards restart now, one after another, so that the cluster keeps working")
     for board in chosen:
         found = provision.logs(board)
-        echo("== {}: {}".format(board.name, "" if found else "this board has never crashed"))
+        note = "" if found else "this board has never crashed"
+        echo(f"== {board.name}: {note}")
         for text in found.values():
             echo(text)

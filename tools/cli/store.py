@@ -31,14 +31,16 @@ from raftnow.tools.cluster import table
 group = typer.Typer()
 T = TypeVar("T")
 ANSWER_S = 10
-SHOWN = 10  # the most keys that a message lists
+# A message lists at most this many keys.
+SHOWN = 10
 
 Key = Annotated[str, typer.Argument(help="The name or number of the key.")]
 Value = Annotated[
     str, typer.Argument(help="A number, true, false or a string. It must suit the key's type.")
 ]
 Delta = Annotated[str, typer.Argument(help="An integer, which may be negative.")]
-NUMBERS = {"ignore_unknown_options": True}  # so that -4 is parsed as a value, not as an option
+# With these settings, a command parses -4 as a value, not as an option.
+NUMBERS = {"ignore_unknown_options": True}
 Ttl = Annotated[
     float | None,
     typer.Option(
@@ -71,7 +73,10 @@ def get(
         str, typer.Argument(help="The name or number of a key. Omit it to show all keys.")
     ] = "",
     stale: Annotated[
-        bool, typer.Option("--stale", help="Read any one node's copy, which needs no quorum.")
+        bool,
+        typer.Option(
+            "--stale", help="Read one node's copy. It may be out of date, but needs no majority."
+        ),
     ] = False,
     node: Through = None,
     as_json: Json = False,
@@ -91,16 +96,19 @@ def get(
     if key:
         value = read(lambda store: store.get(key, stale=stale))
         if value is None:
-            keys = [name for name, _ in run(cluster, node, lambda store: store.items(stale=True))]
+            items = run(cluster, node, lambda store: store.items(stale=True))
+            keys = [name for name, _ in items]
             fail(f"there is no key {value_text(key)}: {_other_keys(key, keys)}")
         echo(json.dumps(value, default=to_json) if as_json else format_text(value))
         return
+
     values = dict(read(lambda store: store.items(stale=stale)))
     if as_json:
         echo(json.dumps(values, default=to_json))
     elif values:
         keys = sorted(values, key=natural_order)
-        echo("\n".join(table([[printable(one), value_text(values[one])] for one in keys])))
+        rows = [[printable(name), value_text(values[name])] for name in keys]
+        echo("\n".join(table(rows)))
     else:
         progress("the store is empty")
 
@@ -109,7 +117,10 @@ def _other_keys(missing: str, keys: list[str]) -> str:
     """Return a hint at those `keys` that the user may have meant by `missing`."""
     keys = sorted((key for key in keys if key != missing), key=natural_order)
     if below := [printable(key) for key in keys if key.startswith(missing)]:
-        return "these begin with it: " + ", ".join(below[:SHOWN] + ["..."] * (len(below) > SHOWN))
+        listed = ", ".join(below[:SHOWN])
+        if len(below) > SHOWN:
+            listed += ", ..."
+        return f"these begin with it: {listed}"
     if close := difflib.get_close_matches(missing, keys, 1):
         return f"did you mean {value_text(close[0])}?"
     return "'raftnow get' shows all keys"
@@ -135,7 +146,8 @@ def set_value(
     """
 
     async def write(store: Connection) -> None:
-        present = await store.get(key)  # its type decides how the text is parsed
+        # The type of the present value decides how the new text is parsed.
+        present = await store.get(key)
         needs_string = store.needs_string(key)
         if only_if is None:
             (new,) = read_values("set", present, value, needs_string=needs_string)
@@ -145,9 +157,13 @@ def set_value(
             expected, new = read_values("cas", present, only_if, value, needs_string=needs_string)
             if not await store.cas(key, expected, new, ttl=ttl):
                 raise raftnow.Rejected("compare-and-set failed: the current value is different")
-        if isinstance(new, str) and not needs_string and value.lstrip("+-").isdigit():
-            text = "%s holds a string, so the new value is a string, too"
-            progress(text % key_text(key) + ": for an integer, delete it first")
+
+        looks_like_integer = value.lstrip("+-").isdigit()
+        if looks_like_integer and isinstance(new, str) and not needs_string:
+            progress(
+                f"{key_text(key)} holds a string, so the new value is a string, too:"
+                " for an integer, delete it first"
+            )
 
     change(cluster, node, write)
 
@@ -205,11 +221,13 @@ def print_changes(cluster: str, key: str | None, seconds: float, as_json: bool) 
     async def await_quorum(store: Connection) -> None:
         while True:
             with contextlib.suppress(raftnow.Unavailable):
+                # Any key will do, because every read needs a quorum.
                 return await store.get(key or "0")
 
     async def follow_for_a_time(store: Connection) -> None:
-        tasks = map(asyncio.create_task, (follow(store), store.sleep(seconds or math.inf)))
-        done, pending = await asyncio.wait(list(tasks), return_when=asyncio.FIRST_COMPLETED)
+        following = asyncio.create_task(follow(store))
+        timer = asyncio.create_task(store.sleep(seconds or math.inf))
+        done, pending = await asyncio.wait([following, timer], return_when=asyncio.FIRST_COMPLETED)
         for task in pending:
             task.cancel()
         for task in done:
@@ -225,13 +243,14 @@ def backup(
 ) -> None:
     """Save all keys and values to a text file.
 
-    Ephemeral keys and keys that expire are left out.
+    Two kinds of keys are left out: keys that expire, and ephemeral keys, which
+    exist only while the node that set them is running.
     """
     loaded = ClusterConfig.load(cluster)
     with connect(cluster) as link:
         taken = backups.take(link, loaded)
     backups.save(taken, file)
-    progress("%d values saved in %s" % (len(taken["values"]), file))
+    progress(f"{len(taken['values'])} values saved in {file}")
 
 
 @group.command()
@@ -251,9 +270,11 @@ def restore(
         if not changes:
             progress("nothing to restore: the store has these values already")
             return
+
         for text in changes:
             progress(text)
         ConsoleReporter(yes).confirm("Make these changes?")
+
         with typer.progressbar(length=len(changes), file=sys.stderr) as bar:
             backups.restore(link, wanted, lambda: bar.update(1))
     progress("restored: the store has the values of the backup")

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 group = typer.Typer()
 QT_PACKAGES = ROOT / "host_ui" / "viewer" / "debian-packages.txt"
 DEMO_PORT = 5310
-TOUR_OPTIONS = {"tour", "port", "seed", "bug"}  # the tour has no use for the demo's other options
+# The tour accepts only these options of the demo.
+TOUR_OPTIONS = {"tour", "port", "seed", "bug"}
 SCREEN_S = 10  # timeout for connecting to the display
 # {example: a command to try}. For other apps, the demo suggests `status`.
 SUGGESTIONS = {"lamp": "set lamp false", "thermostat": "set goal 25", NO_APP: "set 2 34"}
@@ -43,20 +44,28 @@ def _parse_nodes(nodes: str, learners: str) -> tuple[list[str], list[str]]:
 
     Each argument is a number, or names with commas between.
     """
-    names: list[str] = []
-    for option, text in ("--nodes", nodes), ("--learners", learners):
-        is_number = re.fullmatch(r"-?[0-9]{1,9}", text)
-        given = [] if is_number else [name.strip() for name in text.split(",")]
-        count = len(given) or int(text)
-        first = len(names)
-        try:
-            check_size(first + count if count >= 0 else count)
-            named = {node_id: name for node_id, name in enumerate(names, 1) if name}
-            check_names(named | dict(enumerate(given, first + 1)))
-        except ValueError as error:
-            fail(f"{option}: {error}")
-        names += given or [""] * count
-    return names[:first], names[first:]
+    voter_names = _parse_names("--nodes", nodes, earlier=[])
+    learner_names = _parse_names("--learners", learners, earlier=voter_names)
+    return voter_names, learner_names
+
+
+def _parse_names(option: str, text: str, earlier: list[str]) -> list[str]:
+    """Return the names of the nodes that one option adds to the `earlier` nodes, or exit."""
+    try:
+        if re.fullmatch(r"-?[0-9]{1,9}", text):
+            count = int(text)
+            # A negative count must be rejected even if the total would be valid.
+            check_size(count if count < 0 else len(earlier) + count)
+            return [""] * count
+
+        names = [name.strip() for name in text.split(",")]
+        check_size(len(earlier) + len(names))
+        by_id = {node_id: name for node_id, name in enumerate(earlier, 1) if name}
+        by_id.update(enumerate(names, len(earlier) + 1))
+        check_names(by_id)
+        return names
+    except ValueError as error:
+        fail(f"{option}: {error}")
 
 
 def _parse_link(text: str, count: int, names: list[str]) -> set[int]:
@@ -67,7 +76,7 @@ def _parse_link(text: str, count: int, names: list[str]) -> set[int]:
             link = {read_node(end, dict(enumerate(names, 1))) for end in ends}
             if len(link) == 2 and max(link) <= count:
                 return link
-    fail("cannot cut '%s': name two of the nodes 1 to %d, like --cut 1-2" % (text, count))
+    fail(f"cannot cut '{text}': name two of the nodes 1 to {count}, like --cut 1-2")
 
 
 @group.command()
@@ -96,9 +105,7 @@ def demo(
     ] = None,
     example: Annotated[
         str,
-        typer.Option(
-            help="The example to run if there is no --app: {}.".format(", ".join(EXAMPLES))
-        ),
+        typer.Option(help=f"The example to run if there is no --app: {', '.join(EXAMPLES)}."),
     ] = FIRST,
     seed: Annotated[
         int,
@@ -131,8 +138,8 @@ def demo(
 ) -> None:
     """Run a cluster of simulated nodes, in the viewer or the terminal.
 
-    With neither a screen nor a terminal, it plays the tour, unless an option asks for something
-    else. The tour's exit code is 0 if all copies of the store agree.
+    With neither a screen nor a terminal, the demo behaves as with --tour, unless another option
+    asks for something else. The tour's exit code is 0 if all copies of the store agree.
     """
     from raftnow.tools.app.budget import Footprint
     from raftnow.tools.app.packing import sources
@@ -143,28 +150,36 @@ def demo(
     from raftnow.tools.sim.board.hardware import attach
 
     if example not in EXAMPLES:
-        fail("there is no example '{}': choose one of {}".format(example, ", ".join(EXAMPLES)))
+        fail(f"there is no example '{example}': choose one of {', '.join(EXAMPLES)}")
     make = Demo
     if bug:
         if bug not in BUGS:
-            fail("there is no bug '{}': choose one of {}".format(bug, ", ".join(BUGS)))
+            fail(f"there is no bug '{bug}': choose one of {', '.join(BUGS)}")
         make = partial(BrokenDemo, bug)
-        example = NO_APP  # the bugs are shown with the five integers
+        # The bugs are shown on an array of five integers, without an app.
+        example = NO_APP
+
     given = _given_options(context)
-    if tour and given - TOUR_OPTIONS:
-        fail(f"--tour cannot be combined with --{min(given - TOUR_OPTIONS)}: leave one of them out")
+    not_for_tour = given - TOUR_OPTIONS
+    if tour and not_for_tour:
+        fail(f"--tour cannot be combined with --{min(not_for_tour)}: leave one of them out")
+
     modules = sources(app) if app else {}
     viewer = None if plain or tour else _viewer_if_possible()
-    if tour or (viewer is None and not has_terminal() and given <= {"port", "seed"}):
+    is_unattended = viewer is None and not has_terminal()
+    if tour or (is_unattended and given <= {"port", "seed"}):
         _play_tour(port if "port" in given else 0, seed, bug)
         return
+
     gateway = gateway_settings_at(broker) if broker else {}
-    # Before the nodes' thread starts: Python 3.11 cannot parse source code in two threads at once.
+    # Analyse the app before the nodes' thread starts, because Python 3.11 cannot parse source code
+    # in two threads at once.
     footprint = Footprint(app) if app else None
     forecast = list(footprint.forecast(bool(gateway))) if footprint else []
+
     voters, sleepers = _parse_nodes(nodes, learners)
-    count = len(voters + sleepers)
     names = voters + sleepers
+    count = len(names)
     links = [_parse_link(text, count, names) for text in cut or ()]
     running = make(
         nodes=len(voters),
@@ -178,6 +193,7 @@ def demo(
         gateway=gateway,
         settings={"app_wifi": True} if footprint and footprint.wifi_import else {},
     )
+
     if hardware:
         try:
             attach(hardware, running.world.nodes.values())
@@ -190,16 +206,19 @@ def demo(
         running.world.links.row()
     for link in links:
         running.world.links.cut_link(*link)
+
     with running:
         cluster = running.cluster
-        progress("%d simulated nodes are running, at UDP port %d" % (count, cluster.port))
-        command = _own_command() + " " + SUGGESTIONS.get("" if app else example, "status")
+        progress(f"{count} simulated nodes are running, at UDP port {cluster.port}")
+        suggestion = "status" if app else SUGGESTIONS.get(example, "status")
+        command = f"{_own_command()} {suggestion}"
         if cluster.path != CLUSTER_FILE:
             command += f" --cluster {cluster.path}"
         hints = [*forecast, "try in another terminal: " + command]
         if isinstance(running, BrokenDemo):
             hints.append(f"node 3 has a bug: it {running.bug.says}")
         progress("\n".join(hints))
+
         if viewer is None:
             show(cluster, seconds, plain, with_output=True, hints=hints)
             return
@@ -264,7 +283,7 @@ def import_viewer() -> ModuleType:
 
 
 def _probe_screen() -> None:
-    """Start Qt in a subprocess, because it aborts or hangs if it fails. Raises NoWindow."""
+    """Start Qt in a subprocess, because Qt aborts or hangs on failure. Raises NoWindow."""
     no_answer = "the screen does not answer: check the variable DISPLAY"
     try:
         probe = subprocess.run(
@@ -279,6 +298,7 @@ def _probe_screen() -> None:
         raise NoWindow(no_answer) from None
     if probe.returncode == 0:
         return
+
     library = re.search(r"Cannot load library .*?: .*?(lib[\w+-]+\.so[.\d]*):", probe.stderr)
     if library and "could not connect to display" not in probe.stderr:
         raise NoWindow(_missing_library(library[1]))
@@ -378,9 +398,9 @@ def replay(
 
 @group.command()
 def check(file: Recording) -> None:
-    """Check a recording against Raft's safety invariants.
+    """Check that the nodes in a recording obeyed Raft's safety rules.
 
-    The exit code is 0 if they hold, and 1 if one is violated or nothing was checked.
+    The exit code is 0 if they did. It is 1 if a rule was broken, or if there was nothing to check.
     """
     from raftnow.host_ui.model.timeline import load_history
 
@@ -388,7 +408,7 @@ def check(file: Recording) -> None:
     if not history.model.checker.frames:
         fail(f"nothing was checked, because {file} has no frame from a node: record it again")
     echo("\n".join(invariant_report(history)))
-    raise typer.Exit(history.model.alarms > 0)
+    raise typer.Exit(1 if history.model.alarms else 0)
 
 
 @group.command()
@@ -402,10 +422,12 @@ def lesson(
     from raftnow.tools.sim.scenario.scenario import ScenarioError
 
     if name not in LESSONS and not os.path.isfile(name):
-        echo("\n".join("%-16s %s" % pair for pair in LESSONS.items()))
+        for lesson_name, title in LESSONS.items():
+            echo(f"{lesson_name:<16} {title}")
         if name:
             fail(f"there is no lesson {name}, and no file of that name: choose one of these")
         raise typer.Exit()
+
     try:
         code = _window("play " + name).teach(name, run_scenario)
     except ScenarioError as error:
@@ -424,7 +446,8 @@ def play(
 ) -> None:
     """Play a scenario, and print what happens.
 
-    docs/how-to/teaching.md explains scenarios.
+    A scenario is a text file of writes and faults for simulated nodes.
+    docs/how-to/teaching.md explains how to write one.
     """
     from raftnow.tools.sim.scenario import scenario
 
@@ -432,7 +455,8 @@ def play(
         if not name:
             echo(scenario.manual())
             return
-        echo(scenario.Scenario(scenario.found(name)).played().removesuffix("\n"))
+        output = scenario.Scenario(scenario.found(name)).played()
+        echo(output.removesuffix("\n"))
     except scenario.ScenarioError as error:
         fail(str(error))
     except (OSError, UnicodeDecodeError) as error:

@@ -10,7 +10,8 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.tools.cli.common import ClusterFile, fail, import_extra, progress
 
 group = typer.Typer()
-PASSWORD_MIN = 8  # at one guess per second, a PIN of four digits falls within three hours
+# At one guess per second, a PIN of four digits would be found within three hours.
+PASSWORD_MIN = 8
 
 
 @group.command()
@@ -24,7 +25,7 @@ def web(
         typer.Option(
             envvar="RAFTNOW_WEB_PASSWORD",
             show_default="a new one each time",
-            help="The password for other devices: at least %d characters." % PASSWORD_MIN,
+            help=f"The password for other devices: at least {PASSWORD_MIN} characters.",
         ),
     ] = "",
     cluster: ClusterFile = "",
@@ -33,28 +34,31 @@ def web(
     web_server = import_extra("raftnow.host_ui.web_server", "web")
     password = password or secrets.token_hex(PASSWORD_MIN // 2)
     if lan and len(password) < PASSWORD_MIN:
-        fail("the password is easy to guess: use at least %d characters" % PASSWORD_MIN)
+        fail(f"the password is easy to guess: use at least {PASSWORD_MIN} characters")
     server = web_server.Server(ClusterConfig.load(cluster), password if lan else "")
 
     def ready() -> None:
         if lan:
-            text = "open http://%s:%d with any user name, and the password %s"
-            progress(text % (_address(), port, password))
+            progress(
+                f"open http://{_address()}:{port} with any user name, and the password {password}"
+            )
             progress("the password is not encrypted: do this only in a network that you trust")
         else:
-            progress("open http://localhost:%d on this computer; press Ctrl-C to stop" % port)
+            progress(f"open http://localhost:{port} on this computer; press Ctrl-C to stop")
 
     try:
         server.run("0.0.0.0" if lan else "127.0.0.1", port, ready)
     except OSError as error:
-        fail("cannot use port %d (%s): choose another with --port" % (port, error.strerror))
+        fail(f"cannot use port {port} ({error.strerror}): choose another with --port")
 
 
 def _address() -> str:
     """Return this host's address on its local network."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            probe.connect(("192.0.2.1", 9))  # a documentation address (RFC 5737); nothing is sent
+            # Connecting a UDP socket sends nothing. RFC 5737 reserves this address for
+            # documentation.
+            probe.connect(("192.0.2.1", 9))
         except OSError:
             return socket.gethostname()
         return probe.getsockname()[0]
