@@ -1,14 +1,14 @@
-"""What needs USB: flashing, updating and rescuing real boards.
+"""Flashing, updating and rescuing real boards by USB.
 
-Only this folder opens serial ports for that, with esptool and mpremote.
+The modules reach a board with esptool and mpremote.
 
     flash.py            creates a cluster from new boards
-    writer.py           writes MicroPython to them, and saves what they had
+    writer.py           writes MicroPython to a board, and saves its old files
     roles.py            chooses a board as the collector, and takes it out of the cluster
     summary.py          reports what flashing has made
     update.py           performs a rolling firmware update
     secret_rotation.py  rotates the cluster secret
-    lock_out.py         does so after a theft, and deletes what the thief may have pushed
+    lock_out.py         rotates the secret after a theft, and deletes what the thief may have pushed
     recovery.py         recovers from a permanent loss of quorum
     ports.py            chooses the serial ports on which a command works
     chip.py             reads and writes flash through the bootloader (esptool)

@@ -27,10 +27,11 @@ from raftnow.tools.image.partitions import TABLE_ADDRESS
 # esptool hex-dumps every packet, even when tracing is off.
 loader.HexFormatter.__str__ = lambda self: ""
 
-# Each opening of the port tries one of these: esptool's mode, and how many of its reset sequences.
+# Each opening of the port makes one attempt: (esptool's connect mode, its number of tries).
 # After native USB has reconnected, or the user has pressed BOOT, the chip needs no further reset.
 _ATTEMPTS = (("default-reset", 4), ("no-reset", 1))
-_AUTOMATIC_ATTEMPTS = 4  # before the user is asked
+# After this many attempts, the user is asked to press the buttons.
+_AUTOMATIC_ATTEMPTS = 4
 _TIMEOUT_S = 3
 # esptool's packet reader is a generator, so it raises StopIteration once the port has failed.
 _LOST = (*PORT_ERRORS, StopIteration)
@@ -38,14 +39,12 @@ _FAST_BAUD = 460800
 _CHUNK = 0x10000
 _SECTOR = 4096
 _LITTLEFS_MAGIC_OFFSET = 8  # littlefs SPEC.md, "LFS_TYPE_SUPERBLOCK"
-# Occupies the partition table's sector while everything else is written. The board cannot boot in
-# that state, and an interrupted run can resume without asking again.
+# This mark occupies the partition table's sector while everything else is written. The board cannot
+# boot in that state, and an interrupted run can resume without asking again.
 _MARK = b"raftnow writes this board, run it again "
-_BLANK = 0x40000  # bytes erased per data partition: more than MicroPython or raftnow inspect
-_NO_ANSWER = (
-    "no ESP32 answers at %s: is it the right port? If so, hold the board's BOOT button, press"
-    " RESET, and run this again"
-)
+# This many bytes of each data partition are erased, which is more than MicroPython or raftnow
+# inspect.
+_BLANK = 0x40000
 _PRESS_BOOT = (
     "does not enter its bootloader: hold the board's BOOT button, press RESET, and release BOOT,"
     f" within {BUTTON_S} s"
@@ -101,12 +100,16 @@ class Chip:
         for attempt in itertools.islice(attempts, _AUTOMATIC_ATTEMPTS):
             if esp := self._detect(*attempt):
                 return esp
+
         self._say(_PRESS_BOOT)
         end_s = time.monotonic() + BUTTON_S
         while time.monotonic() < end_s:
             if esp := self._detect(*next(attempts)):
                 return esp
-        raise NotRunning(_NO_ANSWER % self.port)
+        raise NotRunning(
+            f"no ESP32 answers at {self.port}: is it the right port? If so, hold the board's BOOT"
+            " button, press RESET, and run this again"
+        )
 
     def _detect(self, mode: str, resets: int) -> esptool.ESPLoader | None:
         """Open the port anew. Return None if no bootloader answers, or the port vanishes."""
@@ -114,7 +117,8 @@ class Chip:
         line: Any = serial_of(self._opened.enter_context(self._port.opened(_TIMEOUT_S, _TIMEOUT_S)))
         line.open = _refuse_to_reopen
         try:
-            line.inter_byte_timeout = None  # mpremote has set one
+            # Remove the timeout that mpremote has set.
+            line.inter_byte_timeout = None
             return esptool.detect_chip(line, connect_mode=mode, connect_attempts=resets)
         except esptool.FatalError as error:
             if "Failed to autodetect" in str(error):
@@ -160,8 +164,9 @@ class Chip:
             return action(self._esp)
 
     def _reject(self, what: str) -> NoReturn:
-        text = "the board at %s has %s: use one with %s"
-        raise BoardError(text % (self.port, what, ", ".join(images.KINDS)))
+        raise BoardError(
+            f"the board at {self.port} has {what}: use one with {', '.join(images.KINDS)}"
+        )
 
     def __enter__(self) -> Self:
         return self
@@ -174,13 +179,15 @@ class Chip:
     def _reset(self) -> None:
         """Leave the bootloader.
 
-        A reset by native USB does not sample the BOOT pin again, but the watchdog's does (esptool's
-        manual, "Leaving Download Mode in USB-Serial/JTAG Mode"). esptool has none for a C6.
+        A reset by native USB does not sample the BOOT pin again, but a watchdog reset does
+        (esptool's manual, "Leaving Download Mode in USB-Serial/JTAG Mode"). esptool has no
+        watchdog reset for an ESP32-C6.
         """
         esp: Any = self._esp  # Only the classes of some chips have the register below.
         if not (esp.uses_usb_jtag_serial() or esp.uses_usb_otg()):
             esptool.reset_chip(esp, "hard-reset")
             return
+
         if hasattr(esp, "RTC_CNTL_FORCE_DOWNLOAD_BOOT_MASK"):
             # MicroPython enters the bootloader by this bit, which only "hard-reset" would clear.
             esp.write_reg(esp.RTC_CNTL_OPTION1_REG, 0, esp.RTC_CNTL_FORCE_DOWNLOAD_BOOT_MASK)
@@ -192,10 +199,11 @@ class Chip:
 
     def mac(self) -> str:
         """Return the Wi-Fi MAC address in hex."""
-        return bytes(self._call(lambda esp: esp.read_mac("BASE_MAC")) or ()).hex()
+        octets = self._call(lambda esp: esp.read_mac("BASE_MAC"))
+        return bytes(octets).hex() if octets else ""
 
     def psram(self) -> str:
-        """Return esptool's words for the PSRAM in the chip, or "". It cannot see one beside it."""
+        """Return esptool's description of embedded PSRAM, or "". External PSRAM is not detected."""
         # Each chip's class has this method, but their base class does not declare it.
         features = self._call(methodcaller("get_chip_features"))
         return next((text for text in features if text.startswith("Embedded PSRAM")), "")
@@ -218,11 +226,13 @@ class Chip:
     def can_mount(self) -> bool:
         """Return whether MicroPython can mount the file system under the raftnow partition table.
 
-        It can if the area is blank, and so gets formatted, or if one of the first two sectors has a
-        littlefs superblock.
+        Mounting works if the area is blank, and so gets formatted, or if one of the first two
+        sectors has a littlefs superblock.
         """
         start = partitions.JOURNAL.end
-        return self.holds(start, b"\xff" * _SECTOR) or any(
+        if self.holds(start, b"\xff" * _SECTOR):
+            return True
+        return any(
             self.holds(sector + _LITTLEFS_MAGIC_OFFSET, b"littlefs")
             for sector in (start, start + _SECTOR)
         )
@@ -245,6 +255,7 @@ class Chip:
                 if partition.type == partitions.TYPE_DATA
             ]
             parts = [(TABLE_ADDRESS, _MARK), *blanks, *parts, image.table]
+
         chunks = [
             (address + at, data[at : at + _CHUNK])
             for address, data in parts

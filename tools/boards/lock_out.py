@@ -49,6 +49,7 @@ def lock_out(
     cluster = _without(cluster, stolen)
     if not any(board.role == NODE for board in cluster.boards):
         raise BoardError("no node would be left, so nothing was changed: plug in your nodes")
+
     if pending := _with_old_secret(cluster):
         flasher.confirm_deletion(pending)
     cluster.save(path)
@@ -62,6 +63,7 @@ def lock_out(
             f"these boards do not have the new secret yet: {left}. Plug them in, and run"
             " 'raftnow cluster rotate-secret'. To lock one of them out, add --stolen"
         )
+
     _undo_what_a_thief_has_committed(cluster)
     replace(cluster, is_compromised=False).save(path)
     text = "all boards use the new secret now. Flash or push your app, and check the store"
@@ -78,10 +80,12 @@ def _without(cluster: ClusterConfig, stolen: list[BoardEntry]) -> ClusterConfig:
     is_leaked = any(board.secret_number == cluster.secret_number for board in stolen)
     if cluster.is_compromised and not is_leaked:
         return cluster  # An earlier run has made the new secret.
+
     if cluster.next_secret:
         cluster = cluster.with_next_secret()
     cluster.begin_secret_rotation()
-    # No board keeps pushed settings, so the revisions, which a thief can use up, begin again.
+    # A thief may have used up the revision numbers. They can restart at 0, because no board keeps
+    # its pushed settings.
     return replace(cluster.with_next_secret(), is_compromised=True, revision=0)
 
 

@@ -36,6 +36,11 @@ FIGURES = {
     "heap of the node without its app: in use, and free, bytes": "gc.mem_alloc(), unused_heap()",
     "memory left for Wi-Fi, bytes": "sum([r[1] for r in esp32.idf_heap_info(esp32.HEAP_DATA)])",
 }
+# These constants locate the fields of an ESP-IDF image header.
+_FLASH_SPEED_AT = 3
+_FLASH_SPEED_MASK = 0x0F
+_CHIP_ID_AT = 12
+
 _RECORD_BYTES = 64  # about one log entry in the journal
 _FRAMES = 100
 _FRAME_BYTES = 100
@@ -61,11 +66,18 @@ def measure_board(port: Port) -> dict:
 
 def flash_mhz(header: bytes) -> int | None:
     """Return the flash clock in the `header` of an application, or None if it names none."""
-    if header[0] != images.MAGIC or not (kind := images.BY_NUMBER.get(header[12])):
+    if header[0] != images.MAGIC:
         return None
-    # The fastest comes first. An ESP32-C6 has one code for 80 and 40 MHz, and uses 80.
+    kind = images.BY_NUMBER.get(header[_CHIP_ID_AT])
+    if kind is None:
+        return None
+
+    # esptool lists the fastest speed first. A C6 has one code for 80 and 40 MHz, and uses 80.
     speeds = CHIP_DEFS[kind.name.replace("-", "").lower()].FLASH_FREQUENCY
-    return next((int(name[:-1]) for name in speeds if speeds[name] == header[3] & 15), None)
+    for name, code in speeds.items():
+        if code == header[_FLASH_SPEED_AT] & _FLASH_SPEED_MASK:
+            return int(name.removesuffix("m"))
+    return None
 
 
 def _compare_work(board: SerialBoard) -> dict:
@@ -73,22 +85,27 @@ def _compare_work(board: SerialBoard) -> dict:
     answer = _ask(board, "mhz(), image_header(), work_us(attach)")
     if isinstance(answer, str):
         return {"processor time": answer}
+
     mhz, header, measured = answer
     speed = flash_mhz(bytes(header))
-    found = {"MHz": mhz, "flash MHz": speed or "unknown; the model assumes %d" % model.FLASH_MHZ}
+    found = {"MHz": mhz, "flash MHz": speed or f"unknown; the model assumes {model.FLASH_MHZ}"}
+
     for (kind, frame_type, is_leader, size), time_us in sorted(measured.items()):
         if kind == "sync":
-            continue  # these nodes have no storage
+            continue  # The measured nodes have no storage.
         instructions, misses, _ = model.costs().counts(kind, frame_type, is_leader, size)
         name = model.cost_name(kind, frame_type, is_leader)
-        label = "%s (%s: %d)" % (name, probes.KINDS[kind][1], size) if size else name
+        label = name
+        if size:
+            unit = probes.KINDS[kind][1]
+            label += f" ({unit}: {size})"
         model_us = model.duration_us(instructions, misses, mhz, speed or model.FLASH_MHZ)
         found[label] = _side_by_side(time_us, model_us)
     return found
 
 
 def _compare_flash(board: SerialBoard) -> dict:
-    answer = _ask(board, "flash_us(%d)" % _RECORD_BYTES)
+    answer = _ask(board, f"flash_us({_RECORD_BYTES})")
     if isinstance(answer, str):
         return {"flash": answer}
     erase_us, write_us = answer
@@ -114,9 +131,9 @@ def listen(sender: Port, receiver: Port) -> dict:
             _prepare(board)
             board.run("start_radio()")
         for rate in _RATES:
-            _ask(second, "receive()")  # empties the buffer
-            found["%d frames at %s" % (_FRAMES, rate)] = {
-                "ms": _ask(first, "send('RATE_%s', %d, %d)" % (rate, _FRAMES, _FRAME_BYTES)),
+            _ask(second, "receive()")  # This call empties the receive buffer.
+            found[f"{_FRAMES} frames at {rate}"] = {
+                "ms": _ask(first, f"send('RATE_{rate}', {_FRAMES}, {_FRAME_BYTES})"),
                 "received, lost in a full buffer, dBm": _ask(second, "receive()"),
             }
     return found
@@ -132,8 +149,9 @@ def _prepare(board: SerialBoard) -> dict:
     """Load measure_on_board.py on the board, and return its model and MicroPython version."""
     identity = provision.identify(board)
     if not identity.is_ours:
-        text = "the board at %s does not have our firmware: run 'raftnow flash' first"
-        raise BoardError(text % board.port)
+        raise BoardError(
+            f"the board at {board.port} does not have our firmware: run 'raftnow flash' first"
+        )
     board.run(CODE.read_text("utf-8"))
     kind = identity.machine if identity.number is not None else "a virtual board"
     return {"board": kind, "MicroPython": _ask(board, "repr(os.uname().version)")}

@@ -28,14 +28,21 @@ if TYPE_CHECKING:
     from raftnow.raft.core import Raft
 
 _TIMES = 15  # samples per median
-_ERASE = 6  # ioctl
+_ERASE = 6  # the ioctl that erases a block
 _MARK = b"raftnow measure"
-_RXBUF_BYTES = 16_384  # holds all frames of one `send`, so the receiver need not keep pace
+# The receive buffer holds all frames of one `send`, so the receiver need not keep pace.
+_RXBUF_BYTES = 16_384
 _QUEUE_MAX = 16  # frames in the transmit queue
-_STALLED_MS = 8000  # less than the host waits for an answer
+# The board gives up on a stalled radio before the host gives up on the board.
+_STALLED_MS = 8000
 _OWN = {"cluster": "measure", "secret": "00" * 16, "voters": [1, 2]}
-_STEP_MS = 10  # of the clock that the two nodes share
-_ENTER, _LEAVE, _SWITCH = range(3)  # as in tools.sim.timing.probes
+# The clock that the two nodes share advances in steps of this length.
+_STEP_MS = 10
+# tools.sim.timing.probes passes these numbers to `_Stopwatch.mark`, as its `move`.
+_ENTER = 0
+_LEAVE = 1
+_SWITCH = 2
+_RX_DROPPED = 4  # the index of rx_dropped_packets in `espnow.stats()`
 
 
 class _NoSpool:
@@ -129,17 +136,20 @@ class _Stopwatch:
     def __init__(self, raft: "Raft") -> None:
         self.samples = {}
         self._raft = raft
-        self._stack = [[None, 0]]  # of [key of `samples`, us so far]
+        # Each piece of unfinished work is [its key in `samples`, its time so far in us]. The
+        # innermost one is last.
+        self._stack = [[None, 0]]
         self._since_us = time.ticks_us()
 
     def mark(self, move: int, kind: "str | None", frame_type: int, size: int) -> None:
         stack = self._stack
         stack[-1][1] += time.ticks_diff(time.ticks_us(), self._since_us)
-        key = kind and (kind, frame_type, self._raft.role == LEADER, size)
+        key = (kind, frame_type, self._raft.role == LEADER, size) if kind else None
         if move in (_LEAVE, _SWITCH):
             finished, took_us = stack.pop()
             if finished:
-                self.samples[finished] = self.samples.get(finished, [])[1 - _TIMES :] + [took_us]
+                times_us = self.samples.get(finished, []) + [took_us]
+                self.samples[finished] = times_us[-_TIMES:]
         if move in (_ENTER, _SWITCH):
             stack.append([key, 0])
         elif move != _LEAVE:
@@ -190,16 +200,22 @@ def work_us(attach: "Callable[[Driver, Callable], object]") -> dict:
     for driver, stopwatch in zip(drivers, stopwatches):  # noqa: B905  MicroPython has no `strict`
         attach(driver, stopwatch.mark)
         driver.start()
+
     for now_ms in range(0, 5000, _STEP_MS):
         for driver in drivers:
             driver.step()
             if driver.raft.role == LEADER and now_ms % 200 == 0:
                 driver.replica.propose(set_command("lamp", now_ms), lambda *result: None)
         if now_ms % 500 == 0:
-            print(end=" ")  # or the host would give up on a slow board
-    found = {("collect", 0, False, 0): _median([_time_us(gc.collect) for _ in range(_TIMES)])}
+            # Without any output, the host would give up on a slow board.
+            print(end=" ")
+
+    collect_us = _median([_time_us(gc.collect) for _ in range(_TIMES)])
+    found = {("collect", 0, False, 0): collect_us}
     for stopwatch in stopwatches:
-        found.update({k: _median(us) for k, us in stopwatch.samples.items() if len(us) == _TIMES})
+        for key, times_us in stopwatch.samples.items():
+            if len(times_us) == _TIMES:
+                found[key] = _median(times_us)
     return found
 
 
@@ -235,7 +251,8 @@ def flash_us(size: int) -> "tuple[int, int]":
     sector = storage.take_sector()
     storage.invalidate_sector(sector)
     erase_us = _time_us(partition.ioctl, _ERASE, sector)
-    # The first write after an erase is much slower than those that a node meets.
+
+    # The first write after an erase is much slower than a node's usual writes, so take a median.
     offsets = range(ring_storage.SECTOR // 2, ring_storage.SECTOR, 256)
     write_us = _median([_time_us(partition.writeblocks, sector, bytes(size), at) for at in offsets])
     storage.erase_sector(sector)
@@ -265,7 +282,10 @@ def send(name: str, count: int, size: int) -> int:
 def _wait_for_queue(most: int) -> None:
     """Wait until at most `most` frames are in the transmit queue."""
     began_ms = time.ticks_ms()
-    while radio.espnow.stats()[0] - radio.espnow.stats()[1] > most:
+    while True:
+        queued, sent = radio.espnow.stats()[:2]
+        if queued - sent <= most:
+            return
         if time.ticks_diff(time.ticks_ms(), began_ms) >= _STALLED_MS:
             raise OSError("the radio sends nothing")
 
@@ -284,5 +304,8 @@ def receive() -> "tuple[int, int, int]":
         if radio.receive() and radio.frame[: len(_MARK)] == _MARK:
             count += 1
             dbm += radio.rssi
-    before, dropped = dropped, radio.espnow.stats()[4]  # rx_dropped_packets
-    return count, dropped - before, dbm // count if count else 0
+
+    dropped_before = dropped
+    dropped = radio.espnow.stats()[_RX_DROPPED]
+    mean_dbm = dbm // count if count else 0
+    return count, dropped - dropped_before, mean_dbm

@@ -26,7 +26,9 @@ def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[P
         BoardError: No board was found, or several without `want_all`.
     """
     virtual = sorted(pathlib.Path(cluster).parent.glob("*/port")) if cluster else []
-    found = {port.name: port for port in [*map(_virtual, virtual)] or ports.find()}
+    available = [_virtual(path) for path in virtual] if virtual else ports.find()
+    found = {port.name: port for port in available}
+
     if named:
         return [found.get(name) or Port.named(name) for name in named]
     if not found:
@@ -36,7 +38,7 @@ def choose(named: list[str] | None, want_all: bool, cluster: str = "") -> list[P
         )
     if len(found) > 1 and not want_all:
         raise BoardError(
-            "there are %d boards (%s): pass --all, or select one with --port"
-            % (len(found), ", ".join(found))
+            f"there are {len(found)} boards ({', '.join(found)}): pass --all, or select one with"
+            " --port"
         )
     return list(found.values())

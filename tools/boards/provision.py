@@ -1,7 +1,8 @@
 """Provisioning of a board's files: the boot files, the config and the user's app.
 
 The firmware's modules are not files: they are frozen into MicroPython (tools/image/firmware.py).
-The app's modules are both. Its file says what to run, and what to freeze into the next image.
+The app's modules are frozen too, and are also kept in one file. That file tells the firmware what
+to run, and tells the next `raftnow flash` what to freeze into the new image.
 """
 
 import contextlib
@@ -29,7 +30,10 @@ APP_SOURCE = "/app.py"
 _APP = "/" + app_files.FLASHED
 _PUSHED = "/" + APP_FOLDER
 _LOGS = ("/raftnow-boot.log", "/raftnow-logs/crash.old", "/raftnow-logs/crash.log")
-_UP, _UP_S = ", up", 10  # what a board prints once the firmware is running
+_UP = ", up"  # A board prints this once the firmware is running.
+_UP_S = 10
+_DIGEST_BYTES = 32
+_BLOCK_BYTES = 4096
 
 _IDENTIFY = f"""
 import binascii, esp32, json, network, os
@@ -108,12 +112,14 @@ class BoardIdentity(NamedTuple):
 
     chip: str  # the Wi-Fi MAC in hex
     machine: str  # the hardware that MicroPython was built for
-    is_ours: bool = True  # has the raftnow firmware and partition table, and a mounted file system
-    has_joined: bool = True  # has had a journal since its flash was erased
+    # Whether the board has the raftnow firmware and partition table, and a mounted file system.
+    is_ours: bool = True
+    # Whether the board has had a journal since its flash was erased.
+    has_joined: bool = True
     number: int | None = None  # the chip model (images.Kind.number); None for a virtual board
     has_psram: bool = False
     frozen: str = ""  # the digests of the frozen modules of an app, separated by spaces
-    pushed_app: int = 0  # the number of the pushed app that it runs
+    pushed_app: int = 0  # the number of the pushed app that the board runs
 
     @property
     def kind(self) -> images.Kind | None:
@@ -123,7 +129,11 @@ class BoardIdentity(NamedTuple):
     @property
     def model(self) -> str:
         """The name of the chip for `chips.model`, or "" for a virtual board."""
-        return self.kind.name + chips.WITH_PSRAM * self.has_psram if self.kind else ""
+        if self.kind is None:
+            return ""
+        if self.has_psram:
+            return self.kind.name + chips.WITH_PSRAM
+        return self.kind.name
 
 
 def identify(board: SerialBoard) -> BoardIdentity:
@@ -139,7 +149,9 @@ def identify(board: SerialBoard) -> BoardIdentity:
 
 def runs(board: SerialBoard, application: bytes) -> bool:
     """Return whether the board runs `application`, by comparing the trailing SHA-256."""
-    return board.run(_END % divmod(len(application) - 32, 4096)).strip() == application[-32:].hex()
+    block, offset = divmod(len(application) - _DIGEST_BYTES, _BLOCK_BYTES)
+    digest_on_board = board.run(_END % (block, offset)).strip()
+    return digest_on_board == application[-_DIGEST_BYTES:].hex()
 
 
 def config_of(board: SerialBoard) -> dict:
@@ -164,14 +176,15 @@ def _table(board: SerialBoard, path: str) -> dict:
 def forget(board: SerialBoard) -> None:
     """Wipe a board's cluster state: config, apps, pushed settings, journal and "joined" flag."""
     # The config is deleted first: without it, the firmware does not start after an interruption.
-    board.run(_DELETE % (f"== {CONFIG!r}"))
-    board.run(_DELETE % ("in %r" % [_APP, _PUSHED]) + _ERASE_JOURNAL)
+    board.run(_DELETE % f"== {CONFIG!r}")
+    delete_apps = _DELETE % f"in {[_APP, _PUSHED]!r}"
+    board.run(delete_apps + _ERASE_JOURNAL)
     erase_integers(board, "joined", nvs.DIVERGED, *_PUSHED_KEYS)
 
 
 def delete_files(board: SerialBoard) -> None:
     """Delete all files except the config, and so all code and settings that an app could leave."""
-    board.run(_DELETE % (f"!= {CONFIG!r}"))
+    board.run(_DELETE % f"!= {CONFIG!r}")
     erase_integers(board, *_PUSHED_KEYS)
 
 
@@ -199,13 +212,14 @@ def app_on(board: SerialBoard) -> Files:
 
 
 def pushed_modules(board: SerialBoard, number: int) -> dict[str, bytes]:
-    """Return the `modules_of` the pushed app `number`, or {} if the board does not have it."""
-    path = "%s/%d" % (_PUSHED, number)
+    """Return {module path: .mpy data} of the pushed app `number`, or {} if it is missing."""
+    path = f"{_PUSHED}/{number}"
     return modules_of({_APP: board.read(path)} if path in board.files() else {})
 
 
 def modules_of(app: Files) -> dict[str, bytes]:
     """Return {module path: .mpy data} of a `compiled_app`, or {} if it is empty or damaged."""
+    # The firmware's loader reads the app from this stand-in for a board's file system.
     files: Any = SimpleNamespace(open=lambda name, mode: io.BytesIO(app.get(_APP, b"")))
     try:
         return read_modules(app_files.load(files, 0))
@@ -224,7 +238,8 @@ def logs(port: Port) -> dict[str, str]:
             path: board.read(path).decode(errors="replace") for path in _LOGS if path in present
         }
         board.restart()
-        with contextlib.suppress(BoardError):  # it may crash again
+        # The board may crash again. Its logs are wanted all the same.
+        with contextlib.suppress(BoardError):
             board.wait_for(_UP, _UP_S)
         return noted
 
@@ -241,5 +256,6 @@ def provision(board: SerialBoard, files: Files, config: dict) -> int:
             board.write(path, data)
             sent += 1
     if _APP in files and APP_SOURCE in present:
-        board.delete(APP_SOURCE)  # the board would run it instead
+        # The board would run this file instead of the new app.
+        board.delete(APP_SOURCE)
     return sent

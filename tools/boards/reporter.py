@@ -58,6 +58,7 @@ class ConsoleReporter:
         options = [printable(f"{port} ({what})") for port, what in ports.items()]
         if not sys.stdin.isatty():
             raise BoardError(f"{question} Name one with --port: {', '.join(options)}")
+
         for number, option in enumerate(options, 1):
             self._bars.console.print(f"{number}  {option}", markup=False)
         while True:
@@ -66,7 +67,7 @@ class ConsoleReporter:
                 return list(ports)[number - 1]
 
     def ask(self, question: str) -> bool:
-        """Return the answer to a question that only a person may answer; without one, False."""
+        """Ask a question that only a person may answer. Return False if nobody can be asked."""
         if self._yes or not sys.stdin.isatty():
             return False
         return typer.confirm(printable(question), err=True)

@@ -14,21 +14,23 @@ from raftnow.tools.boards import BoardError, Reporter
 from raftnow.tools.cluster.removal import remove_member
 
 _LEADER_S = 5
-_VOTERS_MIN = 3  # to survive a failure
+# A cluster needs this many voters to survive a failure.
+_VOTERS_MIN = 3
 
 
 def port_for_collector(
     ports: Sequence[Port], path: Path, choose: Callable[[str, dict[str, str]], str]
 ) -> Port:
-    """Return the one of `ports` whose board is no node yet, or else the user's choice.
+    """Return the only port whose board is not a node yet, or else let the user choose.
 
     Args:
-        ports: The boards on USB. Only those that the cluster file has are asked who they are.
+        ports: The boards on USB. Only the ports in the cluster file are opened.
         path: The cluster file, which need not exist.
         choose: ConsoleReporter.choose.
     """
     if len(ports) == 1:
         return ports[0]
+
     nodes = {}
     recorded = {}
     if path.exists():
@@ -38,6 +40,7 @@ def port_for_collector(
             with contextlib.suppress(BoardError):
                 node = cable.identify(port.name, cluster)
                 nodes[port] = node_label(node, cluster.names.get(node))
+
     spare = [port for port in ports if port not in nodes]
     # A silent board at a node's port may be a node that sleeps.
     if len(spare) == 1 and spare[0].name not in recorded:
@@ -59,6 +62,7 @@ def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
         raise BoardError(
             f"this is {label}, the cluster's only voter: use another board as the collector"
         )
+
     question = (
         f"This is {label} of the cluster. As a collector, it loses its apps and its copy of the"
         " store. Should it leave, and become the collector?"
@@ -70,6 +74,7 @@ def release(cluster: ClusterConfig, node: int, reporter: Reporter) -> None:
             f" while a node is on USB. {question}"
         )
     reporter.confirm(question)
+
     if node in voters and len(voters) == 2:
         # The other voter alone is no majority, so it could not commit the removal afterwards.
         try:
@@ -89,7 +94,7 @@ def remove(cluster: ClusterConfig, node: int) -> str:
 
 
 def _voters(cluster: ClusterConfig) -> set[int]:
-    """Return the voters according to the nodes or, if none answers, those that formed them."""
+    """Return the voters according to the nodes or, if none answers, the first voters."""
     with contextlib.suppress(LinkError), Link.to(cluster) as link:
         link.run(link.leader, _LEADER_S)
         if members := link.known_members():

@@ -14,7 +14,7 @@ _FORM_S = 15  # A node that has to search all channels finds its cluster within 
 
 
 def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], object]) -> bool:
-    """Look at the cluster after the boards with the MAC addresses `chips` were flashed.
+    """Describe the cluster after the boards with the MAC addresses `chips` were flashed.
 
     Returns:
         False if there is no leader, although all nodes were flashed and so have power.
@@ -26,14 +26,14 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
         say(_how_to_join(cluster))
         say(_next_command(cluster))
         return True
+
     count = len(cluster.node_ids)
-    say(
-        f"The cluster {cluster.name} has {count} {'node' if count == 1 else 'nodes'}:"
-        f" {_labels(cluster, cluster.node_ids)}."
-    )
+    noun = "node" if count == 1 else "nodes"
+    say(f"The cluster {cluster.name} has {count} {noun}: {_labels(cluster, cluster.node_ids)}.")
     if not cluster.nodes:
         say("None of them may vote, so there is no leader yet: flash a board without --no-vote.")
         return True
+
     try:
         with Link.to(cluster) as link:
             _wait_until_joined(link, nodes - set(cluster.sleepers))
@@ -42,10 +42,12 @@ def report(cluster: ClusterConfig, chips: Collection[str], say: Callable[[str], 
     except LinkError as error:
         say(f"The boards have started, but this host cannot watch them: {error}")
         return True
+
     if found is None or found["leader"] is None:
         say(f"There is no leader after {_FORM_S} s. {_likely_reason(cluster, heard, nodes)}")
         say("'raftnow status' looks again.")
         return nodes != cluster.node_ids
+
     say(f"The leader is {_labels(cluster, [found['leader']])}, as seen through {found['via']}.")
     say(_tolerance(cluster, found))
     for problem in found["problems"]:
@@ -110,7 +112,10 @@ def _next_command(cluster: ClusterConfig) -> str:
 
 
 def _command(cluster: ClusterConfig, target: str, words: str) -> str:
-    """Return `make target` for a user of make, who may lack `raftnow` on the path."""
+    """Return the command with the arguments `words`, as the user should type it.
+
+    A user who came through make may lack `raftnow` on the path, and gets make's `target` instead.
+    """
     option = "" if cluster.path == PATH else f"--cluster {shlex.quote(str(cluster.path))}"
     if "MAKELEVEL" not in os.environ:
         return f"raftnow {words} {option}".rstrip()

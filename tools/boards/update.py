@@ -16,8 +16,8 @@ from raftnow.tools.boards import BoardError
 
 LEADER_S = 20
 READ_S = 10
-BACK_S = 60  # a board must restart and catch up within this time
-REACHABLE_MS = 3000  # a healthy node sends more often than this
+BACK_S = 60  # A board must restart and catch up within this time.
+REACHABLE_MS = 3000  # A healthy node is never silent for this long.
 
 
 class Target(Protocol):
@@ -31,12 +31,12 @@ class Target(Protocol):
 
 
 class UsbTarget:
-    """The Target at `port`. `update` is that method of a flash.Flasher."""
+    """The Target at `port`. `update` is the method `Flasher.update`."""
 
     def __init__(self, port: Port, cluster: ClusterConfig, update: Callable[[Port], int]) -> None:
-        self.node = {board.chip: board.id for board in cluster.boards}.get(
-            port.mac or port.chip or ""
-        )
+        node_ids = {board.chip: board.id for board in cluster.boards}
+        mac = port.mac or port.chip or ""
+        self.node = node_ids.get(mac)
         self._port = port
         self._update = update
 
@@ -64,15 +64,19 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
         _check(link, voters)
         leader = link.wait_leader(LEADER_S)
         board = next((board for board in waiting if board.node != leader), waiting[0])
-        able = [node for node in done if node in voters]
+
+        successors = [node for node in done if node in voters]
         if board.node == leader:
-            able += [node for node in voters if node != leader]
-        if board.node in (leader, None) and leader not in done and able:
-            _relieve(link, leader, able, on_progress)
+            successors += [node for node in voters if node != leader]
+        may_be_leader = board.node in (leader, None) and leader not in done
+        if may_be_leader and successors:
+            _relieve(link, leader, successors, on_progress)
+
         boots = {node: seen.boot for node, seen in link.client.nodes.items()}
         committed = link.read(link.wait_leader(LEADER_S), READ_S).applied_index
         node = board.install()
         waiting.remove(board)
+
         if not node:
             on_progress("the collector restarts")
             link.wait_leader(BACK_S)
@@ -86,9 +90,12 @@ def rolling(link: Link, boards: Iterable[Target], on_progress: Callable[[str], o
 def _relieve(
     link: Link, leader: int, successors: list[int], on_progress: Callable[[str], object]
 ) -> None:
-    """Transfer leadership to the first of `successors` that can lead. In a row, none may."""
+    """Transfer leadership to the first of `successors` that can lead.
+
+    If the nodes are spread out in a row, it may be that no successor reaches a majority.
+    """
     for node in dict.fromkeys(successors):
-        on_progress("transferring leadership to node %d from node %d" % (node, leader))
+        on_progress(f"transferring leadership to node {node} from node {leader}")
         try:
             return admin.transfer(link, node, LEADER_S)
         except LinkError as error:
@@ -99,16 +106,18 @@ def _relieve(
 def _check(link: Link, voters: list[int]) -> None:
     """Raise BoardError unless all voters are reachable, since each restart takes one down."""
 
+    def is_silent(node: int) -> bool:
+        seen = link.client.nodes.get(node)
+        return seen is None or link.now_ms() - seen.last_seen_ms > REACHABLE_MS
+
     def silent() -> list[int]:
-        now_ms = link.now_ms()
-        nodes = link.client.nodes
-        return [
-            n for n in voters if n not in nodes or now_ms - nodes[n].last_seen_ms > REACHABLE_MS
-        ]
+        return [node for node in voters if is_silent(node)]
 
     if not link.run(lambda: not silent(), READ_S):
-        text = "%s is silent, and the others must restart: switch it on, or remove it first"
-        raise BoardError(text % link.client.label(silent()[0]))
+        label = link.client.label(silent()[0])
+        raise BoardError(
+            f"{label} is silent, and the others must restart: switch it on, or remove it first"
+        )
 
 
 def _wait_for(link: Link, node: int, before: tuple[int, int] | None, committed: int) -> None:
@@ -116,13 +125,14 @@ def _wait_for(link: Link, node: int, before: tuple[int, int] | None, committed: 
 
     def is_back() -> bool:
         seen = link.client.nodes.get(node)
-        if seen is None or seen.store is None or seen.store[0] < committed:
+        if seen is None or seen.store is None:
             return False
-        return before is None or seen.boot > before
+        applied_index = seen.store[0]
+        has_restarted = before is None or seen.boot > before
+        return has_restarted and applied_index >= committed
 
     if not link.run(is_back, BACK_S):
         raise BoardError(
-            "%s did not come back within %d s, so the remaining boards were not updated:"
-            " see 'raftnow logs --port PORT', then run this again"
-            % (link.client.label(node), BACK_S)
+            f"{link.client.label(node)} did not come back within {BACK_S} s, so the remaining"
+            " boards were not updated: see 'raftnow logs --port PORT', then run this again"
         )

@@ -1,4 +1,4 @@
-"""The step of `raftnow flash` that writes MicroPython to a board, and protects what it had."""
+"""The step of `raftnow flash` that writes MicroPython to a board, and saves its old files."""
 
 import contextlib
 import pathlib
@@ -21,8 +21,9 @@ from raftnow.tools.image import images
 from raftnow.tools.image.firmware import app_modules, firmware_image, with_fast_flash
 
 SAVED = "saved"  # a folder next to the cluster file
-_CONSOLE_S = 5  # a board in a boot loop only repeats its output
-# What ESP-IDF's panic handler and its bootloaders print about an image that does not run.
+# A short capture of the console suffices, because a board in a boot loop repeats its output.
+_CONSOLE_S = 5
+# ESP-IDF's panic handler and bootloaders print these words about an image that does not run.
 _CRASH = re.compile(r"Guru Meditation|abort\(\) was|No bootable app|invalid header|flash read err")
 _BROWNOUT = "Brownout detector"
 
@@ -43,22 +44,29 @@ class ImageWriter:
         self._path = path
         self._reporter = reporter
         self._file = file
-        self._images: dict[tuple, images.Image] = {}  # by (chip model, image file, app file)
+        # The images built so far, by (chip model, image file, contents of the app).
+        self._images: dict[tuple, images.Image] = {}
+        # The chip model and image file of each board that this run has written.
         self._written: dict[Port, tuple[images.Kind, pathlib.Path | None]] = {}
-        self._lock = threading.Lock()  # guards the images
+        self._lock = threading.Lock()  # The lock guards `_images`.
 
     def is_current(self, board: SerialBoard, identity: BoardIdentity, app: Files) -> bool:
         """Return whether the board already runs the image that we would write."""
-        if not identity.is_ours or identity.kind is None:  # a virtual board is always current
-            return identity.is_ours
+        if not identity.is_ours:
+            return False
+        if identity.kind is None:
+            return True  # A virtual board has no image, so it is always current.
+
         file = self._file_for(identity.chip)
         image = self.image(identity.kind, app, file)
-        if provision.runs(board, image.application[1]):
+        _, application = image.application
+        if provision.runs(board, application):
             return True
+
         if not file and identity.machine.encode() not in image.data:
             self._reporter.confirm(
-                f"The board at {board.port} has another MicroPython ({identity.machine}), which only --image can keep."
-                " Replace it with the usual one?"
+                f"The board at {board.port} has another MicroPython ({identity.machine}), which"
+                " only --image can keep. Replace it with the usual one?"
             )
         return False
 
@@ -68,7 +76,9 @@ class ImageWriter:
             return ""
         file = self._file.resolve()
         folder = self._path.resolve().parent
-        return (file.relative_to(folder) if file.is_relative_to(folder) else file).as_posix()
+        if file.is_relative_to(folder):
+            file = file.relative_to(folder)
+        return file.as_posix()
 
     def _file_for(self, chip: str) -> pathlib.Path | None:
         """Return the image file for the board with the MAC `chip`, or None for the official one."""
@@ -78,8 +88,10 @@ class ImageWriter:
             if board.chip == chip and board.image:
                 file = self._path.resolve().parent / board.image
                 if not file.is_file():
-                    text = "this board was flashed with %s, which is gone: pass one with --image"
-                    raise BoardError(text % file + f", or delete its `image` in {self._path}")
+                    raise BoardError(
+                        f"this board was flashed with {file}, which is gone: pass one with --image,"
+                        f" or delete its `image` in {self._path}"
+                    )
                 return file
         return None
 
@@ -132,14 +144,16 @@ class ImageWriter:
             )
             if not may_erase:
                 raise BoardError(
-                    f"the board at {port.name} {problem}, so it cannot be updated: save the data with 'raftnow"
-                    " backup', then let 'raftnow flash' erase the board"
+                    f"the board at {port.name} {problem}, so it cannot be updated: save the data"
+                    " with 'raftnow backup', then let 'raftnow flash' erase the board"
                 )
             lost = "" if is_saved else " Its files could not be read: there is no copy of them."
             self._reporter.confirm(
                 f"The board at {port.name} {problem}.{lost} Erase all of its data?"
             )
-        what = "%s with %d MB of flash" % (chip.kind.name, chip.flash_bytes >> 20)
+
+        flash_mb = chip.flash_bytes // (1024 * 1024)
+        what = f"{chip.kind.name} with {flash_mb} MB of flash"
         self._reporter.info(port.name, "writing MicroPython: " + what)
         self._written[port] = chip.kind, file
         chip.write(image, keep_data, partial(self._reporter.progress, port.name))
@@ -155,25 +169,28 @@ class ImageWriter:
             output = error.output or _console(port)
             if _BROWNOUT in output or not _CRASH.search(output):
                 raise BoardError(_advice_without_a_crash(port, output)) from None
+
             self._reporter.info(port.name, "crashes: restoring the official MicroPython")
             image = images.get(*self._written.pop(port))
             with Chip(port, partial(self._reporter.info, port.name)) as chip:
                 chip.write(image, True, partial(self._reporter.progress, port.name))
-            name = f"port-{pathlib.Path(port.name).name}.txt"  # Windows 10 reserves COM3.txt
+
+            # The name has a prefix, because Windows 10 reserves names like COM3.txt.
+            name = f"port-{pathlib.Path(port.name).name}.txt"
             folder = self._archive("console", {name: output.encode()})
             advice = "please attach that to a bug report"
             if self._has_fast_flash():
                 advice = f"remove fast_flash from {self._path}, and run this again"
             raise BoardError(
-                f"our firmware does not run on the board at {port.name}, which has the official MicroPython"
-                f" again. Its console output is in {folder}: {advice}"
+                f"our firmware does not run on the board at {port.name}, which has the official"
+                f" MicroPython again. Its console output is in {folder}: {advice}"
             ) from None
 
     def save(self, board: SerialBoard, identity: BoardIdentity) -> bool:
         """Back up the files of a board before it is erased. Return False if it lists none."""
         contents = {path: board.read(path) for path in board.files()}
         folder = self._archive(identity.chip, contents)
-        self._reporter.info(board.port, "saved its %d files in %s" % (len(contents), folder))
+        self._reporter.info(board.port, f"saved its {len(contents)} files in {folder}")
         return bool(contents)
 
     def _archive(self, name: str, contents: Files) -> pathlib.Path:
@@ -182,16 +199,18 @@ class ImageWriter:
         stamp = time.strftime("%Y-%m-%d-%H%M%S")
         folder = parent / stamp
         count = 1
-        while folder.exists():  # a script may run the command twice in a second
+        # A script may run the command twice within a second.
+        while folder.exists():
             count += 1
-            folder = parent / ("%s-%d" % (stamp, count))
+            folder = parent / (f"{stamp}-{count}")
+
         try:
             for path, data in contents.items():
                 files.save(folder, path, data)
         except (ValueError, OSError) as error:
             raise BoardError(
-                f"cannot save {path!r} from the board ({error}): free some space or, if you do not need its"
-                " files, erase the board with 'esptool erase-flash'"
+                f"cannot save {path!r} from the board ({error}): free some space or, if you do not"
+                " need its files, erase the board with 'esptool erase-flash'"
             ) from None
         return folder
 
