@@ -1,11 +1,11 @@
-"""What reads, checks and compiles a user's app.
+"""Reading, checking and compiling a user's app.
 
-It reads the app's files, but never runs them, and it reaches no node.
+This package never runs the app's code, and contacts no node.
 
     source.py       checks and compiles one module
     modules.py      finds the modules that the app imports
-    files.py        finds the other files that are sent with them
-    portability.py  finds the names in them that MicroPython lacks
+    files.py        finds the other files that are sent with the modules
+    portability.py  finds the names in the modules that MicroPython lacks
     unused.py       finds the functions that nothing calls
     hazards.py      finds the calls that can harm the node, or break a lock
     subset.py       the names that MicroPython has; `make regen` writes subset.txt

@@ -1,6 +1,6 @@
 """Estimates of the heap that an app's code takes, compared with what an app may hold.
 
-They cover the imported modules, not the buffers and other data that the app creates when it runs.
+The estimates cover the imported modules, not the data that the app creates when it runs.
 tests/image/test_frozen_apps.py compares them with the official MicroPython image.
 """
 
@@ -14,15 +14,19 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.node_names import node_names
 from raftnow.tools.app import chips, files, hazards, modules, mpy, packing
 
-WARNING = "warning: "  # starts each line about something that will probably not work
+# This prefix starts each line about something that will probably not work.
+WARNING = "warning: "
 # Frozen code stays in flash. Its function objects, classes and global variables do not.
 _FUNCTION_BYTES = 37
 _TOP_LEVEL_FACTOR = 2  # bytes of heap for each byte of bytecode that an import runs
-_POOL_BYTES = 100  # a module that is not frozen also makes the pool of interned strings grow
+# A module that is not frozen also makes the pool of interned strings grow by about this much.
+_POOL_BYTES = 100
 _TLS = ("ssl", "ussl", "tls")
 _HTTP = ("requests", "urequests", "aiohttp")
-_WLAN_SCAN = r"(?i)[\w.()]*(wlan|wifi|sta|net|nic)[\w.()]*\.scan\(\)"  # not that of a bus
-_LARGEST = 3  # modules that a warning names
+# This pattern matches a Wi-Fi scan, but not the scan of a bus such as I2C.
+_WLAN_SCAN = r"(?i)[\w.()]*(wlan|wifi|sta|net|nic)[\w.()]*\.scan\(\)"
+# A warning names this many of the largest modules.
+_LARGEST = 3
 
 
 class Target(NamedTuple):
@@ -44,7 +48,8 @@ class Target(NamedTuple):
     def of(cls, cluster: ClusterConfig, node: int) -> "Target":
         """Return the Target for `node`, as `raftnow flash` last saw its board."""
         board = next((board for board in cluster.boards if board.id == node), None)
-        model, frozen = (board.model, board.frozen.split()) if board else ("", ())
+        model = board.model if board else ""
+        frozen = board.frozen.split() if board else ()
         app_wifi = cluster.settings.get("app_wifi", False)
         return cls(model or chips.ESP32, cluster.may_be_gateway(node), frozen, app_wifi)
 
@@ -56,14 +61,16 @@ class Target(NamedTuple):
     def __str__(self) -> str:
         if self.may_be_gateway:
             return f"an {self.model} that may be the gateway"
-        return "an " + self.model + " with app_wifi" * self.app_wifi
+        if self.app_wifi:
+            return f"an {self.model} with app_wifi"
+        return f"an {self.model}"
 
 
 class Footprint:
     """The heap that the code of the app in the file or folder `path` takes.
 
     Attributes:
-        wifi_import: (file, line) where it imports `network`, if it may use Wi-Fi; else None.
+        wifi_import: (file, line) of `import network` if the app may use Wi-Fi, or else None.
 
     Raises:
         UserError: A board could not run the app. The message names the file and line.
@@ -75,19 +82,23 @@ class Footprint:
         self._compiled = {module.name: module.compiled() for module in found}
         self._digests = packing.freezable(self._compiled)
         self._files = files.find(path, found)
+
         if self._files.missed:
-            text = "a single file is sent without %s: make the app a folder, and name that"
-            self._suspicions.append(text % ", ".join(self._files.missed))
+            missed = ", ".join(self._files.missed)
+            self._suspicions.append(
+                f"a single file is sent without {missed}: make the app a folder, and name that"
+            )
         self._suspicions += hazards.warnings(found)
+
         self._tls_use = (
             modules.first_import(found, _TLS)
             or _first_https(found)
             or modules.first_call(found, r".*\bssl=True\b.*")
         )
         connects = modules.first_call(found, r".*\.connect\(.*|.*WLAN\(.*(AP_IF|IF_AP)\)")
-        self.wifi_import = connects and modules.first_import(found, ["network"])
+        self.wifi_import = modules.first_import(found, ["network"]) if connects else None
         if self.wifi_import and (where := modules.first_call(found, _WLAN_SCAN)):
-            self._suspicions.append("%s, line %d: %s" % (*where, NO_SCAN))
+            self._suspicions.append(_located(where, NO_SCAN))
 
     @property
     def flashed_bytes(self) -> int:
@@ -101,18 +112,21 @@ class Footprint:
 
     def module_bytes(self, frozen: Collection[str]) -> dict[str, int]:
         """Return {module path: bytes of heap} on a board with the digests `frozen`."""
-        return {
-            name: _frozen_bytes(mpy.Module(name, data))
-            if self._digests.get(name) in frozen
-            else loaded_bytes(len(data)) + _POOL_BYTES
-            for name, data in self._compiled.items()
-        }
+        sizes = {}
+        for name, data in self._compiled.items():
+            if self._digests.get(name) in frozen:
+                sizes[name] = _frozen_bytes(mpy.Module(name, data))
+            else:
+                sizes[name] = loaded_bytes(len(data)) + _POOL_BYTES
+        return sizes
 
     def describe_nodes(self, cluster: ClusterConfig, nodes: Collection[int]) -> Iterator[str]:
         """Yield what the code takes on `nodes`, and warnings. Equal nodes share their lines."""
         groups: dict[tuple[str, ...], list[int]] = {}
         for node in nodes:
-            groups.setdefault(tuple(self.describe(Target.of(cluster, node))), []).append(node)
+            lines = tuple(self.describe(Target.of(cluster, node)))
+            groups.setdefault(lines, []).append(node)
+
         for lines, group in groups.items():
             whose = node_names(group, len(nodes), cluster.names)
             yield from (f"{whose}: {line}" for line in lines)
@@ -120,18 +134,21 @@ class Footprint:
     def describe(self, target: Target) -> Iterator[str]:
         """Yield what the code takes on `target`, and warnings."""
         sizes = self.module_bytes(target.frozen)
-        text = "the code of %s takes about %s of heap, and an app may hold %s on %s"
-        yield text % (self._name, _kb(sum(sizes.values())), target.app_kb, target)
+        yield (
+            f"the code of {self._name} takes about {_kb(sum(sizes.values()))} of heap, and an app"
+            f" may hold {target.app_kb} on {target}"
+        )
         yield from self._warnings(target, sizes)
 
     def forecast(self, may_be_gateway: bool = False) -> Iterator[str]:
         """Yield what the code would take on a plain ESP32, and warnings if flashing cannot help."""
         app_wifi = bool(self.wifi_import)
         target = Target(chips.ESP32, may_be_gateway, self._digests.values(), app_wifi)
-        text = "the code of %s takes about %s of heap if it is flashed, and up to %s if it is"
-        text += " pushed; an app may hold %s on %s"
-        sizes = _kb(self.flashed_bytes), _kb(self.pushed_bytes), target.app_kb
-        yield text % (self._name, *sizes, target)
+        yield (
+            f"the code of {self._name} takes about {_kb(self.flashed_bytes)} of heap if it is"
+            f" flashed, and up to {_kb(self.pushed_bytes)} if it is pushed;"
+            f" an app may hold {target.app_kb} on {target}"
+        )
         if app_wifi and not may_be_gateway:
             yield "on boards, " + NEEDS_APP_WIFI
         if self.flashed_bytes <= 1024 * target.app_kb.worst < self.pushed_bytes:
@@ -141,43 +158,57 @@ class Footprint:
     def _warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
         yield from self._files.describe()
         yield from (WARNING + text for text in self._suspicions)
+        yield from self._size_warnings(target, sizes)
+
+        if self.wifi_import and not (target.app_wifi or target.may_be_gateway):
+            yield WARNING + _located(self.wifi_import, NEEDS_APP_WIFI)
+        if self._tls_use and not chips.model(target.model).has_tls:
+            able = " or ".join(name for name, model in chips.MODELS.items() if model.has_tls)
+            problem = f"an {target.model} has too little memory for TLS: use an {able}"
+            yield WARNING + _located(self._tls_use, problem)
+
+    def _size_warnings(self, target: Target, sizes: dict[str, int]) -> Iterator[str]:
         size_kb = sum(sizes.values()) / 1024
-        (ordinary_kb, worst_kb) = target.app_kb
+        ordinary_kb, worst_kb = target.app_kb
         if size_kb > ordinary_kb:
-            largest = sorted(sizes, key=sizes.__getitem__, reverse=True)[:_LARGEST]
+            largest = sorted(sizes, key=lambda name: sizes[name], reverse=True)[:_LARGEST]
             listed = ", ".join(f"{name}.py ({_kb(sizes[name])})" for name in largest)
             advice = "use fewer modules, or a chip with more memory"
             if self.flashed_bytes <= 1024 * ordinary_kb:
                 advice = "'raftnow flash --app' reduces that to " + _kb(self.flashed_bytes)
-            text = "the code of %s is too large for %s, even in an ordinary cluster (%d KB),"
-            text += " mostly because of %s: %s"
-            yield WARNING + text % (self._name, target, ordinary_kb, listed, advice)
+            yield WARNING + (
+                f"the code of {self._name} is too large for {target}, even in an ordinary cluster"
+                f" ({ordinary_kb} KB), mostly because of {listed}: {advice}"
+            )
         elif size_kb > worst_kb:
-            text = "that exceeds the %d KB of the worst case, but not the %d KB of an ordinary"
-            text += " cluster: watch the free memory in 'raftnow status'"
-            yield text % (worst_kb, ordinary_kb)
-        if self.wifi_import and not (target.app_wifi or target.may_be_gateway):
-            yield WARNING + "%s, line %d: %s" % (*self.wifi_import, NEEDS_APP_WIFI)
-        if self._tls_use and not chips.model(target.model).has_tls:
-            able = " or ".join(name for name, model in chips.MODELS.items() if model.has_tls)
-            text = "%s, line %d: an %s has too little memory for TLS: use an %s"
-            yield WARNING + text % (*self._tls_use, target.model, able)
+            yield (
+                f"that exceeds the {worst_kb} KB of the worst case, but not the {ordinary_kb} KB"
+                " of an ordinary cluster: watch the free memory in 'raftnow status'"
+            )
+
+
+def _located(where: tuple[Path, int], text: str) -> str:
+    file, line = where
+    return f"{file}, line {line}: {text}"
 
 
 def _first_https(found: list[modules.AppModule]) -> tuple[Path, int] | None:
     """Return (file, line) of a URL that needs TLS, if the app sends requests."""
-    for module, line, text in modules.strings(found) if modules.first_import(found, _HTTP) else ():
+    if not modules.first_import(found, _HTTP):
+        return None
+    for module, line, text in modules.strings(found):
         if text.startswith("https://") and not module.is_library:
             return module.file, line
     return None
 
 
 def _frozen_bytes(module: mpy.Module) -> int:
-    return _TOP_LEVEL_FACTOR * len(module.code[0]) + _FUNCTION_BYTES * _count_functions(module.code)
+    top_level_bytes = _TOP_LEVEL_FACTOR * len(module.code.bytecode)
+    return top_level_bytes + _FUNCTION_BYTES * _count_functions(module.code)
 
 
-def _count_functions(code: tuple) -> int:
-    return 1 + sum(map(_count_functions, code[1]))
+def _count_functions(code: mpy.Code) -> int:
+    return 1 + sum(map(_count_functions, code.functions))
 
 
 def _kb(size: int) -> str:

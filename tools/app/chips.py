@@ -19,18 +19,20 @@ class Heap(NamedTuple):
     worst: int
 
     def __str__(self) -> str:
-        return "%d KB (%d KB in the worst case)" % self
+        return f"{self.ordinary} KB ({self.worst} KB in the worst case)"
 
 
-# On a plain ESP32.
+# These figures hold for a plain ESP32.
 APP_KB = Heap(24, 12)
 WIFI_APP_KB = Heap(17, 6)  # with the setting `app_wifi`
 GATEWAY_APP_KB = Heap(9, 2)  # on a node that may be the MQTT gateway
-GATEWAY_TASKS = 4  # even its worst case has room for fewer tasks
+# The worst case of a gateway has only this many tasks that write, because eight do not fit.
+GATEWAY_TASKS = 4
 LARGE_APP_KB = 8  # the worst case with 15 nodes instead of five
 
 ESP32 = "ESP32"
-WITH_PSRAM = " with PSRAM"  # follows the name of a chip whose image uses external RAM
+# This suffix follows the name of a chip whose image uses external RAM.
+WITH_PSRAM = " with PSRAM"
 
 
 class Model(NamedTuple):
@@ -46,8 +48,15 @@ class Model(NamedTuple):
 
     def app_kb(self, may_be_gateway: bool = False, app_wifi: bool = False) -> Heap:
         """Return the heap that an app may hold, which is 0 if the firmware itself does not fit."""
-        on_esp32_kb = GATEWAY_APP_KB if may_be_gateway else WIFI_APP_KB if app_wifi else APP_KB
-        return Heap(*(max(0, kb + self.heap_kb - MODELS[ESP32].heap_kb) for kb in on_esp32_kb))
+        if may_be_gateway:
+            on_esp32 = GATEWAY_APP_KB
+        elif app_wifi:
+            on_esp32 = WIFI_APP_KB
+        else:
+            on_esp32 = APP_KB
+
+        extra_kb = self.heap_kb - MODELS[ESP32].heap_kb
+        return Heap(max(0, on_esp32.ordinary + extra_kb), max(0, on_esp32.worst + extra_kb))
 
 
 MODELS = {
@@ -58,7 +67,7 @@ MODELS = {
     "ESP32-C5": Model(152),
     "ESP32-C6": Model(222, has_tls=True),
 }
-# It has megabytes, but a garbage collection of that much takes long enough to disturb elections.
+# PSRAM has megabytes, but collecting that much garbage takes long enough to disturb elections.
 # In an emulator, an app got at least 133 KB more with PSRAM than on a plain S3.
 PSRAM = Model(MODELS["ESP32-S3"].heap_kb + 133, has_tls=True)
 

@@ -10,10 +10,14 @@ from raftnow.tools.app import modules, source
 
 _DATA = "data/"
 _LIB = "lib/"
-_CODE = (".py", ".mpy", ".pyc")  # also keeps an app from replacing boot.py, main.py or app.py
-_SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")  # as in a cluster file
-_BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")  # where `raftnow flash` saves a board's files
-_LISTED = 8
+# Code is never sent as a plain file, so an app cannot replace boot.py, main.py or app.py.
+_CODE = (".py", ".mpy", ".pyc")
+# This pattern finds the secret of a cluster file, which must not be sent under any name.
+_SECRET = re.compile(rb"""(?m)^[ \t]*secret\s*=\s*["'][0-9a-fA-F]{32}""")
+# `raftnow flash` saves a board's old files in such a folder.
+_BOARD_COPY = re.compile(r"/saved/[0-9a-f]{12}$")
+_LISTED = 8  # A message lists at most this many files that are left out.
+_PATH_MAX = 255  # A longer string is not taken for a path.
 
 
 class AppFiles(NamedTuple):
@@ -22,7 +26,7 @@ class AppFiles(NamedTuple):
     Attributes:
         sent: {path: contents}.
         left_out: The other files of the folder, except for code and hidden files.
-        missed: For an app that is one file: what it names of the files beside it.
+        missed: If the app is a single file, the files beside it that its strings name.
     """
 
     sent: dict[str, bytes]
@@ -33,10 +37,12 @@ class AppFiles(NamedTuple):
         """Yield what is sent, and what is not."""
         if self.sent:
             size_kb = sum(map(len, self.sent.values())) / 1024
-            yield "its files ({:.1f} KB): {}".format(max(0.1, size_kb), ", ".join(self.sent))
+            yield f"its files ({max(0.1, size_kb):.1f} KB): {', '.join(self.sent)}"
         if self.left_out:
             more = len(self.left_out) - _LISTED
-            listed = ", ".join(self.left_out[:_LISTED]) + " and %d more" % more * (more > 0)
+            listed = ", ".join(self.left_out[:_LISTED])
+            if more > 0:
+                listed += f" and {more} more"
             yield f"left out: {listed}. To send a file, name it in a string, or put it in data/"
 
 
@@ -44,9 +50,10 @@ def find(path: Path, found: list[modules.AppModule]) -> AppFiles:
     """Return the files of the app in the file or folder `path`, whose modules are `found`."""
     named = {_path_in(text) for _, _, text in modules.strings(found)} - {"", _LIB}
     if not path.is_dir():
-        names = [name[:-1] for name in named if _may_send(name[:-1])]
-        missed = [name for name in names if os.path.isfile(path.parent / name)]
+        names = [name.removesuffix("/") for name in named]
+        missed = [name for name in names if _may_send(name) and os.path.isfile(path.parent / name)]
         return AppFiles({}, [], sorted(missed))
+
     files = AppFiles({}, [], [])
     for name in sorted(_walk(path, named)):
         is_named = (name + "/").startswith((_DATA, *named)) and _may_send(name)
@@ -59,8 +66,11 @@ def find(path: Path, found: list[modules.AppModule]) -> AppFiles:
 
 def _path_in(text: str) -> str:
     """Return the file or folder that a string like "/www/%s.html" may name, with a final slash."""
-    pattern = re.sub(r"[^/]*[%{].*", "", text, flags=re.DOTALL) if len(text) < 256 else ""
-    return "".join(name + "/" for name in pattern.split("/") if name not in ("", "."))
+    if len(text) > _PATH_MAX:
+        return ""
+    # Only the folders before the first placeholder are known.
+    known = re.sub(r"[^/]*[%{].*", "", text, flags=re.DOTALL)
+    return "".join(name + "/" for name in known.split("/") if name not in ("", "."))
 
 
 def _may_send(name: str) -> bool:
@@ -77,12 +87,16 @@ def _may_enter(folder: Path) -> bool:
 
 
 def _walk(folder: Path, named: Collection[str]) -> Iterator[str]:
-    """Yield the paths of the files in `folder`, except for code, and hidden ones without a name."""
+    """Yield the file paths in `folder`. Skip code, and hidden files that are not `named`."""
     for root, folders, names in os.walk(folder, followlinks=True):
         prefix = "".join(name + "/" for name in Path(root).relative_to(folder).parts)
         if "pyvenv.cfg" in names:
-            folders[:] = names[:] = []
+            # A virtual environment is no part of the app.
+            folders.clear()
+            continue
+
         folders[:] = [name for name in folders if _may_enter(Path(root, name))]
         for name in names:
-            if not (name.endswith(_CODE) or (name[0] == "." and prefix + name + "/" not in named)):
+            is_hidden = name.startswith(".") and f"{prefix}{name}/" not in named
+            if not is_hidden and not name.endswith(_CODE):
                 yield prefix + name

@@ -29,6 +29,7 @@ def warnings(found: list[modules.AppModule]) -> Iterator[str]:
         if where := modules.first_call(found, pattern):
             file, line = where
             yield f"{file}, line {line}: {text}"
+
     if modules.first_call(found, r".*\.lock\(.+"):
         for module, node in modules.nodes_of(found):
             if isinstance(node, ast.Call) and _may_wait_in_c(node):
@@ -40,12 +41,15 @@ def _may_wait_in_c(call: ast.Call) -> bool:
     """Return True if `call` allows a long wait in which the ESP32 port runs no handler."""
     match ast.unparse(call.func).rpartition(".")[2]:
         case "I2S":
-            return True  # a transfer lasts as long as its sound
-        case "time_pulse_us":  # it waits twice, by default for a second
-            return len(call.args) == 2 or _any_exceeds(call.args[2:], 1000 * LEAVE_MS // 2)
+            return True  # A transfer lasts as long as its sound.
+        case "time_pulse_us":
+            # This function waits twice. Its third argument is the timeout, by default one second.
+            has_default_timeout = len(call.args) == 2
+            return has_default_timeout or _any_exceeds(call.args[2:], 1000 * LEAVE_MS // 2)
         case "UART" | "init" | "wait_done":
             names = "timeout", "timeout_char"
-            return _any_exceeds([one.value for one in call.keywords if one.arg in names], LEAVE_MS)
+            timeouts = [keyword.value for keyword in call.keywords if keyword.arg in names]
+            return _any_exceeds(timeouts, LEAVE_MS)
     return False
 
 

@@ -26,10 +26,17 @@ _INIT = "__init__"
 _MPY_VERSION = 6
 _MPY_SUB_VERSION = 3
 _SMALL_INT_BITS = 31
-_ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # of the ESP32 chips
+# The third byte of the header has the features.
+_SUB_VERSION_MASK = 0x03
+_ARCHITECTURE_SHIFT = 2
+_ARCHITECTURE_MASK = 0x0F
+_HAS_ARCHITECTURE_FLAGS = 0x40
+_ARCHITECTURES = {10: "xtensawin", 11: "rv32imc"}  # the processors of the ESP32 chips
+
 _NEVER_TRUE = ("TYPE_CHECKING", "typing.TYPE_CHECKING", "__name__ == '__main__'")
 _FUNCTIONS = {ast.FunctionDef, ast.AsyncFunctionDef}
 _ADD_MODULE = "make the app a folder with that module in it or in its lib/, and name the folder"
+# {a module of the image: the module of the app that it imports}
 _IMPORTED_BY_THE_IMAGE = {"webrepl": "webrepl_cfg"}
 
 
@@ -51,7 +58,7 @@ class AppModule(NamedTuple):
         return self.file.suffix == ".mpy"
 
     def compiled(self) -> bytes:
-        """Return its .mpy data. Raises UserError if boards could not load it."""
+        """Return the module's .mpy data. Raises UserError if boards could not load it."""
         if self.is_compiled:
             return _checked_mpy(self.file)
         return source.compiled(self.file, self.name + ".py")
@@ -60,7 +67,7 @@ class AppModule(NamedTuple):
 class _Import(NamedTuple):
     name: str  # absolute and dotted
     line: int = 0
-    is_required: bool = False  # the module cannot do without it
+    is_required: bool = False  # whether the importing module fails without this import
 
 
 def find(path: Path) -> list[AppModule]:
@@ -78,7 +85,8 @@ def checked(path: Path) -> tuple[list[AppModule], list[str]]:
     folder = path if path.is_dir() else None
     found = {main: True}  # module -> whether it is required
     pending = [main]
-    failing: dict[tuple[Path, int, str], bool] = {}  # (file, line, why) -> whether it is required
+    # The imports that fail on a board, as {(file, line, why): whether the import is required}.
+    failing: dict[tuple[Path, int, str], bool] = {}
     while pending:
         module = pending.pop()
         for name, line, is_required in _imports(module, folder):
@@ -91,9 +99,11 @@ def checked(path: Path) -> tuple[list[AppModule], list[str]]:
             if name in _IMPORTED_BY_THE_IMAGE:
                 files = _resolve(_IMPORTED_BY_THE_IMAGE[name], folder)
             for other in files or ():
+                # If an optional module turns out to be required, check its imports again.
                 if other not in found or (is_required and not found[other]):
                     found[other] = is_required
                     pending.append(other)
+
     for module in found:
         if not (module.is_library or module.is_compiled):
             source.check_api_use(module.file)
@@ -105,7 +115,9 @@ def _why_missing(name: str, folder: Path | None) -> str | None:
     """Return why a board cannot import `name`, which the app lacks, or None if it can."""
     package = name.partition(".")[0]
     if not _is_on_board(name):
-        advice = ", or ".join(filter(None, [subset.replacement(name), _ADD_MODULE]))
+        advice = _ADD_MODULE
+        if replacement := subset.replacement(name):
+            advice = f"{replacement}, or {advice}"
         return f"boards have no module {name}: {advice}"
     if _resolve(package, folder) is not None:
         return f"the app's {package} hides that of a board: copy {name} into it too"
@@ -125,9 +137,11 @@ def _check_names(
             continue
         reach = Reach.CERTAIN if is_required else Reach.POSSIBLE
         # A library often has functions for other platforms.
-        files[module.file] = reach, Reach.POSSIBLE if module.is_library else reach
+        reach_of_functions = Reach.POSSIBLE if module.is_library else reach
+        files[module.file] = reach, reach_of_functions
         if module.name.partition("/")[0] in subset.REPLACEABLE:
             replaced_names |= {module.file.stem, *_names_in_mpy(module.compiled())}
+
     unused_lines = unused.lines({file: source.parsed(file) for file in files}, compiled_names)
     warnings = []
     for (file, line, why), is_required in failing.items():
@@ -141,7 +155,9 @@ def _check_names(
 def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, int] | None:
     """Return (file, line) of an import of one of `names`, unless a library can do without it."""
     for module in found:
-        for name, line, is_required in () if module.is_compiled else _imports(module, None):
+        if module.is_compiled:
+            continue
+        for name, line, is_required in _imports(module, None):
             if name in names and (is_required or not module.is_library):
                 return module.file, line
     return None
@@ -150,7 +166,9 @@ def first_import(found: list[AppModule], names: Collection[str]) -> tuple[Path, 
 def nodes_of(found: list[AppModule]) -> Iterator[tuple[AppModule, ast.AST]]:
     """Yield each piece of source code that a board may run, with its module."""
     for module in found:
-        for node, _ in () if module.is_compiled else _walk(source.parsed(module.file)):
+        if module.is_compiled:
+            continue
+        for node, _ in _walk(source.parsed(module.file)):
             yield module, node
 
 
@@ -170,10 +188,14 @@ def strings(found: list[AppModule]) -> Iterator[tuple[AppModule, int, str]]:
 
 
 def _mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
-    """Return the candidates for the app's `main`. A broken file matters only if it may have it."""
+    """Return {file: its `async def main`} for the candidates for the app's main module.
+
+    A file with a syntax error is reported only if it may be the main module.
+    """
     mains = {}
     errors = []
-    for file in sorted(path.glob("[!.]*.py")) if path.is_dir() else [path]:
+    files = sorted(path.glob("[!.]*.py")) if path.is_dir() else [path]
+    for file in files:
         try:
             statements = source.parsed(file).body
         except UserError as error:
@@ -184,10 +206,12 @@ def _mains(path: Path) -> dict[Path, ast.AsyncFunctionDef]:
         for node in statements:
             if isinstance(node, ast.AsyncFunctionDef) and node.name == "main":
                 mains[file] = node
+
     if errors and not mains:
         raise errors[0]
     # A host script in the same folder may have a `main` too, without a parameter.
-    return {file: node for file, node in mains.items() if node.args.args} or mains
+    with_parameter = {file: node for file, node in mains.items() if node.args.args}
+    return with_parameter or mains
 
 
 def _main_module(path: Path) -> AppModule:
@@ -195,16 +219,22 @@ def _main_module(path: Path) -> AppModule:
     if len(mains) != 1:
         what = "more than one" if mains else "no"
         raise UserError(f"{path} has {what} 'async def main(cluster)'")
-    ((file, function),) = mains.items()
+
+    file, function = mains.popitem()
     if not re.fullmatch(r"[\w-]+\.py", file.name):
         raise UserError(f"{file}: rename it: use letters and digits, and .py at the end")
     _check_name(file.stem, file)
     if path.is_dir() and _locate(path / file.stem) != file:
         raise UserError(f"{file}: the package of the same name would hide it: rename one")
+
     for node, context in _walk(source.parsed(file)):
         if isinstance(node, ast.Call) and _starts_event_loop(node) and not context & _FUNCTIONS:
-            text = "remove `%s`: the node runs the event loop, and calls `async def main(cluster)`"
-            raise source.error_at(file, node.lineno, text % ast.unparse(node))
+            raise source.error_at(
+                file,
+                node.lineno,
+                f"remove `{ast.unparse(node)}`: the node runs the event loop, and calls `async def"
+                " main(cluster)`",
+            )
     if not (function.args.args or function.args.vararg):
         raise source.error_at(file, function.lineno, "write `async def main(cluster):`")
     return AppModule(file.stem, file)
@@ -223,19 +253,21 @@ def _check_name(name: str, file: Path) -> None:
 def _is_on_board(name: str) -> bool:
     if name.split(".")[0] == "raftnow":
         path = "/" + name.replace(".", "/")
-        return not {path + ".py", path + "/__init__.py"}.isdisjoint(build.firmware_files())
+        firmware = build.firmware_files()
+        return f"{path}.py" in firmware or f"{path}/__init__.py" in firmware
     return subset.module_named(name) is not None
 
 
 def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
     """Return the files that `import name` runs, or None if the app has no such module.
 
-    As in MicroPython, a package comes before a .py file and that before an .mpy file, and the
-    modules in the image come before those in `lib`, unless a package there adds to one of them.
+    As in MicroPython, the search order is package, .py file, .mpy file. A module in the image hides
+    a module in `lib`, unless the package in `lib` adds modules to the image's package.
     """
     parts = name.split(".")
     if folder is None or not all(part.isidentifier() for part in parts):
         return None
+
     root = folder
     if own := _locate(folder / parts[0]):
         if parts[0] not in subset.REPLACEABLE:
@@ -244,6 +276,7 @@ def _resolve(name: str, folder: Path | None) -> list[AppModule] | None:
         return None
     else:
         root = folder / _LIB
+
     modules = []
     for count in range(1, len(parts) + 1):
         module = "/".join(parts[:count])
@@ -278,18 +311,31 @@ def _locate(path: Path) -> Path | None:
 
 def _imports(module: AppModule, folder: Path | None) -> Iterator[_Import]:
     """Yield what `module` may import, including names that turn out not to be modules."""
-    package = module.name.split("/")[:-1]
     if module.is_compiled:
-        # Without decoding the bytecode, any of its names may be that of a module.
-        names = _names_in_mpy(_checked_mpy(module.file))
-        roots = {".".join(package[:count]) for count in range(len(package) + 1)}
-        guesses = {_join(root, name) for root in roots for name in names}
-        packages = {guess for guess in guesses if _resolve(guess, folder) is not None}
-        guesses = packages | {_join(parent, name) for parent in packages for name in names}
-        yield from map(_Import, sorted(guesses))
-        return
-    # A library often has functions for other platforms, which are never called on a board.
-    optional = {ast.Try, ast.If, *(_FUNCTIONS if module.is_library else ())}
+        return _guessed_imports(module, folder)
+    return _imports_in_source(module, folder)
+
+
+def _guessed_imports(module: AppModule, folder: Path | None) -> Iterator[_Import]:
+    """Yield each name in a compiled module as an import, because the bytecode is not decoded."""
+    package = module.name.split("/")[:-1]
+    names = _names_in_mpy(_checked_mpy(module.file))
+
+    # An import may be absolute, or relative to any package that contains the module.
+    roots = {".".join(package[:count]) for count in range(len(package) + 1)}
+    guesses = {_join(root, name) for root in roots for name in names}
+    existing = {guess for guess in guesses if _resolve(guess, folder) is not None}
+    children = {_join(parent, name) for parent in existing for name in names}
+    yield from map(_Import, sorted(existing | children))
+
+
+def _imports_in_source(module: AppModule, folder: Path | None) -> Iterator[_Import]:
+    package = module.name.split("/")[:-1]
+    optional: set[type] = {ast.Try, ast.If}
+    if module.is_library:
+        # A library often has functions for other platforms, which are never called on a board.
+        optional.update(_FUNCTIONS)
+
     nodes = list(_walk(source.parsed(module.file)))
     attributes = {node.attr for node, _ in nodes if isinstance(node, ast.Attribute)}
     for node, context in nodes:
@@ -314,19 +360,22 @@ def _imports(module: AppModule, folder: Path | None) -> Iterator[_Import]:
 def _lazy_imports(package: str, names: set[str], folder: Path | None) -> Iterator[_Import]:
     """Yield the modules that `package` may load when one of its `names` is first used.
 
-    As in MicroPython's asyncio, its `__getattr__` finds them in a dict of {name: module}.
+    As in MicroPython's asyncio, the package's `__getattr__` finds them in a dict of {name: module}.
     """
-    for module in (_resolve(package, folder) or [])[-1:]:
-        is_package = module.file.name == _INIT + ".py"
-        if not is_package or b"__getattr__" not in source.read(module.file):
-            return
-        for node in ast.walk(source.parsed(module.file)):
-            for pair in (
-                zip(node.keys, node.values, strict=True) if isinstance(node, ast.Dict) else ()
-            ):
-                match pair:
-                    case ast.Constant(value=name), ast.Constant(value=str(child)) if name in names:
-                        yield _Import(_join(package, child))
+    modules = _resolve(package, folder)
+    if not modules:
+        return
+    file = modules[-1].file
+    is_package = file.name == _INIT + ".py"
+    if not is_package or b"__getattr__" not in source.read(file):
+        return
+
+    tables = [node for node in ast.walk(source.parsed(file)) if isinstance(node, ast.Dict)]
+    for table in tables:
+        for pair in zip(table.keys, table.values, strict=True):
+            match pair:
+                case ast.Constant(value=name), ast.Constant(value=str(child)) if name in names:
+                    yield _Import(_join(package, child))
 
 
 def _join(*names: str) -> str:
@@ -347,16 +396,17 @@ def _checked_mpy(file: Path) -> bytes:
     """Read an .mpy file, and check its header as MicroPython does (py/persistentcode.c)."""
     data = source.read(file)
     magic, version, features, int_bits = data[:4].ljust(4, b"\0")
-    architecture = features >> 2 & 0x0F
-    sub_version = features & 3
+    architecture = (features >> _ARCHITECTURE_SHIFT) & _ARCHITECTURE_MASK  # 0 for pure bytecode
+    sub_version = features & _SUB_VERSION_MASK
+
     if magic != ord("M"):
         problem = "it is not an .mpy file"
     elif version != _MPY_VERSION or (architecture and sub_version != _MPY_SUB_VERSION):
-        problem = "it has .mpy version %d.%d, and boards need %d.%d"
-        problem %= (version, sub_version, _MPY_VERSION, _MPY_SUB_VERSION)
+        needed = f"{_MPY_VERSION}.{_MPY_SUB_VERSION}"
+        problem = f"it has .mpy version {version}.{sub_version}, and boards need {needed}"
     elif int_bits > _SMALL_INT_BITS or (architecture and architecture not in _ARCHITECTURES):
-        problem = "it was compiled for another processor than %s"
-        problem %= " or ".join(_ARCHITECTURES.values())
+        supported = " or ".join(_ARCHITECTURES.values())
+        problem = f"it was compiled for another processor than {supported}"
     else:
         return data
     raise UserError(f"{file}: {problem}: install it again, with 'mip install --no-mpy'")
@@ -366,13 +416,16 @@ def _names_in_mpy(data: bytes) -> set[str]:
     """Return the names in the qstr table of .mpy `data`, except MicroPython's built-in ones."""
     file = io.BytesIO(data[4:])
     names = set()
-    with contextlib.suppress(ValueError):  # the file is truncated
-        if data[2] & 0x40:
+    # A truncated file raises ValueError. The names read until then are kept.
+    with contextlib.suppress(ValueError):
+        features = data[2]
+        if features & _HAS_ARCHITECTURE_FLAGS:
             mpy.read_number(file)  # architecture flags
         count = mpy.read_number(file)
-        _ = mpy.read_number(file)
+        mpy.read_number(file)  # the number of constants
         for _ in range(count):
             size, is_built_in = divmod(mpy.read_number(file), 2)
             if not is_built_in:
-                names.add(file.read(size + 1)[:-1].decode(errors="replace"))
+                terminated = file.read(size + 1)
+                names.add(terminated[:-1].decode(errors="replace"))
     return names

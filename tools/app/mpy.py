@@ -1,11 +1,31 @@
 """A parser for the .mpy files that can be frozen (py/persistentcode.c)."""
 
 import io
+from typing import NamedTuple
 
-_INTERNED = 25  # bytes; shorter string constants are interned, as in MicroPython's own build
+# String constants with fewer bytes than this are interned, as in MicroPython's own build.
+_INTERNED = 25
+
+# Each constant begins with one of these tags.
+_SINGLETONS = {1: None, 2: False, 3: True}
+_STR = 5
+_BYTES = 6
+_INT = 7
+_FLOAT = 8
+_TUPLE = 10
+
+# The code of a function begins with a number that has these fields.
+_HAS_FUNCTIONS = 0x04
+_LENGTH_SHIFT = 3
 
 Constant = None | bool | int | float | str | bytes | tuple["Constant", ...]
-Code = tuple[bytes, list["Code"]]  # bytecode, and the code of each nested function
+
+
+class Code(NamedTuple):
+    """The bytecode of a module or a function, and the Code of each function that it defines."""
+
+    bytecode: bytes
+    functions: list["Code"]
 
 
 def read_number(file: io.BytesIO) -> int:
@@ -13,7 +33,8 @@ def read_number(file: io.BytesIO) -> int:
     value = 0
     while True:
         (byte,) = file.read(1)
-        value = value << 7 | byte & 0x7F
+        # Each byte has seven bits of the value. Its top bit says that another byte follows.
+        value = (value << 7) | (byte & 0x7F)
         if byte < 0x80:
             return value
 
@@ -35,9 +56,12 @@ class Module:
         magic, version, features, _ = self._file.read(4)
         if (magic, version) != (ord("M"), 6):
             raise ValueError(f"{path} is not bytecode for MicroPython 1.27")
-        if features >> 2:  # the architecture of its native code
+        architecture = features >> 2
+        if architecture:
             raise ValueError(f"{path} has machine code, which cannot be frozen")
-        self.texts = {path}  # an import interns it, for `__file__`
+
+        # An import interns the path, for `__file__`.
+        self.texts = {path}
         strings = read_number(self._file)
         constants = read_number(self._file)
         self.strings = [self._string() for _ in range(strings)]
@@ -45,30 +69,40 @@ class Module:
         self.code = self._code()
 
     def _string(self) -> int | str:
-        size = read_number(self._file)
-        if size & 1:
-            return size >> 1
-        text = self._file.read((size >> 1) + 1)[:-1].decode()
+        # The lowest bit says whether the rest is the number of a static qstr, or a length.
+        number, is_static = divmod(read_number(self._file), 2)
+        if is_static:
+            return number
+        text = self._file.read(number + 1)[:-1].decode()  # A zero byte follows the text.
         self.texts.add(text)
         return text
 
     def _constant(self) -> Constant:
         (kind,) = self._file.read(1)
-        if kind in (1, 2, 3):
-            return (None, False, True)[kind - 1]
-        if kind not in (5, 6, 7, 8, 10):
+        if kind in _SINGLETONS:
+            return _SINGLETONS[kind]
+        if kind not in (_STR, _BYTES, _INT, _FLOAT, _TUPLE):
             raise ValueError(f"{self.path} has `...` or a complex number, which cannot be frozen")
+
         size = read_number(self._file)
-        if kind == 10:
+        if kind == _TUPLE:
             return tuple([self._constant() for _ in range(size)])
         data = self._file.read(size)
-        if kind in (5, 6):
-            self._file.read(1)  # the terminating zero
-        if kind == 5 and size < _INTERNED:
-            self.texts.add(data.decode())
-        return {5: bytes.decode, 6: bytes, 7: int, 8: float}[kind](data)
+        if kind == _INT:
+            return int(data)
+        if kind == _FLOAT:
+            return float(data)
+
+        self._file.read(1)  # the terminating zero
+        if kind == _BYTES:
+            return data
+        text = data.decode()
+        if size < _INTERNED:
+            self.texts.add(text)
+        return text
 
     def _code(self) -> Code:
         head = read_number(self._file)
-        bytecode = self._file.read(head >> 3)
-        return bytecode, [self._code() for _ in range(read_number(self._file) if head & 4 else 0)]
+        bytecode = self._file.read(head >> _LENGTH_SHIFT)
+        count = read_number(self._file) if head & _HAS_FUNCTIONS else 0
+        return Code(bytecode, [self._code() for _ in range(count)])

@@ -10,7 +10,7 @@ from raftnow.host_ui.client.app_status import split_app
 from raftnow.host_ui.client.errors import UserError
 from raftnow.tools.app import files, modules, mpy, source
 
-SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # of a bundle, in bytes
+SIZE_MAX = APP_CHUNKS_MAX * APP_CHUNK_MAX  # the size limit of a bundle, in bytes
 _DIGEST_DIGITS = 12
 
 
@@ -42,11 +42,13 @@ def load(path: Path, is_source: bool = False) -> PackedApp:
     if not is_source:
         found = modules.find(path)
         return _compile(found, _files(path, found))
+
     app = pack(sources(path))
     if len(app.bundle) > SIZE_MAX:
-        text = "%s: it has %.1f KB as source code, and simulated nodes accept %d KB by radio:"
-        text += " start it with 'raftnow demo --app'"
-        raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024))
+        raise UserError(
+            f"{app.name}: it has {len(app.bundle) / 1024:.1f} KB as source code, and simulated"
+            f" nodes accept {SIZE_MAX // 1024} KB by radio: start it with 'raftnow demo --app'"
+        )
     return app
 
 
@@ -55,8 +57,11 @@ def sources(path: Path) -> dict[str, bytes]:
     found = modules.find(path)
     for module in found:
         if module.is_compiled:
-            text = "%s: simulated nodes cannot run .mpy files: install it with 'mip install"
-            raise UserError(text % module.file + " --no-mpy', or put its .py file next to it")
+            raise UserError(
+                f"{module.file}: simulated nodes cannot run .mpy files: install it with"
+                " 'mip install --no-mpy', or put its .py file next to it"
+            )
+
     sent = _files(path, found)
     _compile(found, sent)
     return {module.name: source.read(module.file) for module in found} | sent
@@ -71,25 +76,32 @@ def _compile(found: list[modules.AppModule], sent: dict[str, bytes]) -> PackedAp
     app = pack(compiled | sent)
     if len(app.bundle) <= SIZE_MAX:
         return app
+
     advice = "shorten its strings and tables, or remove some code"
     if len(found) > 1:
-        largest = sorted(found, key=lambda module: -len(compiled[module.name]))[:3]
-        sizes = [f"{one.file} ({len(compiled[one.name]) / 1024:.1f} KB)" for one in largest]
-        advice += ". Its largest modules are " + ", ".join(sizes)
+        sizes = {str(module.file): len(compiled[module.name]) for module in found}
+        advice += f". Its largest modules are {_three_largest(sizes)}"
     if sent:
-        names = sorted(sent, key=lambda name: -len(sent[name]))[:3]
-        sizes = [f"{name[1:]} ({len(sent[name]) / 1024:.1f} KB)" for name in names]
-        advice += ". Its files count too, and the largest are " + ", ".join(sizes)
-    text = "%s: it has %.1f KB when compiled, and boards accept %d KB: %s"
-    raise UserError(text % (app.name, len(app.bundle) / 1024, SIZE_MAX // 1024, advice))
+        sizes = {name.removeprefix("/"): len(data) for name, data in sent.items()}
+        advice += f". Its files count too, and the largest are {_three_largest(sizes)}"
+    raise UserError(
+        f"{app.name}: it has {len(app.bundle) / 1024:.1f} KB when compiled, and boards accept"
+        f" {SIZE_MAX // 1024} KB: {advice}"
+    )
+
+
+def _three_largest(sizes: dict[str, int]) -> str:
+    """List the largest of `sizes`, which is {name: bytes}, for a message."""
+    names = sorted(sizes, key=lambda name: sizes[name], reverse=True)[:3]
+    return ", ".join(f"{name} ({sizes[name] / 1024:.1f} KB)" for name in names)
 
 
 def pack(contents: dict[str, bytes]) -> PackedApp:
     """Bundle an app, given as {module path: .mpy data, absolute path of a file: its contents}."""
-    name = next(iter(contents)) + ".py"  # the first module has `main`
+    name = next(iter(contents)) + ".py"  # The first module has `main`.
     contents, packed_files = split_app(contents)
     digest = digests(contents)
-    head = " ".join("%s %d:%s" % (one, len(data), digest[one]) for one, data in contents.items())
+    head = " ".join(f"{path} {len(data)}:{digest[path]}" for path, data in contents.items())
     bundle = head.encode() + b"\n" + b"".join(contents.values()) + packed_files
     return PackedApp(name, bundle, number_of(hashlib.sha256(bundle).digest()))
 

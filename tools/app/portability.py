@@ -1,7 +1,7 @@
 """Finds the names that an app uses and MicroPython lacks, without running it.
 
-A use in the app's own code is an error. It is a warning if it depends on the type of a value, or if
-the app may never get there, and nothing if the code tests for its platform.
+Using such a name in the app's own code is an error. The use is only a warning if it depends on the
+type of a value, or if the app may never reach it. Code that tests for its platform is not reported.
 """
 
 import ast
@@ -17,21 +17,25 @@ from raftnow.tools.app import source, subset
 
 _TESTS_PLATFORM = re.compile(
     r"(?i)TYPE_CHECKING|__name__|(has|get)attr|platform|implementation|version|uname|python"
-    r"|esp8266|esp32\b(?!\.)|pyboard|rp2"  # flags that were set from `sys.platform`, as in mqtt_as
+    # Libraries such as mqtt_as set flags with these names from `sys.platform`.
+    r"|esp8266|esp32\b(?!\.)|pyboard|rp2"
 )
-_PROBES = {"AttributeError", "ImportError", "NameError", "TypeError"}  # caught to try a feature
+# Code that catches one of these exceptions is trying whether a feature exists.
+_PROBES = {"AttributeError", "ImportError", "NameError", "TypeError"}
 _CATCH_ALL = {"BaseException", "Exception"}
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
-_NEVER_EVALUATED = ("annotation", "returns")  # fields of AST nodes
-_FILE_METHODS = ("readlines",)  # files have them, although the table's streams do not
+# MicroPython never evaluates these fields of AST nodes.
+_NEVER_EVALUATED = ("annotation", "returns")
+# A board's files have these methods, although the streams in subset.txt lack them.
+_FILE_METHODS = ("readlines",)
 _NO_THREADS = "a thread would outlive the app, as it cannot be stopped: use asyncio.create_task"
 _LITERALS = {ast.JoinedStr: "str", ast.List: "list", ast.Dict: "dict", ast.Set: "set"}
 
 
 class Reach(IntEnum):
-    """How sure it is that a board runs a piece of code, and fails if that raises."""
+    """How certain it is that an error in a piece of code makes the app fail on a board."""
 
-    GUARDED = 0
+    GUARDED = 0  # The code is never run, or it is prepared for the error.
     POSSIBLE = 1
     CERTAIN = 2
 
@@ -44,25 +48,21 @@ def check(
     """Check the source files of an app, and return the warnings, with their files and lines.
 
     Args:
-        files: {file: (the Reach of its top level, that of its functions)}.
-        other_names: The names that compiled modules, or copies of the image's, may define.
+        files: {file: (the Reach of its top level, the Reach of its functions)}.
+        other_names: The names that may be defined by compiled modules, or by the app's own
+            versions of the image's libraries.
         unused: (file, line) of the code that nothing calls.
 
     Raises:
         UserError: A board would certainly fail. The message names the file and line.
     """
     trees = {file: source.parsed(file) for file in files}
-    assigned = set(other_names)
-    defined = set(dir(Cluster))
-    for node in (node for tree in trees.values() for node in ast.walk(tree)):
-        match node:
-            case ast.Attribute(attr=name, ctx=ast.Store()):
-                assigned.add(name)
-            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
-                defined.add(name)
-            case ast.ClassDef(name=name) | ast.Name(id=name, ctx=ast.Store()):
-                defined.add(name)
-    warnings: dict[tuple[Path, str], str] = {}  # only the first of equal ones in a file
+    assigned, defined = _own_names(trees.values())
+    assigned.update(other_names)
+    defined.update(dir(Cluster))
+
+    # Each warning is given once per file, for its first occurrence.
+    warnings: dict[tuple[Path, str], str] = {}
     for file, (top_level, functions) in files.items():
         scope = _Scope(trees[file], assigned, defined)
         for node, reach in _walk(trees[file], top_level, functions):
@@ -75,6 +75,22 @@ def check(
     return list(warnings.values())
 
 
+def _own_names(trees: Collection[ast.Module]) -> tuple[set[str], set[str]]:
+    """Return the attributes that the app assigns, and the names that it defines."""
+    assigned = set()
+    defined = set()
+    for tree in trees:
+        for node in ast.walk(tree):
+            match node:
+                case ast.Attribute(attr=name, ctx=ast.Store()):
+                    assigned.add(name)
+                case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
+                    defined.add(name)
+                case ast.ClassDef(name=name) | ast.Name(id=name, ctx=ast.Store()):
+                    defined.add(name)
+    return assigned, defined
+
+
 def _walk(node: ast.AST, reach: Reach, functions: Reach) -> Iterator[tuple[ast.AST, Reach]]:
     """Yield `node` and what it contains, each with its Reach, except for what is GUARDED."""
     if reach == Reach.GUARDED:
@@ -82,22 +98,25 @@ def _walk(node: ast.AST, reach: Reach, functions: Reach) -> Iterator[tuple[ast.A
     yield node, reach
     for field, value in ast.iter_fields(node):
         inner = min(reach, _limit(node, field, functions))
-        for child in value if isinstance(value, list) else [value]:
+        children = value if isinstance(value, list) else [value]
+        for child in children:
             if isinstance(child, ast.AST):
                 yield from _walk(child, inner, functions)
+            # A statement that may leave the block also guards the statements after it.
             if isinstance(child, ast.If | ast.Try) and _may_leave(child):
                 inner = min(inner, _limit(child, "body", functions))
 
 
 def _limit(node: ast.AST, field: str, functions: Reach) -> Reach:
-    """Return the most Reach that the code in a field of `node` can have."""
-    if field in _NEVER_EVALUATED or field == "decorator_list":  # the compiler knows some of those
+    """Return the highest Reach that the code in a field of `node` can have."""
+    # Decorators are not checked, because MicroPython's compiler handles some of them itself.
+    if field in _NEVER_EVALUATED or field == "decorator_list":
         return Reach.GUARDED
     if isinstance(node, _FUNCTIONS) and field == "body":
         return functions
     if isinstance(node, ast.BoolOp) or (isinstance(node, ast.If | ast.IfExp) and field != "test"):
         test = node if isinstance(node, ast.BoolOp) else node.test
-        # An app has its branches and functions in order to run them. A library may have others.
+        # A branch is as likely to run as a function: certainly in an app, possibly in a library.
         return Reach.GUARDED if _TESTS_PLATFORM.search(ast.unparse(test)) else functions
     if isinstance(node, ast.Try) and field != "finalbody":
         caught = _caught(node)
@@ -109,8 +128,12 @@ def _limit(node: ast.AST, field: str, functions: Reach) -> Reach:
 
 
 def _caught(node: ast.Try) -> set[str]:
-    kinds = " ".join(ast.unparse(one.type) if one.type else "Exception" for one in node.handlers)
-    return set(re.findall(r"\w+", kinds))
+    """Return the names of the exceptions that `node` catches."""
+    names = set()
+    for handler in node.handlers:
+        kinds = ast.unparse(handler.type) if handler.type else "Exception"
+        names.update(re.findall(r"\w+", kinds))
+    return names
 
 
 def _may_leave(statement: ast.stmt) -> bool:
@@ -135,7 +158,8 @@ class _Scope:
             for name, meaning in _bindings(node):
                 self._meanings[name].add(meaning)
             if isinstance(node, ast.Constant) and isinstance(node.value, str):
-                self._exempt.add(node.value)  # as in `hasattr(time, "monotonic")`
+                # The app may test for a name that it has in a string: `hasattr(time, "monotonic")`.
+                self._exempt.add(node.value)
 
     def problems(self, node: ast.AST) -> Iterator[tuple[str, Reach]]:
         """Yield (what is wrong with `node`, how sure that is if it runs)."""
@@ -145,6 +169,7 @@ class _Scope:
         for owner, name in filter(None, uses):
             if subset.lacks(owner, name) and name not in self._exempt:
                 yield subset.why_missing(owner, name), Reach.CERTAIN
+
         match node:
             case ast.Name(id="start_new_thread") | ast.Attribute(attr="start_new_thread"):
                 yield _NO_THREADS, Reach.CERTAIN
@@ -157,9 +182,10 @@ class _Scope:
 
     def _call_problems(self, node: ast.Call) -> Iterator[tuple[str, Reach]]:
         keywords = [keyword.arg for keyword in node.keywords if keyword.arg]
-        is_counted = not any(isinstance(argument, ast.Starred) for argument in node.args)
+        has_star = any(isinstance(argument, ast.Starred) for argument in node.args)
+        count = None if has_star else len(node.args)
         if use := self._use(node.func):
-            if why := subset.why_rejected(*use, len(node.args) if is_counted else None, keywords):
+            if why := subset.why_rejected(*use, count, keywords):
                 yield why, Reach.CERTAIN
             match use, node.args:
                 case ("struct", _), [ast.Constant(value=str(layout)), *_]:
@@ -170,19 +196,19 @@ class _Scope:
                 yield why, Reach.POSSIBLE
 
     def _useless_guards(self, node: ast.Try) -> Iterator[tuple[str, Reach]]:
-        """Yield a problem for each import that `except ImportError` is meant to catch, in vain."""
-        if _caught(node) & {"ImportError", "AttributeError", *_CATCH_ALL} != {"ImportError"}:
+        """Yield a problem for each failing import that its `except ImportError` does not catch."""
+        caught = _caught(node)
+        if "ImportError" not in caught or caught & {"AttributeError", *_CATCH_ALL}:
             return
+
         for statement in node.body:
             if isinstance(statement, ast.ImportFrom) and (module := _imported_from(statement)):
-                for name in sorted(
-                    {alias.name for alias in statement.names} - self._exempt - {"*"}
-                ):
+                names = {alias.name for alias in statement.names} - self._exempt - {"*"}
+                for name in sorted(names):
                     if subset.raises_attribute_error(module, name):
-                        text = (
-                            "`from %s import %s` raises AttributeError on a board: catch that too"
-                        )
-                        yield text % (module, name), Reach.POSSIBLE
+                        line = f"from {module} import {name}"
+                        problem = f"`{line}` raises AttributeError on a board: catch that too"
+                        yield problem, Reach.POSSIBLE
 
     def _suspicion(self, method: str, keywords: list[str]) -> str | None:
         """Return what is probably wrong with a call of `method` on a value of unknown type."""
@@ -193,6 +219,8 @@ class _Scope:
         else:
             owners = subset.methods_of_hosts_only().get(method, ())
             reasons = {one: subset.why_missing(one, method) for one in owners}
+
+        # Warn only if the call fails on every type that has the method, and one is built in.
         built_in = [owner for owner in subset.HOST_TYPES.values() if owner in reasons]
         if not (built_in and all(reasons.values())):
             return None
@@ -206,9 +234,11 @@ class _Scope:
                 return (subset.BUILTINS, name) if is_built_in else None
             case ast.Name(id=name, ctx=ast.Load()) if len(self._meanings[name]) == 1:
                 (meaning,) = self._meanings[name]
-                owner, _, name = (meaning or "").rpartition(".")
+                if not meaning:
+                    return None
+                owner, _, name = meaning.rpartition(".")
                 # A missing name is reported where it is imported.
-                return (owner, name) if meaning and not subset.lacks(owner, name) else None
+                return None if subset.lacks(owner, name) else (owner, name)
             case ast.Attribute(value=value, attr=name, ctx=ast.Load()):
                 owner = self._owner(value)
                 return (owner, name) if owner else None
@@ -223,11 +253,14 @@ class _Scope:
         if isinstance(node, ast.Call):
             return "str" if self._use(node.func) == (subset.BUILTINS, "str") else None
         use = self._use(node)
-        return use and subset.path_of(*use).lstrip(".")
+        return subset.path_of(*use).lstrip(".") if use else None
 
 
 def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:
-    """Yield (a name that `node` binds, the path of what a board has under that name or None)."""
+    """Yield (name, meaning) for each name that `node` binds.
+
+    The meaning is a path like "time.sleep" if the name comes from a board's module, or else None.
+    """
     match node:
         case ast.Import(names=aliases):
             for alias in aliases:
@@ -236,7 +269,8 @@ def _bindings(node: ast.AST) -> Iterator[tuple[str, str | None]]:
         case ast.ImportFrom(names=aliases):
             module = _imported_from(node)
             for alias in aliases:
-                yield alias.asname or alias.name, module and subset.path_of(module, alias.name)
+                meaning = subset.path_of(module, alias.name) if module else None
+                yield alias.asname or alias.name, meaning
         case ast.Name(id=name, ctx=ast.Store()) | ast.arg(arg=name):
             yield name, None
         case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef() | ast.ExceptHandler():

@@ -14,7 +14,7 @@ from raftnow.tools import build
 
 _NAMES = [name for name in dir(Cluster) if not name.startswith("_")]
 _COROUTINES = {name for name in _NAMES if iscoroutinefunction(getattr(Cluster, name))}
-# What to write instead of names that are easily guessed.
+# Users often guess these names. Each hint says what to write instead.
 _HINTS = {
     "me": "use `cluster.node.id`",
     "members": "use `cluster.nodes`",
@@ -24,9 +24,19 @@ _HINTS = {
     "on_change": "use `async for key, value in cluster.watch()`",
 }
 # A coroutine that is a direct child of one of these AST nodes can never be awaited.
-_NEVER_AWAITED = (ast.Expr, ast.If, ast.While, ast.Assert, ast.FormattedValue)
-_NEVER_AWAITED += (ast.Compare, ast.BinOp, ast.UnaryOp, ast.AugAssign)
+_NEVER_AWAITED = (
+    ast.Expr,
+    ast.If,
+    ast.While,
+    ast.Assert,
+    ast.FormattedValue,
+    ast.Compare,
+    ast.BinOp,
+    ast.UnaryOp,
+    ast.AugAssign,
+)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+# The groups of this pattern are an f-string's prefix, its quote and its contents.
 _F_STRING = re.compile(
     rb"""(?ix) \b(f|fr|rf) (['"])
     ( (?: \{\{ | \\. | \{ (?: [^{}] | \{[^{}]*\} )* \} | (?!\2)[^\\{] )++ ) \2"""
@@ -57,18 +67,19 @@ def compiled(path: Path, name: str) -> bytes:
     """
     try:
         return build.compiled(name, read(path))
-    except ValueError as error:  # MicroPython does not support all of Python
-        line = re.search(r"line (\d+)", str(error))
+    except ValueError as error:  # MicroPython does not support all of Python.
+        found = re.search(r"line (\d+)", str(error))
+        line = int(found[1]) if found else None
         what = str(error).splitlines()[-1]
         if "invalid arch" in what:
             what = "native code depends on the chip: compile it to .mpy with `mpy-cross -march=...`"
-        raise error_at(path, line and int(line[1]), what) from None
+        raise error_at(path, line, what) from None
 
 
 def parsed(path: Path) -> ast.Module:
     """Parse with CPython, whose errors are clearer than MicroPython's. Raises UserError.
 
-    Only MicroPython compiles it: unlike CPython, it can mix `await` and `yield` in any function.
+    CPython must not compile the tree: only MicroPython can mix `await` and `yield` in any function.
     """
     source = read(path)
     try:
@@ -77,7 +88,7 @@ def parsed(path: Path) -> ast.Module:
             return parse(source)
     except SyntaxError as error:
         raise error_at(path, error.lineno, f"{type(error).__name__}: {error.msg}") from None
-    except ValueError as error:  # a zero byte
+    except ValueError as error:  # The file contains a zero byte.
         raise error_at(path, None, str(error)) from None
 
 
@@ -97,24 +108,29 @@ def parse(source: bytes, file: str = "<unknown>") -> ast.Module:
             if row in requoted or not 0 <= row < len(lines):
                 raise
             requoted.add(row)
-            lines[row] = _F_STRING.sub(rb"\1\2\2\2\3\2\2\2", lines[row])  # triple quotes
+            # Give the line's f-strings triple quotes, inside which single ones are allowed.
+            lines[row] = _F_STRING.sub(rb"\1\2\2\2\3\2\2\2", lines[row])
 
 
 def error_at(path: Path, line: int | None, what: str) -> UserError:
     """Return the error `what`, with its file and, if known, its line."""
-    return UserError("{}{}: {}".format(path, f", line {line}" if line else "", what))
+    where = f"{path}, line {line}" if line else path
+    return UserError(f"{where}: {what}")
 
 
 def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
     """Yield (where, what to do) for each use of the API that cannot work."""
     parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
     attributes = [node for node in ast.walk(tree) if isinstance(node, ast.Attribute)]
-    known = {*dir(Cluster), *(node.attr for node in attributes if isinstance(node.ctx, ast.Store))}
+    assigned = {node.attr for node in attributes if isinstance(node.ctx, ast.Store)}
+    known = assigned | set(dir(Cluster))
     yield from _misplaced_awaits(tree, parents)
+
     for node in attributes:
-        functions = [outer for outer in _ancestors(node, parents) if isinstance(outer, _FUNCTIONS)]
+        functions = _enclosing_functions(node, parents)
         if not _is_cluster(node.value, functions) or node.attr.startswith("_"):
             continue
+
         name = ast.unparse(node)
         call = parents[node]
         if node.attr not in known:
@@ -127,32 +143,42 @@ def _mistakes(tree: ast.Module) -> Iterator[tuple[ast.expr, str]]:
                 yield node, f"`{name}(...)` needs `async for key, value in`"
         elif node.attr == "lock":
             use = parents[call]
-            match parents[use] if isinstance(use, ast.withitem) else use:
+            if isinstance(use, ast.withitem):
+                use = parents[use]
+            match use:
                 case ast.Expr() | ast.Await() | ast.With() | ast.Attribute(attr="acquire"):
                     yield node, f"`{name}(...)` needs `async with`"
         elif node.attr in _COROUTINES and _is_never_awaited(call, functions[0], parents):
             if isinstance(functions[0], ast.AsyncFunctionDef):
                 yield node, f"`{name}(...)` needs `await`"
             else:
-                text = "`%s(...)` does nothing here: use `asyncio.create_task(%s(...))`"
-                yield node, text % (name, name)
+                advice = f"use `asyncio.create_task({name}(...))`"
+                yield node, f"`{name}(...)` does nothing here: {advice}"
 
 
-def _ancestors(node: ast.AST, parents: dict) -> Iterator[ast.AST]:
+def _enclosing_functions(
+    node: ast.AST, parents: dict
+) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
+    """Return the functions that contain `node`, the innermost one first."""
+    functions = []
     while node in parents:
         node = parents[node]
-        yield node
+        if isinstance(node, _FUNCTIONS):
+            functions.append(node)
+    return functions
 
 
 def _misplaced_awaits(tree: ast.Module, parents: dict) -> Iterator[tuple[ast.expr, str]]:
     """Yield each `await` that would turn a plain function into a generator by accident."""
-    for node in (node for node in ast.walk(tree) if isinstance(node, ast.Await)):
-        function = next((f for f in _ancestors(node, parents) if isinstance(f, _FUNCTIONS)), None)
+    awaits = [node for node in ast.walk(tree) if isinstance(node, ast.Await)]
+    for node in awaits:
+        functions = _enclosing_functions(node, parents)
+        function = functions[0] if functions else None
         if not isinstance(function, ast.FunctionDef) or function.name in ("__await__", "__iter__"):
             continue
         if not any(isinstance(inner, ast.Yield | ast.YieldFrom) for inner in ast.walk(function)):
-            text = "`await` needs `async def`: on a board, a call of `%s` would do nothing"
-            yield node, text % function.name
+            effect = f"on a board, a call of `{function.name}` would do nothing"
+            yield node, f"`await` needs `async def`: {effect}"
 
 
 def _is_cluster(node: ast.expr, functions: list) -> bool:
@@ -163,7 +189,8 @@ def _is_cluster(node: ast.expr, functions: list) -> bool:
             if _is_assigned(node.id, function):
                 return False
             if node.id in names:
-                return node.id == (names[0] if function.name == "main" else "cluster")
+                cluster_parameter = names[0] if function.name == "main" else "cluster"
+                return node.id == cluster_parameter
     return False
 
 
@@ -183,7 +210,7 @@ def _is_never_awaited(call: ast.Call, function: ast.AST, parents: dict) -> bool:
 def _is_plain_use(parent: ast.AST) -> bool:
     match parent:
         case ast.Call(func=ast.Name(id="print" | "str" | "int") | ast.Attribute(attr="value")):
-            return True  # `value` as in Pin.value
+            return True  # A method called `value` is probably `Pin.value`.
     return isinstance(parent, _NEVER_AWAITED)
 
 

@@ -16,14 +16,29 @@ from functools import cache
 from pathlib import Path
 
 TABLE = Path(__file__).with_name("subset.txt")
-MODULE, TYPE, ALIAS, VERSION = "module", "type", "alias", "version"  # the kinds of its lines
-POSITIONAL = "/"
-UNKNOWN = "*"
+# Each line of the table begins with one of these kinds.
+MODULE = "module"
+TYPE = "type"
+ALIAS = "alias"
+VERSION = "version"
+POSITIONAL = "/"  # This mark follows a function that takes no keyword arguments.
+UNKNOWN = "*"  # This mark says that the table does not have all names of an owner.
+
 BUILTINS = "builtins"
-RADIO_MODULES = ("espnow", "_espnow", "aioespnow")  # boards have them, but not for apps
-# The libraries in the image that the firmware does not use, so an app may bring its own version.
-REPLACEABLE = ("requests", "urequests", "umqtt", "ntptime", "mip")
-REPLACEABLE += ("dht", "ds18x20", "onewire", "neopixel", "apa106")
+RADIO_MODULES = ("espnow", "_espnow", "aioespnow")  # Only the firmware may use these modules.
+# The firmware does not use these libraries of the image, so an app may bring its own versions.
+REPLACEABLE = (
+    "requests",
+    "urequests",
+    "umqtt",
+    "ntptime",
+    "mip",
+    "dht",
+    "ds18x20",
+    "onewire",
+    "neopixel",
+    "apa106",
+)
 
 # {a class of CPython: its counterpart in the table}, the most common ones first
 HOST_TYPES: dict[type, str] = {
@@ -176,7 +191,11 @@ def replacement(path: str) -> str | None:
 def why_missing(owner: str, name: str) -> str:
     """Return the error for a name that `lacks` has found."""
     path = path_of(owner, name)
-    return ": ".join(filter(None, [f"MicroPython has no `{path}`", replacement(path)]))
+    return _with_advice(f"MicroPython has no `{path}`", replacement(path))
+
+
+def _with_advice(problem: str, advice: str | None) -> str:
+    return f"{problem}: {advice}" if advice else problem
 
 
 def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[str]) -> str | None:
@@ -191,7 +210,15 @@ def why_rejected(owner: str, name: str, count: int | None, keywords: Collection[
     path = path_of(owner, name)
     if path == DEQUE and (keywords or count not in (None, 2, 3)):
         return "MicroPython's `deque` needs its items and its size, by position: `deque((), 20)`"
-    allowed = _KEYWORDS.get(path, () if names_in(owner).get(name) else keywords)
+
+    takes_no_keywords = names_in(owner).get(name)
+    if path in _KEYWORDS:
+        allowed = _KEYWORDS[path]
+    elif takes_no_keywords:
+        allowed = ()
+    else:
+        allowed = keywords
+
     for keyword in keywords:
         if keyword == "signed" and owner == "int":
             return f"MicroPython's `{path}` has no `signed`: use `struct.pack` or `unpack`"
@@ -206,4 +233,4 @@ def why_bad_struct_format(layout: str) -> str | None:
     if not (rest := _STRUCT_FORMAT.sub("", layout, count=1)):
         return None
     advice = {"?": "use `B`", "c": "use `s`", "=": "use `<`", " ": "remove it"}.get(rest[0])
-    return ": ".join(filter(None, [f"MicroPython's `struct` has no format {rest[0]!r}", advice]))
+    return _with_advice(f"MicroPython's `struct` has no format {rest[0]!r}", advice)

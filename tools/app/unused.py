@@ -6,7 +6,8 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
-_PLAIN_DECORATORS = {"staticmethod", "classmethod", "property"}  # any other may call its function
+# These decorators never call their function. Any other decorator may.
+_PLAIN_DECORATORS = {"staticmethod", "classmethod", "property"}
 
 
 def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[Path, int]]:
@@ -29,12 +30,13 @@ def lines(trees: Mapping[Path, ast.Module], used: Collection[str]) -> set[tuple[
                 names.add(name)
                 pending += unused.pop(name, [])
         pending += [(file, child) for child in ast.iter_child_nodes(node)]
-    return {
-        (file, line)
-        for functions in unused.values()
-        for file, function in functions
-        for line in range(function.body[0].lineno, (function.end_lineno or 0) + 1)
-    }
+
+    found = set()
+    for functions in unused.values():
+        for file, function in functions:
+            body = range(function.body[0].lineno, (function.end_lineno or 0) + 1)
+            found.update((file, line) for line in body)
+    return found
 
 
 def _needs_a_caller(function: _Function) -> bool:
