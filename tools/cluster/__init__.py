@@ -1,4 +1,4 @@
-"""What works with a running cluster by radio, through a client's `Link`.
+"""Operations on a running cluster by radio, through a client's `Link`.
 
 status.py    reports cluster health, with advice
 radio.py     reports link quality between the nodes
@@ -15,5 +15,5 @@ def table(rows: list[list]) -> Iterator[str]:
     """Format `rows` as lines with right-aligned columns."""
     widths = [max(len(str(cell)) for cell in column) for column in zip(*rows, strict=True)]
     for row in rows:
-        cells = ["%*s" % (width, cell) for width, cell in zip(widths, row, strict=True)]
+        cells = [str(cell).rjust(width) for width, cell in zip(widths, row, strict=True)]
         yield "  ".join(cells).rstrip()

@@ -4,8 +4,9 @@
 
 A value is a JSON number, boolean or string, or {"bytes": hexadecimal digits}. A number with a
 decimal point or an exponent is a float. A backup may be edited by hand.
-It contains no locks, ephemeral keys or keys that expire. A restore leaves those alone, except that
-it overwrites an expiring key that the backup has too, which makes it permanent.
+
+A backup contains no locks, ephemeral keys or keys that expire, and a restore leaves them alone.
+The exception is an expiring key that the backup has too: the restore makes that key permanent.
 """
 
 import json
@@ -34,7 +35,8 @@ from raftnow.host_ui.client.store_text import (
 from raftnow.raft.message import COMMITTED
 
 READ_S = 10
-READS = 3  # attempts; a read fails if its node does
+# A read fails if its node does, so it gets this many attempts.
+READS = 3
 WRITE_S = 10
 ROUNDS = 5
 
@@ -74,12 +76,12 @@ def load(path: str | PathLike) -> Values:
     try:
         values = json.loads(read_text(path))["values"]
         values = {key: _from_json(value) for key, value in values.items()}
+        # Building the commands raises an error if a key or a value cannot be stored.
         changes({}, values)
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror}") from None
     except (AttributeError, LookupError, RecursionError, TypeError, ValueError) as error:
-        text = "%s is not a backup, or is damaged: %s"
-        raise UserError(text % (path, error)) from None
+        raise UserError(f"{path} is not a backup, or is damaged: {error}") from None
     return values
 
 
@@ -131,24 +133,30 @@ def plan(link: Link, cluster: ClusterConfig, wanted: Values) -> list[str]:
     _, present = _read_store(link)
     key = min(wanted.keys() & ephemeral_owners(present).keys(), default=None)
     if key is not None:
-        text = "%s is ephemeral in this cluster, so only its app can set it."
-        raise UserError(text % key_text(key) + " Nothing was changed: remove it from the backup")
+        raise UserError(
+            f"{key_text(key)} is ephemeral in this cluster, so only its app can set it."
+            " Nothing was changed: remove it from the backup"
+        )
+
     copy = Config(cluster.node_config(1)).new_state_machine()
     try:
         copy.restore([present.snapshot()])
     except ValueError:
-        text = "the store is larger than bytes_max in %s allows: use the cluster's own value"
-        raise UserError(text % cluster.path) from None
+        raise UserError(
+            f"the store is larger than bytes_max in {cluster.path} allows: use the cluster's own"
+            " value"
+        ) from None
+
     todo = changes(_durable_values(present), wanted)
-    excess = sum(copy.apply(command) != COMMITTED for _, command in todo)
+    results = [copy.apply(command) for _, command in todo]
+    excess = len(results) - results.count(COMMITTED)
     if excess:
-        text = (
-            "the backup does not fit: there is no space for %d of its %d values. The store holds %d"
-            " bytes in at most %d keys, including locks, ephemeral and expiring keys. Nothing was"
-            " changed: remove keys from the backup, or restore it to a new cluster with a larger"
-            " bytes_max"
+        raise UserError(
+            f"the backup does not fit: there is no space for {excess} of its {len(wanted)} values."
+            f" The store holds {copy.bytes_max} bytes in at most {copy.keys_max} keys, including"
+            " locks, ephemeral and expiring keys. Nothing was changed: remove keys from the"
+            " backup, or restore it to a new cluster with a larger bytes_max"
         )
-        raise UserError(text % (excess, len(wanted), copy.bytes_max, copy.keys_max))
     return [description for description, _ in todo]
 
 
@@ -166,14 +174,16 @@ def changes(present: Values, wanted: Values) -> list[tuple[str, bytes]]:
         for key, value in present.items()
         if key not in wanted
     ]
+
     commands = []
     for key, value in wanted.items():
         before = present.get(key)
         if encode_value(before) != encode_value(value):
             command = set_command(key, value)
-            grows = len(command) - (0 if before is None else len(set_command(key, before)))
-            commands.append((grows, change_text(key, before, value), command))
-    return deletions + [command[1:] for command in sorted(commands)]
+            size_before = 0 if before is None else len(set_command(key, before))
+            growth = len(command) - size_before
+            commands.append((growth, change_text(key, before, value), command))
+    return deletions + [(description, command) for _, description, command in sorted(commands)]
 
 
 def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> None:
@@ -192,7 +202,8 @@ def restore(link: Link, wanted: Values, on_progress: Callable[[], object]) -> No
     """
     why = "another client is writing the same keys"
     for _ in range(ROUNDS):
-        todo = changes(read(link)[1], wanted)
+        _, present = read(link)
+        todo = changes(present, wanted)
         if not todo:
             return
         for _, data in todo:

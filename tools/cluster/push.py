@@ -16,7 +16,7 @@ def send(
 ) -> list[int]:
     """Send `app` to `members`, {id: role}, without activating it.
 
-    `what` names it in messages.
+    Error messages call the bundle `what`.
 
     Returns:
         The ids of the nodes that now have the app.
@@ -27,8 +27,9 @@ def send(
     learners = [node for node, role in members.items() if role == LEARNER]
     pushed = Push(link.client, app.number, app.bundle, list(members), what, learners)
     if not link.run(lambda: pushed.step(link.now_ms()), PUSH_S):
-        text = "the nodes did not receive %s within %d s; nothing has changed: try again"
-        raise UserError(text % (what, PUSH_S))
+        raise UserError(
+            f"the nodes did not receive {what} within {PUSH_S} s; nothing has changed: try again"
+        )
     if pushed.problem:
         raise UserError("nothing has changed: " + pushed.problem)
     return pushed.holds

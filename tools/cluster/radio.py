@@ -16,13 +16,19 @@ from raftnow.tools.rates import MBITS, RATES
 
 LISTEN_S = 10
 READ_S = 3
-FRAMES_MIN = 20  # with fewer frames, no loss rate is reported
+# With fewer frames than this, no loss rate is reported.
+FRAMES_MIN = 20
 LOSS_HIGH = 0.1
-LOUD_DBM = -70  # above this RSSI, distance does not explain lost frames
-SPARE_DB = 10  # fade margin, because people and doors move
-AIRTIME_HIGH = 0.25  # the cluster's share of airtime; its budget is 30 % (raft.settings)
+# Above this RSSI, distance does not explain lost frames.
+LOUD_DBM = -70
+# A link needs this fade margin, because people and doors move.
+SPARE_DB = 10
+# This share of the airtime is reported as high. A cluster's budget is 30 % (raft.settings).
+AIRTIME_HIGH = 0.25
+SEPARATE_CHANNELS = (1, 6, 11)  # These Wi-Fi channels do not overlap.
 
-Quality = tuple[int, int, int, float | None]  # of a link: sender, receiver, RSSI in dBm, loss rate
+# The quality of a link is (sender, receiver, RSSI in dBm, loss rate).
+Quality = tuple[int, int, int, float | None]
 Neighbours = dict[int, tuple[int, int, int]]  # {sender: (RSSI in dBm, frames received, and missed)}
 Names = Iterable[tuple[int, str]]  # (node id, name)
 
@@ -57,15 +63,24 @@ def listen(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
         airtime = used_us / 1000 / (link.now_ms() - since_ms)
         second = {node: _table(link, node) for node in nodes}
         channel = link.client.subscription.channel
-        names = sorted(pair for pair in link.client.names.items() if pair[1])
+        names = sorted((node, name) for node, name in link.client.names.items() if name)
+
     links = [item for to in nodes for item in _links(to, first[to], second[to], nodes)]
     silent = [node for node in nodes if second[node] is None]
     heard = {sender for sender, _, _, loss in links if loss is not None}
     distant = [node for node in silent if first[node] is None and node in heard]
-    found = {"channel": channel, "airtime": round(airtime, 4), "nodes": nodes, "links": links}
-    found |= {"rate": cluster.rate, "allows": allowed_rate(links), "relays": sorted(relays.items())}
-    found |= {"names": names, "silent": silent}
-    return found | {"advice": list(advice(links, silent, airtime, channel, names, distant))}
+    return {
+        "channel": channel,
+        "airtime": round(airtime, 4),
+        "nodes": nodes,
+        "links": links,
+        "rate": cluster.rate,
+        "allows": allowed_rate(links),
+        "relays": sorted(relays.items()),
+        "names": names,
+        "silent": silent,
+        "advice": list(advice(links, silent, airtime, channel, names, distant)),
+    }
 
 
 def _labeller(names: Names) -> Callable[[int], str]:
@@ -82,17 +97,21 @@ def _links(
 ) -> Iterator[Quality]:
     """Yield the quality of each link to node `to`, from two readings of its neighbour table."""
     for sender, (rssi, received, missed) in (after or {}).items():
-        if sender not in nodes or not received:  # only copies of its frames have arrived
+        # `received` is 0 if only relayed copies of the sender's frames have arrived.
+        if sender not in nodes or not received:
             continue
+
         _, received_before, missed_before = (before or {}).get(sender, (0, 0, 0))
-        if received < received_before:  # the node has restarted, or its counter has wrapped
+        if received < received_before:  # The node has restarted, or its counter has wrapped.
             received_before = 0
             missed_before = 0
         received -= received_before
         missed = max(0, missed - missed_before)
         if missed and not received:
-            continue  # the link has been lost, and is relayed now
-        loss = round(missed / (received + missed), 3) if received + missed >= FRAMES_MIN else None
+            continue  # The direct link has been lost, and the frames are relayed now.
+
+        sent = received + missed
+        loss = round(missed / sent, 3) if sent >= FRAMES_MIN else None
         yield sender, to, rssi, loss
 
 
@@ -111,57 +130,74 @@ def advice(
     names: Names = (),
     distant: Collection[int] = (),
 ) -> Iterator[str]:
-    """Yield one line of advice for each problem. Other nodes receive the `distant` ones."""
+    """Yield one line of advice for each problem.
+
+    The `silent` nodes do not answer this host. Other nodes still receive the `distant` ones.
+    """
     label = _labeller(names)
     for node in silent:
         if node in distant:
-            text = "%s works, but is out of this host's range: watch through a board nearer to it"
+            yield (
+                f"{label(node)} works, but is out of this host's range:"
+                " watch through a board nearer to it"
+            )
         else:
-            text = "%s does not answer: switch it on, or move it closer"
-        yield text % label(node)
+            yield f"{label(node)} does not answer: switch it on, or move it closer"
+
     bad = [(sender, to, dbm, loss) for sender, to, dbm, loss in links if loss and loss > LOSS_HIGH]
-    strong = [item for item in bad if item[2] > LOUD_DBM]
+    strong = [dbm for _, _, dbm, _ in bad if dbm > LOUD_DBM]
     if len(strong) > len(bad) / 2:
-        others = [str(item) for item in (1, 6, 11) if channel is None or abs(item - channel) > 3]
-        yield "strong frames are lost to interference on channel {}: move to channel {}".format(
-            "-" if channel is None else channel,
-            " or ".join(others),
-        )
+        yield _interference_advice(channel)
     for sender, to, rssi, loss in bad:
         if rssi <= LOUD_DBM:
-            text = "%s misses %d %% of the frames from %s (%d dBm): move them closer"
-            yield text % (label(to), round(100 * loss), label(sender), rssi)
+            yield (
+                f"{label(to)} misses {round(100 * loss)} % of the frames from {label(sender)}"
+                f" ({rssi} dBm): move them closer"
+            )
     if airtime > AIRTIME_HIGH:
-        text = "the cluster uses %d %% of the channel: change values less often"
-        yield text % (100 * airtime)
+        yield f"the cluster uses {int(100 * airtime)} % of the channel: change values less often"
+
+
+def _interference_advice(channel: int | None) -> str:
+    clear = [other for other in SEPARATE_CHANNELS if channel is None or abs(other - channel) > 3]
+    choice = " or ".join(map(str, clear))
+    present = "-" if channel is None else channel
+    return f"strong frames are lost to interference on channel {present}: move to channel {choice}"
 
 
 def lines(found: dict) -> Iterator[str]:
     """Format the result of `listen`, with a row per receiver and a column per sender."""
-    yield "radio channel {}: the cluster uses {:.1f} % of it".format(
-        found["channel"] or "-",
-        100 * found["airtime"],
-    )
-    yield "the fastest rate that works here is '{allows}'; cluster.toml sets '{rate}'".format(
-        **found
+    channel = found["channel"] or "-"
+    yield f"radio channel {channel}: the cluster uses {100 * found['airtime']:.1f} % of it"
+    yield (
+        f"the fastest rate that works here is '{found['allows']}';"
+        f" cluster.toml sets '{found['rate']}'"
     )
     yield ""
-    by = {(sender, to): (rssi, loss) for sender, to, rssi, loss in found["links"]}
+
+    quality = {(sender, to): (rssi, loss) for sender, to, rssi, loss in found["links"]}
     label = _labeller(found.get("names", ()))
     rows = [["", *map(label, found["nodes"])]]
     for to in found["nodes"]:
-        cells = [_cell(by.get((sender, to)), sender == to) for sender in found["nodes"]]
+        cells = [_cell(quality.get((sender, to)), sender == to) for sender in found["nodes"]]
         rows.append(["received by " + label(to), *cells])
     yield from table(rows)
     yield ""
+
     relays = found.get("relays", ())
     for far, via in relays:
         yield f"{label(far)} has no good link to the leader, and is served via {label(via)}"
-    yield from found["advice"] or ["all direct links are good" if relays else "all links are good"]
+    if found["advice"]:
+        yield from found["advice"]
+    elif relays:
+        yield "all direct links are good"
+    else:
+        yield "all links are good"
 
 
 def _cell(known: tuple[int, float | None] | None, is_itself: bool) -> str:
     if known is None:
         return "" if is_itself else "-"
     rssi, loss = known
-    return "%d dBm %3s" % (rssi, "" if loss is None else "%d%%" % round(100 * loss))
+    percent = "" if loss is None else f"{round(100 * loss)}%"
+    return f"{rssi} dBm {percent:>3}"

@@ -36,7 +36,8 @@ def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None])
     label = node_label(node_id, cluster.names.get(node_id))
     if report["leader"] is None:
         raise UserError("there is no leader, so nothing was changed: see 'raftnow status'")
-    # If a new board waits for this id, both the frames and the file's section are its own.
+
+    # If a new board waits for this id, the frames and the file's section belong to that board.
     has_successor = any(waiting["id"] == node_id for waiting in report["waiting"])
     if has_successor:
         confirm(f"A new board waits for the id {node_id}. Remove the old one from the cluster?")
@@ -46,10 +47,12 @@ def remove_node(path: str | PathLike, node: str, confirm: Callable[[str], None])
         if node_id in cluster.sleepers:
             question = f"Warning: {label} may only be asleep. {question}"
         confirm(question)
+
     with Link.to(cluster) as link:
         remove_member(link, node_id)
     if has_successor:
         return f"the old board is removed, and the new one can join as {label}"
+
     cluster = ClusterConfig.load(path)  # The file may have changed while the question was open.
     cluster.boards = [board for board in cluster.boards if board.id != node_id]
     cluster.save(path)

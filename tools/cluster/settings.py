@@ -29,8 +29,10 @@ from raftnow.tools.cluster.push import send
 ANSWER_S = 5
 POLL_S = 1
 TRIES = 3
-STALLED_S = (TURN_MS + TRIAL_MS) // 1000  # without progress for this long, the host stops waiting
-GATEWAY_S = 45  # the nodes may search for 15 s, and then wait 30 s for an address
+# The host stops waiting after this long without progress.
+STALLED_S = (TURN_MS + TRIAL_MS) // 1000
+# The nodes may search for the router for 15 s, and then wait 30 s for an address.
+GATEWAY_S = 45
 _SECRETS = ("gateway.wifi_password", "gateway.password")
 _ABSENT = "(not set)"
 _OUTDATED = "the nodes have newer settings, from another copy of the cluster file"
@@ -42,7 +44,7 @@ class Plan:
 
     Attributes:
         members: {id: role} of the voters and learners.
-        reports: {id: SettingsStatus} of those that answer.
+        reports: {id: SettingsStatus} of the members that answer.
         changes: {description of a difference: the nodes that have it}.
         usb_changes: The same for the settings that a push cannot change.
         with_less_heap: The nodes that begin to use a router, which leaves their app less memory.
@@ -88,11 +90,14 @@ def read_reports(link: Link, nodes: Iterable[int], timeout_s: float) -> dict[int
 
 def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list[tuple[str, str]]:
     """Return (problem, advice) for the nodes that differ from the cluster file."""
-    if cluster.next_secret:  # the digests depend on the secret
+    if cluster.next_secret:
+        # The digests depend on the secret, so they cannot be compared during a rotation.
         return []
+
     configs = {node: cluster.node_config(node) for node in reports if reports[node].digest}
     pushable = [node for node in configs if reports[node].digest != configs[node]["digest"]]
     fixed = [node for node in configs if reports[node].usb_digest != configs[node]["usb_digest"]]
+
     found = []
     if pushable:
         what = f"the settings of {labels(cluster, pushable)} differ from the cluster file"
@@ -103,11 +108,11 @@ def problems(cluster: ClusterConfig, reports: dict[int, SettingsStatus]) -> list
         elif any(reports[node].running != reports[node].desired for node in pushable):
             do = "wait: a push is in progress"
         elif _is_outdated(cluster, reports):
-            do = _OUTDATED + ", so use that"
+            do = f"{_OUTDATED}, so use that copy"
         found.append((what, do))
     if fixed:
-        what = "the cluster file has another %s or %s than %s"
-        what %= ", ".join(USB_ONLY[:-1]), USB_ONLY[-1], labels(cluster, fixed)
+        names = f"{', '.join(USB_ONLY[:-1])} or {USB_ONLY[-1]}"
+        what = f"the cluster file has another {names} than {labels(cluster, fixed)}"
         found.append((what, "these settings need USB: run 'raftnow flash'"))
     return found
 
@@ -124,50 +129,70 @@ def plan(link: Link, cluster: ClusterConfig) -> Plan:
         members = link.present()
     except LinkError as error:
         raise LinkError(f"{error}. A new secret or cluster name cannot be pushed: it needs USB")
+
     found = Plan(members, read_reports(link, members, ANSWER_S))
     if text := cluster.lacks(found.reports):
-        raise UserError(text + ": use the file with which that was flashed")
+        raise UserError(f"{text}: use the file with which that node was flashed")
     if any(report.revision == COUNTER_LIMIT - 1 for report in found.reports.values()):
-        text = "somebody with the secret has pushed the last possible revision:"
-        raise UserError(text + " run 'raftnow cluster rotate-secret --stolen'")
+        raise UserError(
+            "somebody with the secret has pushed the last possible revision:"
+            " run 'raftnow cluster rotate-secret --stolen'"
+        )
     if not _may_vote(cluster, members):
         raise UserError("no node could vote: remove vote = false from the sections of some boards")
-    for node, report in found.reports.items():
-        config = cluster.node_config(node)
-        if (report.digest, report.usb_digest) == (config["digest"], config["usb_digest"]):
-            if report.running != report.desired:  # it would try those settings, or has failed to
-                found.changes.setdefault("withdraw the last push", []).append(node)
-            continue
-        new = _flat(comparable(config))
-        old = _read_values(link, cluster, node) or new
-        changes = dict(_differences(old, new))
-        if any(new.get(name) and not old.get(name) for name in ("gateway.wifi", "app_wifi")):
-            found.with_less_heap.append(node)
-        usb_changes = [changes.pop(name) for name in USB_ONLY if name in changes]
-        if report.digest != config["digest"]:
-            unknown = "the rules of the time zone, or settings that it could not report"
-            for text in changes.values() or [unknown]:
-                found.changes.setdefault(text, []).append(node)
-        if report.usb_digest != config["usb_digest"]:
-            for text in usb_changes or ["one of " + ", ".join(USB_ONLY)]:
-                found.usb_changes.setdefault(text, []).append(node)
+
+    for node in found.reports:
+        _add_differences(found, link, cluster, node)
     return found
 
 
+def _add_differences(found: Plan, link: Link, cluster: ClusterConfig, node: int) -> None:
+    """Add to `found` how one node differs from the cluster file."""
+    report = found.reports[node]
+    config = cluster.node_config(node)
+    needs_push = report.digest != config["digest"]
+    needs_usb = report.usb_digest != config["usb_digest"]
+    if not needs_push and not needs_usb:
+        if report.running != report.desired:
+            # The node matches the file, but has yet to try the last push, or has failed with it.
+            found.changes.setdefault("withdraw the last push", []).append(node)
+        return
+
+    new = _flat(comparable(config))
+    # If the node cannot report its values, no difference can be named.
+    old = _read_values(link, cluster, node) or new
+    if any(new.get(name) and not old.get(name) for name in ("gateway.wifi", "app_wifi")):
+        found.with_less_heap.append(node)
+
+    changes = dict(_differences(old, new))
+    usb_changes = [changes.pop(name) for name in USB_ONLY if name in changes]
+    if needs_push:
+        unknown = "the rules of the time zone, or settings that the node could not report"
+        for text in changes.values() or [unknown]:
+            found.changes.setdefault(text, []).append(node)
+    if needs_usb:
+        unknown = "one of " + ", ".join(USB_ONLY)
+        for text in usb_changes or [unknown]:
+            found.usb_changes.setdefault(text, []).append(node)
+
+
 def warnings(cluster: ClusterConfig, found: Plan) -> Iterator[str]:
-    """Yield the consequences of a push that its differences do not show, and no trial notices."""
+    """Yield the consequences of a push that neither its differences nor its trial would reveal."""
     if _is_outdated(cluster, found.reports):
         yield _OUTDATED
+
     voters = [node for node, role in found.members.items() if role == VOTER]
-    if len(found.reports.keys() & voters) - 1 <= len(voters) // 2:
+    up_during_restart = len(found.reports.keys() & voters) - 1
+    if up_during_restart <= len(voters) // 2:
         yield "the cluster cannot spare a voter, so writes pause and locks are lost in each restart"
+
     able = _may_vote(cluster, found.members)
     if len(able) < min(len(voters), 3):
         yield f"only {labels(cluster, able)} may vote, so the cluster stops if one voter fails"
+
     for node in found.with_less_heap:
         target = Target.of(cluster, node)
-        facts = target.app_kb, target, labels(cluster, [node])
-        yield "an app may then hold only {} on {}  ({})".format(*facts)
+        yield f"an app may then hold only {target.app_kb} on {target}  ({labels(cluster, [node])})"
 
 
 def _may_vote(cluster: ClusterConfig, nodes: Iterable[int]) -> list[int]:
@@ -195,8 +220,10 @@ def _flat(table: dict, prefix: str = "") -> dict:
     for name, value in table.items():
         if isinstance(value, dict) and value:
             flat |= _flat(value, prefix + name + ".")
+        elif prefix:
+            flat[prefix + name] = value
         else:
-            flat[prefix + name if prefix else name.replace("gateway_", "gateway.")] = value
+            flat[name.replace("gateway_", "gateway.")] = value
     return flat
 
 
@@ -210,7 +237,8 @@ def _differences(old: dict, new: dict) -> Iterator[tuple[str, str]]:
         if old.get(name) == new.get(name):
             continue
         if name in _SECRETS:
-            yield name, "{}: {}".format(name, "a new password" if name in new else "removed")
+            change = "a new password" if name in new else "removed"
+            yield name, f"{name}: {change}"
         else:
             yield name, f"{name}: {shown(old, name)} -> {shown(new, name)}"
 
@@ -227,16 +255,18 @@ def push(
     cluster.revision = max([cluster.revision, *revisions]) + 1
     bundle = bundle_of({node: cluster.node_config(node) for node in sorted(cluster.node_ids)})
     if len(bundle) > packing.SIZE_MAX:
-        raise UserError(
-            "the settings have over %d KB: remove entities" % (packing.SIZE_MAX // 1024)
-        )
-    # First, so that a board that is flashed from this file later ignores this push.
+        raise UserError(f"the settings have over {packing.SIZE_MAX // 1024} KB: remove entities")
+
+    # Save the revision before sending, so that a board that is flashed from this file later ignores
+    # this push.
     assert cluster.path is not None
-    latest = ClusterConfig.load(cluster.path)  # it may have been edited during the question
+    # Reload the file, because the user may have edited it while the question was open.
+    latest = ClusterConfig.load(cluster.path)
     latest.revision = max(latest.revision, cluster.revision)
     latest.save(cluster.path)
+
     packed = packing.PackedApp("settings", bundle, number_of(hashlib.sha256(bundle).digest()))
-    on_progress("sending the settings to %d nodes" % len(found.members))
+    on_progress(f"sending the settings to {len(found.members)} nodes")
     _activate(link, packed, found)
     try:
         return _follow(link, cluster, found, packed.number, on_progress)
@@ -245,13 +275,16 @@ def push(
 
 
 def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
-    """Send the bundle, and see it committed: a leader may fail after it has accepted a request."""
+    """Send the bundle, and wait until the switch to it is committed.
+
+    Acceptance is not enough, because a leader may fail after it has accepted a request.
+    """
     for _ in range(TRIES):
         send(link, packed, found.members, "the settings")
         try:
             admin.request(link, ADMIN_CONFIGURE, packed.number, ANSWER_S)
         except LinkError:
-            continue  # the next leader may have missed the transfer
+            continue  # The next leader may have missed the transfer.
         if _is_committed(link, packed.number, found):
             return
     raise UserError("no leader has confirmed the settings: see 'raftnow status', and try again")
@@ -260,6 +293,7 @@ def _activate(link: Link, packed: packing.PackedApp, found: Plan) -> None:
 def _is_committed(link: Link, number: int, found: Plan) -> bool:
     for _ in range(TRIES):
         reports = read_reports(link, found.reports, POLL_S).values()
+        # A node negates `trial` if the settings have failed on it.
         if any(number in (report.desired, abs(report.trial)) for report in reports):
             return True
         link.run(lambda: False, POLL_S)
@@ -273,35 +307,51 @@ def _follow(
     # A voter that has answered must come back. A learner may have gone to sleep.
     voters = {node for node in found.reports if found.members[node] == VOTER}
     reports: dict[int, SettingsStatus] = {}
-    announced = {0}  # the nodes whose restart has been reported; 0 is nobody's turn
+    # The nodes whose restart has been reported. A turn of 0 names no node, so 0 is never reported.
+    announced = {0}
     desired = number
     turn = 0
     progress_ms = link.now_ms()
     while link.now_ms() - progress_ms < 1000 * STALLED_S:
         answers = read_reports(link, found.members, POLL_S)
         reports |= answers
-        leader = link.leader()
-        reading = leader and link.read(leader, POLL_S, LINEARIZABLE, SETTINGS_STATUS)
-        if current := reading and reading.values_as(SettingsStatus):
+        if current := _leaders_report(link):
             if current.desired != desired:
                 on_progress("the cluster gives up these settings")
             if current.turn not in (0, turn):
                 announced.discard(current.turn)
                 progress_ms = link.now_ms()
-            # A whole turn can pass between two polls.
-            for node in (*(one for one in answers if answers[one].running == number), current.turn):
+
+            # A whole turn can pass between two polls, so also report the nodes that have finished.
+            restarted = [node for node, answer in answers.items() if answer.running == number]
+            for node in (*restarted, current.turn):
                 if node not in announced:
                     announced.add(node)
                     on_progress(f"{labels(cluster, [node])} restarts")
+
             desired = current.desired
             turn = current.turn
-            able = [node for node in answers if not 0 < desired == -answers[node].trial]
-            if not turn and voters <= answers.keys() and not _late(able, answers, desired):
+            able = [node for node, answer in answers.items() if not _has_failed(answer, desired)]
+            are_voters_back = voters <= answers.keys()
+            if not turn and are_voters_back and not _late(able, answers, desired):
                 break
         link.run(lambda: False, POLL_S / 4)
+
     failed = [node for node, report in reports.items() if report.trial == -number]
     late = _late(found.members.keys() - failed, reports, desired)
     return Outcome(desired == number, failed, late)
+
+
+def _leaders_report(link: Link) -> SettingsStatus | None:
+    leader = link.leader()
+    if not leader:
+        return None
+    return link.read(leader, POLL_S, LINEARIZABLE, SETTINGS_STATUS).values_as(SettingsStatus)
+
+
+def _has_failed(report: SettingsStatus, number: int) -> bool:
+    """Return whether the pushed settings `number` have failed their trial on a node."""
+    return number > 0 and report.trial == -number
 
 
 def _late(nodes: Iterable[int], reports: dict[int, SettingsStatus], desired: int) -> list[int]:
@@ -315,11 +365,13 @@ def await_gateway(link: Link, cluster: ClusterConfig) -> dict | None:
     end_ms = link.now_ms() + 1000 * GATEWAY_S
     last = None
     while link.now_ms() < end_ms:
-        leader = link.leader()
-        reply = leader and link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)
+        reply = None
+        if leader := link.leader():
+            reply = link.read(leader, POLL_S, STALE, GATEWAY_STATUS).values_as(tuple)
         if state := gateway_status.described(cluster, reply or None):
-            # A report that no longer changes may be from before that node's restart.
-            if last and not (last["what"] or state["what"]) and state["since_s"] > last["since_s"]:
+            has_problem = state["what"] or (last and last["what"])
+            # A report whose age stands still may be from before the gateway's restart.
+            if last and not has_problem and state["since_s"] > last["since_s"]:
                 return state
             last = state
         link.run(lambda: False, POLL_S)

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
 
 from raftnow.firmware.frame_types import HELLO, LOST
 from raftnow.firmware.node.admin import (
@@ -41,17 +42,17 @@ from raftnow.tools.cluster import table
 from raftnow.tools.cluster.settings import problems as settings_problems
 from raftnow.tools.cluster.settings import read_reports
 
-LISTEN_S = 3  # long enough for one status report per node
+LISTEN_S = 3  # Each node sends a status report within this time.
 COLLECTOR_S = 6  # timeout for the collector's response
 READ_S = 3
 PART_S = 1
-RELAYS_S = 1.3  # long enough for two relay requests of each far node
-RESTARTS_HIGH = 5  # fewer may be the owner's own
-WEAK_DBM = -85  # slightly below this RSSI, most of the leader's frames are lost
-LOSS_HIGH = 0.2  # above this loss rate, a node starts spurious elections
-LOSS_FRAMES = 40  # with fewer frames, the loss rate is not assessed
-BEHIND = 16  # entries; in a busy cluster, a healthy node may lag by up to this many
-CLOSE_S = 3  # a smaller difference from this host's clock is not worth mentioning
+RELAYS_S = 1.3  # Each far node sends two relay requests within this time.
+RESTARTS_HIGH = 5  # Fewer restarts in a row may have been caused by the owner.
+WEAK_DBM = -85  # Slightly below this RSSI, most of the leader's frames are lost.
+LOSS_HIGH = 0.2  # Above this loss rate, a node starts spurious elections.
+LOSS_FRAMES = 40  # With fewer frames than this, the loss rate is not assessed.
+BEHIND = 16  # In a busy cluster, a healthy node may lag by this many entries.
+CLOSE_S = 3  # A smaller difference from this host's clock is not worth mentioning.
 
 HEALTHY = "healthy"
 DEGRADED = "degraded"
@@ -59,6 +60,18 @@ DOWN = "down"
 EXIT_CODES = {HEALTHY: 0, DOWN: 1, DEGRADED: 3}
 
 Problem = tuple[str, str]  # what is wrong, and what to do
+
+
+class _Voters(NamedTuple):
+    """The voters of a cluster, each as a result of `_node`. Each list is part of the one before."""
+
+    all: list[dict]
+    reachable: list[dict]
+    following: list[dict]  # the leader and its followers
+
+    @property
+    def majority(self) -> int:
+        return len(self.all) // 2 + 1
 
 
 def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
@@ -86,68 +99,93 @@ def collect(cluster: ClusterConfig, seconds: float = LISTEN_S) -> dict:
             hellos[received.message.src, received.message.chip] = received.message.state
 
     with Link.to(cluster, take) as link:
-        link.wait_connected()
-        end_ms = link.now_ms() + 1000 * seconds
-        link.run(link.leader, seconds)
-        expected = link.known_members()
-
-        def is_complete() -> bool:
-            known = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
-            return all(node in known or role == REMOVED for node, role in expected.items())
-
-        link.run(is_complete, (end_ms - link.now_ms()) / 1000)
-        if not link.client.nodes and link.connection_error():
-            raise LinkError(link.connection_error())
-        if model.copies:
-            link.run(lambda: False, RELAYS_S)
+        _wait_for_reports(link, model, seconds)
         leader = _leader(link, model)
         members = _members(link, leader)
-        if _leader(link, model) != leader:  # it has stepped down meanwhile
+        if _leader(link, model) != leader:
+            # The leader has stepped down while its members were being read.
             leader = _leader(link, model)
             members = _members(link, leader)
-        counts = {
-            "lost_datagrams": link.client.subscription.lost,
-            "wrong_secret_frames": link.client.wrong_secret_frames,
-            "is_rotating_secret": bool(cluster.next_secret) or cluster.is_compromised,
-            "bytes_max": cluster.bytes_max,
-            "may_sleep": cluster.sleepers,
-            "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
-            "via": link.via(),
-        }
-        if not members:
-            counts["advice"] = link.advice_without_nodes()
-        state = link.client.subscription.state
-        if state:  # simulated nodes
-            counts["switched_off"] = [
-                node_id for node_id, parts in state.nodes.items() if parts is None
-            ]
-        if cluster.gateway and leader:
-            reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
-            counts["gateway"] = gateway_status.described(cluster, reply)
+        facts = _general_facts(link, cluster, leader, members)
+
         reachable = [node_id for node_id, node in sorted(model.nodes.items()) if not node.silent]
         for node_id in reachable:
             for part in (WEAR, APP_STATUS):
-                link.read(node_id, PART_S, STALE, part)  # the responses update the model
-        restarts = {n: link.read(n, PART_S, STALE, RESTARTS).values_as(int) for n in reachable}
+                link.read(node_id, PART_S, STALE, part)  # The responses update the model.
+        restarts = {
+            node_id: link.read(node_id, PART_S, STALE, RESTARTS).values_as(int)
+            for node_id in reachable
+        }
         differences = settings_problems(cluster, read_reports(link, reachable, PART_S))
+
         asked = leader or min(reachable, default=None)
-        counts["time"] = asked and ask_time(link, asked, cluster.timezone)
-        counts["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
+        facts["time"] = ask_time(link, asked, cluster.timezone) if asked else None
+        facts["diverged"] = [node_id for node_id in reachable if link.is_diverged(node_id)]
         if leader:
-            link.read(leader, READ_S, STALE)  # the store has the locks and ephemeral keys
-            missing = set(members) - {*reachable, *counts.get("switched_off", ())}
-            missing -= set(counts["may_sleep"])  # the leader may receive one that wakes briefly
-            missing = [node_id for node_id in sorted(missing) if members[node_id] != REMOVED]
+            # Reading the store gives the model the locks and the ephemeral keys.
+            link.read(leader, READ_S, STALE)
+            missing = _missing(members, reachable, facts)
             if missing and (distant := _reaching(link, leader, missing)):
-                counts["distant"] = distant
-        counts["differences"] = [{"what": what, "do": do} for what, do in differences]
-        counts["waiting"] = _waiting(link, leader, hellos)
-        counts["dropped_frames"] = _dropped_frames(link, model)
+                facts["distant"] = distant
+        facts["differences"] = [{"what": what, "do": do} for what, do in differences]
+        facts["waiting"] = _waiting(link, leader, hellos)
+        facts["dropped_frames"] = _dropped_frames(link, model)
         now_ms = link.now_ms()
+
     model.tick(now_ms)
     if leader is not None and model.nodes[leader].silent:
         leader = None
-    return build_summary(model, leader, members, counts, now_ms, cluster.names, restarts)
+    return build_summary(model, leader, members, facts, now_ms, cluster.names, restarts)
+
+
+def _wait_for_reports(link: Link, model: Model, seconds: float) -> None:
+    """Wait for a leader and for each member's status report, but only for about `seconds`."""
+    link.wait_connected()
+    end_ms = link.now_ms() + 1000 * seconds
+    link.run(link.leader, seconds)
+    expected = link.known_members()
+
+    def is_complete() -> bool:
+        known = {node.node_id for node in model.nodes.values() if node.uptime_s is not None}
+        return all(node in known or role == REMOVED for node, role in expected.items())
+
+    link.run(is_complete, (end_ms - link.now_ms()) / 1000)
+    if not link.client.nodes and link.connection_error():
+        raise LinkError(link.connection_error())
+    if model.copies:
+        # Some frames are relayed. The relay requests show which node relays for which.
+        link.run(lambda: False, RELAYS_S)
+
+
+def _general_facts(
+    link: Link, cluster: ClusterConfig, leader: int | None, members: dict[int, int]
+) -> dict:
+    """Return the fields of the status that describe the link, the cluster file and the gateway."""
+    facts = {
+        "lost_datagrams": link.client.subscription.lost,
+        "wrong_secret_frames": link.client.wrong_secret_frames,
+        "is_rotating_secret": bool(cluster.next_secret) or cluster.is_compromised,
+        "bytes_max": cluster.bytes_max,
+        "may_sleep": cluster.sleepers,
+        "flashed": [board.id for board in cluster.boards if board.id and board.is_ready],
+        "via": link.via(),
+    }
+    if not members:
+        facts["advice"] = link.advice_without_nodes()
+    if simulation := link.client.subscription.state:
+        facts["switched_off"] = [node for node, parts in simulation.nodes.items() if parts is None]
+    if cluster.gateway and leader:
+        reply = link.read(leader, PART_S, STALE, GATEWAY_STATUS).values_as(tuple)
+        facts["gateway"] = gateway_status.described(cluster, reply)
+    return facts
+
+
+def _missing(members: dict[int, int], reachable: list[int], facts: dict) -> list[int]:
+    """Return the members that are silent without a known reason."""
+    # A node that sleeps is left out. If it woke up briefly, it would seem to be out of range.
+    explained = {*reachable, *facts.get("switched_off", ()), *facts["may_sleep"]}
+    present = {node_id for node_id, role in members.items() if role != REMOVED}
+    return sorted(present - explained)
 
 
 def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
@@ -160,6 +198,7 @@ def ask_time(link: Link, node_id: int, zone: str) -> dict | None:
     found = reading.values_as(NodeTime)
     if found is None:
         return {"unix_s": None} if reading.state == DONE else None
+
     moment = datetime.fromtimestamp(found.unix_s, UTC).astimezone(zone_named(zone))
     local = moment.strftime("%Y-%m-%d %H:%M:%S %Z")
     return found._asdict() | {"local": local, "ahead_s": round(found.unix_s - time.time())}
@@ -169,20 +208,28 @@ def time_line(found: dict, names: dict[int, str]) -> str:
     """Format the result of `ask_time` as one sentence. `names` is {node id: name}."""
     if found["unix_s"] is None:
         return "the time of day is unknown: 'raftnow time set' sets it"
-    label = node_label(found["node"] or 0, names.get(found["node"]))
-    source = {"host": "a host", "app": "the app of " + label}.get(found["source"])
+
+    source = found["source"]
+    if source == "host":
+        source = "a host"
+    elif source == "app":
+        source = "the app of " + node_label(found["node"] or 0, names.get(found["node"]))
     age = timedelta(seconds=round(found["age_s"]))
-    text = "the time is {}, set by {} {} ago".format(found["local"], source or found["source"], age)
-    if abs(found["ahead_s"]) > CLOSE_S:
+    text = f"the time is {found['local']}, set by {source} {age} ago"
+
+    difference_s = abs(found["ahead_s"])
+    if difference_s > CLOSE_S:
         side = "ahead of" if found["ahead_s"] > 0 else "behind"
-        text += ", and {} {} this host's".format(timedelta(seconds=abs(found["ahead_s"])), side)
+        text += f", and {timedelta(seconds=difference_s)} {side} this host's"
     return text
 
 
 def _leader(link: Link, model: Model) -> int | None:
     """Return the last known leader, unless it is silent or has been seen in another role since."""
     leader = link.leader()
-    return leader if leader and model.nodes[leader].role in (LEADER, None) else None
+    if leader and model.nodes[leader].role in (LEADER, None):
+        return leader
+    return None
 
 
 def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int]) -> list[dict]:
@@ -191,16 +238,20 @@ def _waiting(link: Link, leader: int | None, hellos: dict[tuple[int, int], int])
         return []
     members = link.read(leader, READ_S, STALE, MEMBERS).values_as(tuple) or ()
     chips = {member: chip for member, _, role, chip in members if role != REMOVED}
+
     waiting = []
     for node_id, chip in sorted(board for board, state in hellos.items() if state == LOST):
         what = "is waiting to join"
         do = "wait a moment; if it goes on, switch on all voters, and move it closer to the leader"
-        if chips.get(node_id, chip) not in (chip, 0):
+        members_chip = chips.get(node_id, 0)  # 0 if unknown
+        if members_chip and members_chip != chip:
             what = "cannot join, because another board has its id"
-            do = "if that one is gone, run 'raftnow cluster remove %d'" % node_id
-            do += "; otherwise flash the new one again, with the newest cluster file"
+            do = (
+                f"if that one is gone, run 'raftnow cluster remove {node_id}';"
+                " otherwise flash the new one again, with the newest cluster file"
+            )
         elif node_id not in chips and len(chips) >= NODES_MAX:
-            what = "cannot join, because the cluster has %d nodes already" % NODES_MAX
+            what = f"cannot join, because the cluster has {NODES_MAX} nodes already"
             do = "switch off one that you can spare, and remove it with 'raftnow cluster remove'"
         waiting.append({"id": node_id, "what": what, "do": do})
     return waiting
@@ -233,133 +284,244 @@ def _reaching(link: Link, leader: int, node_ids: list[int]) -> list[int]:
     return [node_id for node_id in node_ids if after.get(node_id) != before.get(node_id)]
 
 
-def build_summary(  # noqa: C901
+def build_summary(
     model: Model,
     leader: int | None,
     members: dict[int, int],
-    counts: dict,
+    facts: dict,
     now_ms: int,
     names: dict[int, str] | None = None,
     restarts: dict[int, int | None] | None = None,
 ) -> dict:
-    """Build the result of `collect`. `names`, from the cluster file, is for silent nodes."""
-    switched_off = counts.get("switched_off", ())
-    node_ids = sorted({*model.nodes, *members, *switched_off})
-    nodes = [_node(model, members, node_id, now_ms) for node_id in node_ids]
-    for node in nodes:
-        seen = model.nodes.get(node["id"])
-        if counts.get("dropped_frames") and seen:
-            node["loss"] = None  # which frames the radio has lost is unknown
-        node["restarts"] = (restarts or {}).get(node["id"])
-        node["name"] = (seen.name if seen else (names or {}).get(node["id"])) or None
+    """Build the result of `collect`.
+
+    Args:
+        model: What the host has observed.
+        leader: The leader's id, if there is a leader.
+        members: {node id: role}.
+        facts: The other findings of `collect`, which become fields of the result.
+        now_ms: The time on the link's clock.
+        names: {node id: name} from the cluster file, for the nodes that are silent.
+        restarts: {node id: how often in a row the node has restarted soon after a boot}.
+    """
+    names = names or {}
+    nodes = _all_nodes(model, members, facts, now_ms, names, restarts or {})
     agreed = _agreed_settings(nodes, leader)
-    odd = [node for node in nodes if (node.get("settings") or agreed) != agreed]
-    nodes = [
-        node for node in nodes if node["member"] != "removed" or not node["silent"] or node in odd
+    nodes = [node for node in nodes if not _has_left(node) or _is_refused(node, agreed)]
+    _explain_silence(nodes, facts)
+    voters = _voters(model, nodes, leader, agreed, facts)
+
+    problems = [
+        *_leader_problems(nodes, voters, leader, facts),
+        *_problems_by_node(nodes, leader, agreed, facts),
     ]
-    distant = counts.get("distant", ())  # the leader receives them, but the collector does not
-    for node in nodes:
-        if node["id"] in distant:
-            node |= {"silent": False, "role": "follower"}
-        may_sleep = node["id"] in counts.get("may_sleep", ()) and node["member"] == "learner"
-        if may_sleep and node["silent"] and node["id"] not in switched_off:
-            node["role"] = ASLEEP  # presumably: a flat battery looks the same
-    voters = [node for node in nodes if node["member"] == "voter"]
-    # A node without an identity has the incarnation 0, and cannot vote.
-    strangers = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
-    reachable = [node for node in voters if not node["silent"] and node["id"] not in strangers]
-    led = [
-        node
-        for node in reachable
-        if node["id"] in distant
-        or (model.nodes[node["id"]].leader in (leader, None) and node not in odd)
-    ]
-    majority = len(voters) // 2 + 1
-    problems = []
-    if leader is None and not voters:
-        problems.append(("no node answers", counts.get("advice", "switch the nodes on")))
-    elif leader is None:
-        problems.append(_no_leader(voters, reachable, majority))
-    elif not voters:
-        what = f"{_label(nodes, leader)} is the leader, but did not report the membership"
-        problems.append((what, "run this again in a moment"))
-    for node in nodes:
-        if node["id"] in switched_off:
-            what = "{} is switched off".format(_label(nodes, node["id"]))
-            problems.append((what, "'raftnow fault start %d' switches it on" % node["id"]))
-        elif agreed and node in odd:
-            problems.append(_other_settings(node, agreed))
-        elif node["id"] in distant:
-            what = f"{_label(nodes, node['id'])} works, but is out of this host's range"
-            problems.append((what, "to see its details, watch through a board nearer to it"))
-        elif node["role"] != ASLEEP:
-            problems += _node_problems(node, leader)
-    if leader and voters:
-        unlisted = set(counts.get("flashed", ())) - {node["id"] for node in nodes}
-        unlisted -= set(counts.get("may_sleep", ()))
-        problems += [_no_member(node_id, names or {}) for node_id in sorted(unlisted)]
-    for each in counts.get("waiting", ()):
-        if each["id"] not in [node["id"] for node in odd]:
-            problems.append(("{} {}".format(_label(nodes, each["id"]), each["what"]), each["do"]))
-    if agreed and agreed["bytes_max"] != counts.get("bytes_max", agreed["bytes_max"]):
-        what = "the cluster file has bytes_max = %d, but the store was created with %d"
-        advice = "it cannot be changed: correct the file, or no new node can join"
-        problems.append((what % (counts["bytes_max"], agreed["bytes_max"]), advice))
-    else:  # which would otherwise repeat that
-        problems += [(each["what"], each["do"]) for each in counts.get("differences", ())]
-    diverged = counts.get("diverged", ())
-    problems += [_diverged(nodes, node_id) for node_id in diverged]
-    app_errors = {
-        node["id"]: None if node["silent"] or node["id"] in diverged else node.get("app")
-        for node in nodes
-    }
-    for what in app_error_texts(app_errors, _names(nodes)):
-        advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
-        problems.append((printable(what), advice))
-    if leader and len(voters) == 1 and len(nodes) > 1:
-        what = f"only {_label(nodes, leader)} can vote, so everything depends on it"
-        problems.append(
-            (what, "wait: after a minute, two more nodes become voters if they may vote")
-        )
-    if leader and len(led) == majority and len(led) < len(voters):
-        what = "only %d of %d voters follow the leader: one more failure loses the quorum"
-        do = "switch the others on" if led == reachable else "bring the others into its range"
-        problems.append((what % (len(led), len(voters)), do))
-    if model.alarms and not diverged:
-        texts = [event.text for event in model.events if event.kind == "alarm"]
-        advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
-        if texts[-1].startswith(STATE_MACHINE_SAFETY):  # without a majority, nobody is told
-            advice += "; then run 'raftnow cluster repair' for the node whose data are wrong"
-        problems.append((texts[-1], advice))
-    if counts["wrong_secret_frames"]:
-        what = "%d frames fail authentication" % counts["wrong_secret_frames"]
-        advice = (
-            "a board has another secret. If it was stolen, leave it locked out. If it has only"
-            " missed a rotation, connect it by USB, and run 'raftnow flash'"
-        )
-        problems.append((what, advice))
-    gateway = counts.get("gateway")
-    if gateway and gateway["what"]:
-        problems.append((gateway["what"], gateway["do"]))
-    if counts["is_rotating_secret"]:
-        what = "the old secret still works: not all nodes have the new one"
-        problems.append((what, "'raftnow cluster rotate-secret' lists them"))
-    state = DOWN if leader is None else DEGRADED if problems else HEALTHY
+    if leader and voters.all:
+        problems += _absent_boards(nodes, names, facts)
+    problems += _joining_problems(nodes, agreed, facts)
+    problems += _cluster_file_problems(agreed, facts)
+    problems += _store_and_app_problems(nodes, facts)
+    if leader:
+        problems += _quorum_problems(nodes, voters, leader)
+    problems += _general_problems(model, facts)
+
+    if leader is None:
+        state = DOWN
+    elif problems:
+        state = DEGRADED
+    else:
+        state = HEALTHY
+    following = len(voters.following) if leader else 0
     return {
         "state": state,
         "leader": leader,
         "term": model.term,
         "commit_index": model.commit_index,
-        "voters": len(voters),
-        "voters_reachable": len(reachable),
-        "voters_following": len(led) if leader else 0,
-        "may_fail": max(0, len(led) - majority) if leader else 0,
+        "voters": len(voters.all),
+        "voters_reachable": len(voters.reachable),
+        "voters_following": following,
+        "may_fail": max(0, following - voters.majority),
         "nodes": nodes,
         "locks": model.lock_holders(),
         "ephemeral_keys": model.ephemeral_owners(),
         "problems": [{"what": what, "do": do} for what, do in problems],
-        **counts,
+        **facts,
     }
+
+
+def _all_nodes(
+    model: Model,
+    members: dict[int, int],
+    facts: dict,
+    now_ms: int,
+    names: dict[int, str],
+    restarts: dict[int, int | None],
+) -> list[dict]:
+    """Return the status of each node that is a member, has sent a frame, or is switched off."""
+    nodes = []
+    for node_id in sorted({*model.nodes, *members, *facts.get("switched_off", ())}):
+        node = _node(model, members, node_id, now_ms)
+        seen = model.nodes.get(node_id)
+        if seen and facts.get("dropped_frames"):
+            # Frames that the radio has lost cannot be told from frames that the link has dropped.
+            node["loss"] = None
+        node["restarts"] = restarts.get(node_id)
+        name = seen.name if seen else names.get(node_id)
+        node["name"] = name or None
+        nodes.append(node)
+    return nodes
+
+
+def _has_left(node: dict) -> bool:
+    return node["member"] == "removed" and node["silent"]
+
+
+def _is_refused(node: dict, agreed: dict | None) -> bool:
+    """Return whether the others refuse `node`, because its settings are not the `agreed` ones."""
+    return bool(node.get("settings")) and node["settings"] != agreed
+
+
+def _explain_silence(nodes: list[dict], facts: dict) -> None:
+    """Correct the role of each node that is only out of this host's range, or asleep."""
+    for node in nodes:
+        if node["id"] in facts.get("distant", ()):
+            node["silent"] = False
+            node["role"] = "follower"
+
+        may_sleep = node["id"] in facts.get("may_sleep", ()) and node["member"] == "learner"
+        is_off = node["id"] in facts.get("switched_off", ())
+        if may_sleep and node["silent"] and not is_off:
+            # This is a guess, because a node with a flat battery looks the same.
+            node["role"] = ASLEEP
+
+
+def _voters(
+    model: Model, nodes: list[dict], leader: int | None, agreed: dict | None, facts: dict
+) -> _Voters:
+    def follows(node: dict) -> bool:
+        if node["id"] in facts.get("distant", ()):
+            return True
+        return model.nodes[node["id"]].leader in (leader, None) and not _is_refused(node, agreed)
+
+    voters = [node for node in nodes if node["member"] == "voter"]
+    # A node without an identity has the incarnation 0, and cannot vote.
+    unidentified = {node.node_id for node in model.nodes.values() if node.incarnation == 0}
+    reachable = [node for node in voters if not node["silent"] and node["id"] not in unidentified]
+    return _Voters(voters, reachable, [node for node in reachable if follows(node)])
+
+
+def _leader_problems(
+    nodes: list[dict], voters: _Voters, leader: int | None, facts: dict
+) -> Iterator[Problem]:
+    if leader is None and not voters.all:
+        yield "no node answers", facts.get("advice", "switch the nodes on")
+    elif leader is None:
+        yield _no_leader(voters)
+    elif not voters.all:
+        what = f"{_label(nodes, leader)} is the leader, but did not report the membership"
+        yield what, "run this again in a moment"
+
+
+def _problems_by_node(
+    nodes: list[dict], leader: int | None, agreed: dict | None, facts: dict
+) -> Iterator[Problem]:
+    for node in nodes:
+        node_id = node["id"]
+        label = _label(nodes, node_id)
+        if node_id in facts.get("switched_off", ()):
+            yield f"{label} is switched off", f"'raftnow fault start {node_id}' switches it on"
+        elif agreed and _is_refused(node, agreed):
+            yield _other_settings(node, agreed)
+        elif node_id in facts.get("distant", ()):
+            what = f"{label} works, but is out of this host's range"
+            yield what, "to see its details, watch through a board nearer to it"
+        elif node["role"] != ASLEEP:
+            yield from _node_problems(node, leader)
+
+
+def _absent_boards(nodes: list[dict], names: dict[int, str], facts: dict) -> list[Problem]:
+    """Describe the flashed boards that should be awake, but are not among `nodes`."""
+    expected = set(facts.get("flashed", ())) - set(facts.get("may_sleep", ()))
+    absent = expected - {node["id"] for node in nodes}
+    return [_no_member(node_id, names) for node_id in sorted(absent)]
+
+
+def _joining_problems(nodes: list[dict], agreed: dict | None, facts: dict) -> Iterator[Problem]:
+    # `_problems_by_node` has already explained why a refused node cannot join.
+    refused = [node["id"] for node in nodes if _is_refused(node, agreed)]
+    for waiting in facts.get("waiting", ()):
+        if waiting["id"] not in refused:
+            yield f"{_label(nodes, waiting['id'])} {waiting['what']}", waiting["do"]
+
+
+def _cluster_file_problems(agreed: dict | None, facts: dict) -> Iterator[Problem]:
+    if agreed and "bytes_max" in facts and facts["bytes_max"] != agreed["bytes_max"]:
+        what = (
+            f"the cluster file has bytes_max = {facts['bytes_max']},"
+            f" but the store was created with {agreed['bytes_max']}"
+        )
+        yield what, "it cannot be changed: correct the file, or no new node can join"
+        return  # The list of differences would report bytes_max again.
+
+    for difference in facts.get("differences", ()):
+        yield difference["what"], difference["do"]
+
+
+def _store_and_app_problems(nodes: list[dict], facts: dict) -> Iterator[Problem]:
+    diverged = facts.get("diverged", ())
+    for node_id in diverged:
+        yield _diverged(nodes, node_id)
+
+    app_errors = {}
+    for node in nodes:
+        may_run_app = not node["silent"] and node["id"] not in diverged
+        app_errors[node["id"]] = node.get("app") if may_run_app else None
+    advice = "see 'raftnow logs'; then 'raftnow app push' a fix, or the last app that worked"
+    for what in app_error_texts(app_errors, _names(nodes)):
+        yield printable(what), advice
+
+
+def _quorum_problems(nodes: list[dict], voters: _Voters, leader: int) -> Iterator[Problem]:
+    count = len(voters.all)
+    if count == 1 and len(nodes) > 1:
+        what = f"only {_label(nodes, leader)} can vote, so everything depends on it"
+        yield what, "wait: after a minute, two more nodes become voters if they may vote"
+
+    following = len(voters.following)
+    if following == voters.majority and following < count:
+        what = (
+            f"only {following} of {count} voters follow the leader:"
+            " one more failure loses the quorum"
+        )
+        if voters.following == voters.reachable:
+            yield what, "switch the others on"
+        else:
+            yield what, "bring the others into its range"
+
+
+def _general_problems(model: Model, facts: dict) -> Iterator[Problem]:
+    """Yield violated invariants, and the problems of the secret and of the gateway."""
+    if model.alarms and not facts.get("diverged"):
+        alarms = [event.text for event in model.events if event.kind == "alarm"]
+        advice = "this is a bug: please record it with 'raftnow watch --record', and report it"
+        if alarms[-1].startswith(STATE_MACHINE_SAFETY):
+            # If no majority agrees on the data, no node is told that its store has diverged.
+            advice += "; then run 'raftnow cluster repair' for the node whose data are wrong"
+        yield alarms[-1], advice
+
+    if facts["wrong_secret_frames"]:
+        advice = (
+            "a board has another secret. If it was stolen, leave it locked out. If it has only"
+            " missed a rotation, connect it by USB, and run 'raftnow flash'"
+        )
+        yield f"{facts['wrong_secret_frames']} frames fail authentication", advice
+
+    gateway = facts.get("gateway")
+    if gateway and gateway["what"]:
+        yield gateway["what"], gateway["do"]
+
+    if facts["is_rotating_secret"]:
+        what = "the old secret still works: not all nodes have the new one"
+        yield what, "'raftnow cluster rotate-secret' lists them"
 
 
 def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> dict:
@@ -369,6 +531,7 @@ def _node(model: Model, members: dict[int, int], node_id: int, now_ms: int) -> d
     summary = {"id": node_id, "member": member, "silent": True, "role": "silent"}
     if node is None:
         return summary
+
     applied = node.commit_index if node.role == LEADER else node.applied_index
     behind = None
     if applied is not None and model.commit_index is not None:
@@ -406,20 +569,23 @@ def _label(nodes: list[dict], node_id: int) -> str:
 def _agreed_settings(nodes: list[dict], leader: int | None) -> dict | None:
     """Return the settings of the leader or else of most nodes, or None if none are known."""
     known = [node for node in nodes if node.get("settings")]
-    settings = [node["settings"] for node in [n for n in known if n["id"] == leader] or known]
+    for node in known:
+        if node["id"] == leader:
+            return node["settings"]
+    settings = [node["settings"] for node in known]
     return max(settings, key=settings.count, default=None)
 
 
 def _other_settings(node: dict, agreed: dict) -> Problem:
     """Describe a node that the others refuse (settings rule)."""
     differences = [
-        "%s = %d instead of %d" % (name, value, agreed[name])
+        f"{name} = {value} instead of {agreed[name]}"
         for name, value in node["settings"].items()
         if value != agreed[name]
     ]
-    what = "the others refuse %s, because it has %s"
+    label = node_label(node["id"], node["name"])
     return (
-        what % (node_label(node["id"], node["name"]), " and ".join(differences)),
+        f"the others refuse {label}, because it has {' and '.join(differences)}",
         "give it the same bytes_max and rate as they have, with 'raftnow flash'",
     )
 
@@ -435,17 +601,22 @@ def _no_member(node_id: int, names: dict[int, str]) -> Problem:
 
 def _diverged(nodes: list[dict], node_id: int) -> Problem:
     """Describe a node that has failed the corruption check."""
-    what = "the store of %s differs from that of most nodes, so it runs no app"
-    advice = "'raftnow get --stale --node %d' shows its data, and 'raftnow cluster repair %d' "
+    label = _label(nodes, node_id)
     is_only_voter = [node["id"] for node in nodes if node["member"] == "voter"] == [node_id]
-    advice += "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
-    return what % _label(nodes, node_id), advice % (node_id, node_id)
+    effect = "makes them the cluster's" if is_only_voter else "replaces them with the leader's"
+    return (
+        f"the store of {label} differs from that of most nodes, so it runs no app",
+        f"'raftnow get --stale --node {node_id}' shows its data,"
+        f" and 'raftnow cluster repair {node_id}' {effect}",
+    )
 
 
-def _no_leader(voters: list[dict], reachable: list[dict], majority: int) -> Problem:
-    what = "no leader: %d of %d voters are reachable, %d are needed"
-    what %= (len(reachable), len(voters), majority)
-    if len(reachable) >= majority:
+def _no_leader(voters: _Voters) -> Problem:
+    what = (
+        f"no leader: {len(voters.reachable)} of {len(voters.all)} voters are reachable,"
+        f" {voters.majority} are needed"
+    )
+    if len(voters.reachable) >= voters.majority:
         return what, "wait a moment; if that does not help, move the nodes closer together"
     return what, "switch the others on; if they are permanently lost: 'raftnow cluster recover'"
 
@@ -457,22 +628,27 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
         if node["member"] in ("voter", "learner"):
             do = "check its power, or move it closer"
             if leader:
-                do += "; if it is permanently lost: 'raftnow cluster remove %d'" % node["id"]
-            yield "{}, a {}, is silent".format(name, node["member"]), do
+                do += f"; if it is permanently lost: 'raftnow cluster remove {node['id']}'"
+            yield f"{name}, a {node['member']}, is silent", do
         return
+
     if leader and not node["is_led"]:
         # A node follows a leader only after a two-way handshake (firmware.node.peers).
         what = f"{name} follows no leader: its frames do not reach the others"
         yield what, "move it closer, or restart it"
     if node["behind"] is not None and node["behind"] > BEHIND:
-        yield "%s is %d entries behind" % (name, node["behind"]), "if that persists, move it closer"
+        yield f"{name} is {node['behind']} entries behind", "if that persists, move it closer"
     if node["via"] is None and node["leader_rssi"] and node["leader_rssi"] < WEAK_DBM:
-        what = "%s has a weak signal from the leader (%d dBm)" % (name, node["leader_rssi"])
+        what = f"{name} has a weak signal from the leader ({node['leader_rssi']} dBm)"
         yield what, "move it closer, or make a central node the leader: 'raftnow transfer'"
+
     if (node["restarts"] or 0) >= RESTARTS_HIGH:
-        what = "%s restarts often: %d times in a row, it lost power or crashed within %d minutes"
+        what = (
+            f"{name} restarts often: {node['restarts']} times in a row, it lost power or crashed"
+            f" within {STABLE_MS // 60_000} minutes"
+        )
         do = "unless 'raftnow logs' shows crashes, use another cable or supply, or a lower txpower"
-        yield what % (name, node["restarts"], STABLE_MS // 60_000), do
+        yield what, do
     if node["is_low_on_memory"]:
         advice = "use fewer tasks or less data, or move code into flash with 'raftnow flash --app'"
         yield LOW_MEMORY % (name, node["lowest_free_kb"]), advice
@@ -480,27 +656,33 @@ def _node_problems(node: dict, leader: int | None) -> Iterator[Problem]:
     if flash and 0 < flash["years"] <= YEARS_LOW:
         yield WEARS_OUT % name, WEARS_OUT_ADVICE
     if flash and flash["bad"]:
-        what = "%d of %d flash sectors of %s are bad" % (flash["bad"], flash["sectors"], name)
+        what = f"{flash['bad']} of {flash['sectors']} flash sectors of {name} are bad"
         yield what, "replace the board while it still works"
     if node["frames"] >= LOSS_FRAMES and (node["loss"] or 0) > LOSS_HIGH:
-        what = "%d %% of the frames of %s do not reach this host"
-        what %= (100 * node["loss"], name)
+        what = f"{int(100 * node['loss'])} % of the frames of {name} do not reach this host"
         yield what, "'raftnow radio' shows whether they reach the other nodes"
+
+
+def _headline(status: dict) -> str:
+    leader = status["leader"]
+    leadership = "no leader" if leader is None else f"{_label(status['nodes'], leader)} leads"
+    term = status["term"] or "-"
+    text = (
+        f"{status['state']}: {leadership}, term {term},"
+        f" {status['voters_reachable']} of {status['voters']} voters reachable"
+    )
+    if leader is None:
+        return text
+
+    if status["voters_following"] < status["voters_reachable"]:
+        text += f" but only {status['voters_following']} follow it"
+    return f"{text}, {status['may_fail']} more may fail"
 
 
 def lines(status: dict) -> Iterator[str]:
     """Format the result of `collect` as lines of text."""
-    leader = status["leader"]
-    text = "%s: %s, term %s, %d of %d voters reachable" % (
-        status["state"],
-        "no leader" if leader is None else "{} leads".format(_label(status["nodes"], leader)),
-        status["term"] or "-",
-        status["voters_reachable"],
-        status["voters"],
-    )
-    if leader and status["voters_following"] < status["voters_reachable"]:
-        text += " but only %d follow it" % status["voters_following"]
-    yield text if leader is None else "%s, %d more may fail" % (text, status["may_fail"])
+    yield _headline(status)
+
     gateway = status.get("gateway")
     if gateway and not gateway["what"]:
         yield gateway_status.line(gateway, _names(status["nodes"]).get(gateway["active"]))
@@ -509,24 +691,28 @@ def lines(status: dict) -> Iterator[str]:
     if status.get("via"):
         yield f"seen through {status['via']}"
     if status.get("dropped_frames"):
-        text = "the USB link dropped %d overheard frames, for which it is too slow"
-        yield text % status["dropped_frames"]
+        yield (
+            f"the USB link dropped {status['dropped_frames']} overheard frames, for which it is"
+            " too slow"
+        )
+
     if status["nodes"]:
         yield ""
-        yield from table(
-            [list(_COLUMNS), *(_row(node, status["nodes"]) for node in status["nodes"])]
-        )
+        rows = [_row(node, status["nodes"]) for node in status["nodes"]]
+        yield from table([list(_COLUMNS), *rows])
+
     if status["locks"] or status["ephemeral_keys"]:
         yield ""
     for name, holder in status["locks"].items():
-        yield "{} holds the lock {}".format(_label(status["nodes"], holder), printable(name))
+        yield f"{_label(status['nodes'], holder)} holds the lock {printable(name)}"
     for owner in sorted(set(status["ephemeral_keys"].values())):
         keys = ", ".join(key for key, node in status["ephemeral_keys"].items() if node == owner)
-        yield "ephemeral keys of {}: {}".format(_label(status["nodes"], owner), printable(keys))
+        yield f"ephemeral keys of {_label(status['nodes'], owner)}: {printable(keys)}"
+
     if status["problems"]:
         yield ""
     for problem in status["problems"]:
-        yield "! {}: {}".format(problem["what"], problem["do"])
+        yield f"! {problem['what']}: {problem['do']}"
 
 
 # {column heading: (field of a node's status, formatter)}
@@ -540,17 +726,21 @@ _COLUMNS = {
     "lowest": ("lowest_free_kb", "{} KB".format),
     "signal": ("leader_rssi", "{} dBm".format),
     "lost": ("loss", "{:.0%}".format),
-    "last seen": ("last_seen_ms", lambda ms: "%.1f s ago" % (ms / 1000)),
+    "last seen": ("last_seen_ms", lambda ms: f"{ms / 1000:.1f} s ago"),
 }
 
 
 def _row(node: dict, nodes: list[dict]) -> list:
-    columns = dict(_COLUMNS)
+    """Return the cells of the table's row for `node`."""
+    cells = {}
+    for heading, (field, formatter) in _COLUMNS.items():
+        value = node.get(field)
+        cells[heading] = "-" if value is None else formatter(value)
+
     if node["name"]:
-        columns["node"] = "id", lambda node_id: "%d %s" % (node_id, _label(nodes, node_id))
-    if node.get("app") and not node["silent"]:
-        columns["role"] = "role", lambda role: f"{role} {APP_ERROR}"
+        cells["node"] += " " + _label(nodes, node["id"])
+    if node.get("app") and not node["silent"] and node["role"] is not None:
+        cells["role"] += " " + APP_ERROR
     if node.get("via"):
-        columns["signal"] = "via", lambda via: "via " + _label(nodes, via)
-    cells = [(node.get(name), formatter) for name, formatter in columns.values()]
-    return ["-" if value is None else formatter(value) for value, formatter in cells]
+        cells["signal"] = "via " + _label(nodes, node["via"])
+    return list(cells.values())
