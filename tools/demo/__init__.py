@@ -1,10 +1,10 @@
-"""The demo: the simulator paced by the host's clock, which commands reach as they do a cluster.
+"""The demo: simulated nodes in real time, which commands reach as they reach a real cluster.
 
 demo.py          runs the nodes in a thread, behind a UDP port
 tour.py          plays an election, writes and faults as text, and checks the result
 running_demo.py  lets other commands detect and find a running demo
 live.py          a simulated world that follows real time, and its controls
-node.py          its kind of node
+node.py          the kind of node in that world
 collector.py     bridges the nodes to hosts, and forwards controls: buttons, power, speed
 gateway.py       simulated Wi-Fi and settings for the MQTT gateway
 bugs.py          a demo with one deliberately buggy node, for teaching

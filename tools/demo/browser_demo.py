@@ -20,7 +20,8 @@ from raftnow.tools.demo.live import LiveCluster, example_app
 from raftnow.tools.sim.board.app_platform import STEP_MS
 
 NODES = 5
-SEED = 7  # fixed, so that everyone in a classroom sees the same first leader
+# The seed is fixed, so that everyone in a classroom sees the same first leader.
+SEED = 7
 REFRESH_S = 0.04
 
 
@@ -67,6 +68,7 @@ class BrowserDemo:
         self.world = self._nodes.world
         collector_end, host_end = pipe()
         self._collector = SimulatedCollector(self.cluster, self._nodes, collector_end)
+
         network_name = self.cluster.network_name
         udp = cast(socket.socket, host_end)
         self._link = Link(
@@ -78,13 +80,13 @@ class BrowserDemo:
 
     def about(self) -> str:
         """Return the web UI's static information (lessons and example apps) as JSON."""
-        examples = [
-            {"name": name, "title": title, "hint": hint}
-            | {"source": example_app(name).get(name, b"").decode()}
-            for name, (title, hint, _) in EXAMPLES.items()
-        ]
-        facts = {"name": "", "purpose": ABOUT, "lessons": LESSONS}
-        return json.dumps(facts | {"examples": examples, "first": FIRST})
+        examples = []
+        for name, (title, hint, _) in EXAMPLES.items():
+            source = example_app(name).get(name, b"").decode()
+            examples.append({"name": name, "title": title, "hint": hint, "source": source})
+        return json.dumps(
+            {"name": "", "purpose": ABOUT, "lessons": LESSONS, "examples": examples, "first": FIRST}
+        )
 
     def step(self) -> str:
         """Advance the simulation. Return the view state as JSON, or "" if none is due yet."""
@@ -92,7 +94,9 @@ class BrowserDemo:
         self._nodes.advance(now_s)
         self._collector.advance(now_s)
         self._live.follow(self._link, self._link.now_ms())
-        self._link.client.finished()  # drain the list; the presenter tracks its own commands
+        # Empty the client's list of finished commands. The presenter tracks its own commands.
+        self._link.client.finished()
+
         if now_s < self._refresh_s:
             return ""
         self._refresh_s = now_s + REFRESH_S
@@ -107,19 +111,22 @@ class BrowserDemo:
             self._presenter.execute((name, *args))
 
     def _run(self, name: str, source: str) -> None:
-        """Run `source` on all nodes; no app if it is blank. It began as the example `name`."""
+        """Run `source`, the user's version of the example `name`. Blank source means no app."""
+        # Let the old app stop first, so that even an unchanged app restarts.
         self.world.own_app = {}
-        self.world.run(2 * STEP_MS)  # lets the app stop, so that an unchanged app restarts
+        self.world.run(2 * STEP_MS)
         # An error of the old app, if it arrived later, would mark a line of the new one.
         self._live.output.clear({node.id: node.console.end for node in self.world.alive()})
-        app = self.world.own_app = {"app": source.encode()} if source.strip() else {}
+
+        app = {"app": source.encode()} if source.strip() else {}
+        self.world.own_app = app
         if name in EXAMPLES:
             self._nodes.run_example(name, app)
 
 
 def run_scenario(name: str) -> History:
     """Run the scenario of the lesson `name`, and return its history."""
-    # Imported lazily, so that it does not delay the first view state.
+    # The import is here, so that it does not delay the first view state.
     from raftnow.tools.sim.scenario.scenario import run_scenario
 
     return run_scenario(name)

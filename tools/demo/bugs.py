@@ -29,7 +29,8 @@ WAIT_S = 10
 MUTANTS = Path(__file__).with_name("bugs.txt")
 # The buggy node imports its own copies of these packages.
 COPIED = ("raftnow.raft.", "raftnow.firmware.", "raftnow.tools.sim.", "raftnow.tools.demo.")
-SOON = {"election_min_ms": 150, "election_max_ms": 160}  # it campaigns before the others
+# With these timeouts, the buggy node campaigns before the others.
+SOON = {"election_min_ms": 150, "election_max_ms": 160}
 
 
 @dataclass(frozen=True)
@@ -103,11 +104,13 @@ class BugControls:
     def other_leader(self) -> int:
         """Ensure that a node other than the buggy one is leader, and return its id."""
         leader = self.link.wait_leader(WAIT_S)
-        if leader == NODE:  # its bug may prevent a leadership transfer
+        if leader == NODE:
+            # The bug may prevent a leadership transfer, so cut the node's power instead.
             self.simulated.kill(NODE)
             leader = self.link.wait_leader(WAIT_S, other_than=NODE)
             self.simulated.start(NODE)
-        self.pause(0.5)  # lets the viewer poll the state of all nodes
+        # The pause lets the viewer poll the state of all nodes.
+        self.pause(0.5)
         return leader
 
     def elected_leader(self) -> int:
@@ -132,7 +135,10 @@ class BugControls:
         """Undo the previous attempt's faults: heal partitions and power all nodes on."""
         self.simulated.heal()
         state = self.simulated.state
-        for node in [node for node, parts in state.nodes.items() if parts is None] if state else []:
+        if not state:
+            return
+        off = [node for node, parts in state.nodes.items() if parts is None]
+        for node in off:
             self.simulated.start(node)
 
     def restart(self) -> None:
@@ -157,7 +163,7 @@ def _leader_dies(scene: BugControls) -> None:
 
 def _reboots(scene: BugControls) -> None:
     scene.elected_leader()
-    scene.pause(2.5)  # the viewer polls each node's state every two seconds
+    scene.pause(2.5)  # The viewer polls each node's state every two seconds.
     scene.restart()
 
 
@@ -167,11 +173,11 @@ def _loses_a_write(scene: BugControls) -> None:
     That node then restarts, and forms a majority with the nodes that never received the write.
     """
     leader = scene.other_leader()
-    with_it, without = scene.halves(leader)
-    scene.simulated.part([with_it + [NODE], without])
+    with_write, without_write = scene.halves(leader)
+    scene.simulated.part([with_write + [NODE], without_write])
     scene.write(leader, 34)
     scene.restart()
-    scene.simulated.part([with_it, without + [NODE]])
+    scene.simulated.part([with_write, without_write + [NODE]])
     scene.link.wait_leader(WAIT_S, other_than=leader)
     scene.pause(1)
 
@@ -189,13 +195,15 @@ def _inherits_much(scene: BugControls) -> None:
         links = [stack.enter_context(Link.to(scene.cluster)) for _ in range(2)]
         for link in links:
             link.wait_leader(WAIT_S)
-            link.set(leader, 0, 1, WAIT_S)  # this opens its session
+            link.set(leader, 0, 1, WAIT_S)  # The first write opens the client's session.
+
         scene.simulated.part([[leader, NODE], *([other] for other in others)])
         for _ in range(BURST):
             for link in links:
                 link.client.set(leader, 0, "a long text" * 9, link.now_ms())
                 link.flush()
-        scene.pause(0.15)  # any longer, and the leader notices that it has lost its quorum
+        # After a longer pause, the leader would notice that it has lost its quorum.
+        scene.pause(0.15)
         scene.simulated.part([[leader], [NODE, *others[1:]]])
         scene.link.wait_leader(WAIT_S, other_than=leader)
         scene.pause(1)
@@ -245,7 +253,7 @@ BUGS = {
         "commit rule",
         ("an old term is committed by counting",),
         _inherits_much,
-        # Limit it to one frame at a time; otherwise it would send all entries at once.
+        # The node may send only one frame at a time, or it would send all entries at once.
         SOON | {"airtime_percent": 1, "rate": "far"},
     ),
     "stale-read": Bug(
@@ -268,7 +276,7 @@ class BrokenDemo(Demo):
 
     def __init__(self, bug: str, nodes: int = 5, **options: Any) -> None:
         if nodes < 5:
-            raise DemoError("a bug needs five nodes or more, not %d: use --nodes 5" % nodes)
+            raise DemoError(f"a bug needs five nodes or more, not {nodes}: use --nodes 5")
         self.bug = BUGS[bug]
         super().__init__(nodes, special=self.bug.special(), **options)
         self._shown = threading.Event()

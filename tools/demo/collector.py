@@ -10,7 +10,7 @@ from raftnow.host_ui.client.cluster_config import ClusterConfig
 from raftnow.host_ui.client.simulated import ACT, EVERY_MS, SimulationState
 from raftnow.tools.demo.live import LiveCluster
 
-# The methods of LiveCluster that a client may call.
+# A client may call these methods of LiveCluster.
 _ACTIONS = ("kill", "start", "set_input", "part", "heal", "run_at", "run_example")
 
 
@@ -53,22 +53,22 @@ class SimulatedCollector(Collector):
             self._show_at_s = now_s + EVERY_MS / 1000
             state = SimulationState(int(self._live.world.now_ms), *shown)
             for subscriber in self.subscribers:
-                self.send_to(
-                    state.datagram(self.authenticator, subscriber.name), subscriber.address
-                )
+                datagram = state.datagram(self.authenticator, subscriber.name)
+                self.send_to(datagram, subscriber.address)
 
     def subscribe(self, subscriber: Subscriber, stays: int, now_ms: int) -> None:
         if subscriber not in self.subscribers:
-            self._show_at_s = 0.0  # send the state to a new subscriber immediately
+            self._show_at_s = 0.0  # A new subscriber gets the state immediately.
         super().subscribe(subscriber, stays, now_ms)
 
     def handle(self, kind: int, payload: memoryview, subscriber: Subscriber, now_ms: int) -> None:
         if kind != ACT:
             super().handle(kind, payload, subscriber, now_ms)
-        elif subscriber in self.subscribers:  # otherwise an attacker could replay an old datagram
+        elif subscriber in self.subscribers:
+            # Only a current subscriber may act, so that an attacker cannot replay old datagrams.
             try:
                 action, *args = json.loads(bytes(payload))
                 if action in _ACTIONS:
                     getattr(self._live, action)(*args)
             except (KeyError, TypeError, ValueError):
-                pass  # malformed: our clients never send this
+                pass  # The datagram is malformed, so it is not from one of our clients.

@@ -37,8 +37,9 @@ def bound(port: int) -> socket.socket:
         udp.bind((HOST, port))
     except OSError:
         udp.close()
-        text = "UDP port %d is in use, perhaps by another demo: choose another port with --port"
-        raise DemoError(text % port) from None
+        raise DemoError(
+            f"UDP port {port} is in use, perhaps by another demo: choose another port with --port"
+        ) from None
     udp.setblocking(False)
     return udp
 
@@ -79,11 +80,13 @@ class Demo:
         self._udp = bound(port)
         port = self._udp.getsockname()[1]
         if is_running(file):
-            file = file.with_stem("%s-%d" % (file.stem, port))
+            file = file.with_stem(f"{file.stem}-{port}")
+
         self.cluster = ClusterConfig.create(
             "demo", range(1, nodes + 1), port=port, faults=True, **settings
         )
-        for node_id, name in enumerate([*names, *[""] * (nodes - len(names)), *learners], 1):
+        unnamed = [""] * (nodes - len(names))
+        for node_id, name in enumerate([*names, *unnamed, *learners], 1):
             board = BoardEntry(
                 mac_of(node_id).hex(),
                 "node",
@@ -93,10 +96,13 @@ class Demo:
                 vote=node_id <= nodes,
             )
             self.cluster.boards.append(board)
+
         self.live = LiveCluster(self.cluster, seed, special, awaits_client=awaits_client)
         self.world = self.live.world
-        self._network = self.world.network = HostNetwork(self.world)
+        self._network = HostNetwork(self.world)
+        self.world.network = self._network
         self.world.own_app = app or {}
+
         file.parent.mkdir(parents=True, exist_ok=True)
         self.cluster.save(file)
         self._mark = mark_running(file)
@@ -123,7 +129,8 @@ class Demo:
     def _live(self) -> None:
         while not self._ended.is_set():
             self._step(time.monotonic())
-            with contextlib.suppress(OSError):  # on Windows, if a client has closed its socket
+            # Windows raises OSError if a client has closed its socket.
+            with contextlib.suppress(OSError):
                 select.select([self._udp], [], [], STEP_S)
 
     def _step(self, now_s: float) -> None:

@@ -11,13 +11,18 @@ from raftnow.tools.sim.medium.memory_router import MemoryNetwork, MemoryRouter
 from raftnow.tools.sim.world import World
 
 _PORT = 1883
-_READ = 512  # bytes at a time, as on a board
+_READ = 512  # A read takes at most this many bytes, as on a board.
 
 
 def gateway_settings(broker: str, port: int, **others: object) -> dict:
     """Return the cluster file's [gateway] table for a broker, with dummy Wi-Fi credentials."""
-    router = {"wifi": "home", "wifi_password": "at the door"}
-    return router | {"broker": broker, "port": port} | others
+    return {
+        "wifi": "home",
+        "wifi_password": "at the door",
+        "broker": broker,
+        "port": port,
+        **others,
+    }
 
 
 def gateway_settings_at(broker: str) -> dict:
@@ -33,19 +38,24 @@ def gateway_settings_at(broker: str) -> dict:
         address = socket.gethostbyname(parts.hostname)
         port = parts.port or _PORT
     except (OSError, ValueError) as error:
-        what = "cannot find the broker %s (%s): write user:password@address"
-        raise DemoError(what % (broker, error)) from None
-    user = {"user": parts.username, "password": parts.password or ""} if parts.username else {}
+        raise DemoError(
+            f"cannot find the broker {broker} ({error}): write user:password@address"
+        ) from None
+
+    user = {}
+    if parts.username:
+        user = {"user": parts.username, "password": parts.password or ""}
     return gateway_settings(address, port, ntp_server="", **user)
 
 
 class HostStream:
-    """A stand-in for firmware.board.stream.Stream, which needs `select.poll`. Windows lacks it."""
+    """A stand-in for firmware.board.stream.Stream, whose `select.poll` Windows lacks."""
 
     def __init__(self, host: str, port: int) -> None:
         self._socket = socket.socket()
         self._socket.setblocking(False)
-        self._socket.connect_ex((host, port))  # if this fails, so does the first read or write
+        # If connecting fails, the first read or write raises the error.
+        self._socket.connect_ex((host, port))
 
     def is_open(self) -> bool:
         # Windows reports a failed connection attempt as an exceptional condition.
@@ -75,13 +85,16 @@ class HostNetwork(MemoryNetwork):
     def __init__(self, world: World) -> None:
         super().__init__(world.network.clock, world.network.channel)
         self._nodes = world.nodes
-        self._streams: dict[MemoryRouter, HostStream] = {}  # the latest of each boot of a node
+        # Each boot of a node has its own MemoryRouter. Only its latest stream is kept.
+        self._streams: dict[MemoryRouter, HostStream] = {}
 
     def connect(self, router: MemoryRouter, host: str, port: int, is_udp: bool) -> HostStream:
         if is_udp:
             raise OSError("simulated nodes have no Internet")
-        # A power cut leaves a stream open, as on a board. Close those of earlier boots only now.
-        for earlier in self._streams.keys() - {node.radio.router for node in self._nodes.values()}:
+
+        # A power cut leaves a stream open, as on a board. Such streams are closed only here.
+        current = {node.radio.router for node in self._nodes.values()}
+        for earlier in self._streams.keys() - current:
             self._streams.pop(earlier).close()
         self._streams[router] = HostStream(host, port)
         return self._streams[router]

@@ -31,14 +31,19 @@ from raftnow.tools.sim.observer import Observer
 from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 
 SPEED_MAX = 10.0
-STEP_MAX_MS = 50  # most real time simulated per call; on a slower host, simulated time lags
+# One call of `advance` simulates at most this much real time. On a slower host, simulated time
+# lags.
+STEP_MAX_MS = 50
 _RETRY_MS = 500
-_STOPS_MS = 100  # ample time for an app to stop, and for its last write to be committed
+# Within this time, an app stops and its last write is committed.
+_STOPS_MS = 100
 
 
 def example_app(name: str) -> dict[str, bytes]:
     """Return the app of a key of EXAMPLES, as {module name: source}. It is empty for NO_APP."""
-    return {} if name == NO_APP else {name: (ROOT / "examples" / (name + ".py")).read_bytes()}
+    if name == NO_APP:
+        return {}
+    return {name: (ROOT / "examples" / f"{name}.py").read_bytes()}
 
 
 def random_ranges(count: int, seed: int | None) -> list[tuple[float, float]]:
@@ -84,8 +89,10 @@ class LiveCluster(Observer[DemoNode]):
     ) -> None:
         settings = replace(cluster, boards=[]).node_config(cluster.nodes[0])
         del settings["id"], settings["voters"]
-        if "gateway" in settings:  # which names the boards
+        if "gateway" in settings:
+            # The gateway's settings name the boards, so they need the complete configuration.
             settings["gateway"] = cluster.node_config(cluster.nodes[0])["gateway"]
+
         own_settings = {
             node_id: cluster.own_settings(node_id) | digests(cluster.node_config(node_id))
             for node_id in cluster.nodes + cluster.sleepers
@@ -94,9 +101,10 @@ class LiveCluster(Observer[DemoNode]):
         for node_id, (kind, differences) in (special or {}).items():
             own_kinds[node_id] = kind
             own_settings[node_id] |= differences
+
         # With a seed, all nodes start at once, so that only their random ranges decide who leads.
         spread_ms = BOOT_SPREAD_MS if seed is None else 0
-        self.world = world = World(
+        world = World(
             Random().getrandbits(30) if seed is None else seed,
             len(own_settings),
             voters=min(len(cluster.nodes), VOTERS_MAX),
@@ -108,16 +116,20 @@ class LiveCluster(Observer[DemoNode]):
             is_checked=False,
             boot_spread_ms=spread_ms,
         )
-        world.sent = deque(maxlen=1)  # only the simulator's replay attacks need old frames
+        self.world = world
+        # Only the simulator's replay attacks need old frames, so the demo keeps just the last one.
+        world.sent = deque(maxlen=1)
         for node_id, random_range in enumerate(random_ranges(len(world.nodes), seed), 1):
             world.nodes[node_id].random_range = random_range
+
         self.radio = CollectorRadio(world)
         self.speed = 1.0
         self.awaits_client = awaits_client
         self.heals = 0
         self.app_start: dict[int, int] = {}
         self._followed_s: float | None = None  # the caller's clock at the last call of advance()
-        self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last one chosen
+        self._example: tuple[str, dict[str, bytes]] = NO_APP, {}  # the last chosen (name, app)
+
         world.at(0, self._write_first_values, NO_APP)
         world.at(1000 * spread_ms, self._set_time_of_host)
 
@@ -125,9 +137,12 @@ class LiveCluster(Observer[DemoNode]):
         node.announce(f"its simulated inputs are disconnected: one raised {error!r}")
 
     def transmitted(self, node_id: int, frame: bytes) -> None:
-        # A client polls a node's store only after their handshake: then it trusts its frames.
-        if self.awaits_client and frame[TYPE_AT] == POLL and (poll := self.world.message_of(frame)):
-            self.awaits_client = (poll.dst, poll.part) != (self.world.leader(), STORE)
+        # A client polls the leader's store only after their handshake. From then on, the client
+        # accepts the leader's frames, and can see the first values being written.
+        if self.awaits_client and frame[TYPE_AT] == POLL:
+            poll = self.world.message_of(frame)
+            if poll and poll.dst == self.world.leader() and poll.part == STORE:
+                self.awaits_client = False
 
     # Time
 
@@ -191,9 +206,10 @@ class LiveCluster(Observer[DemoNode]):
         original = example_app(name)
         self.app_start = {node.id: node.console.end for node in self.world.alive()}
         self.world.own_app = original if app is None else app
-        is_edit = name == self._example[0] and [*self.world.own_app.values()] != [
-            *original.values()
-        ]
+
+        previous_name, _ = self._example
+        is_changed = list(self.world.own_app.values()) != list(original.values())
+        is_edit = name == previous_name and is_changed
         self._example = name, self.world.own_app
         if not is_edit:
             self.world.after(1000 * _STOPS_MS, self._clear_store, name)
@@ -209,17 +225,17 @@ class LiveCluster(Observer[DemoNode]):
     def _write_first_values(self, name: str, codes: Sequence[int] = ()) -> None:
         """Write the example's values, unless a user has been quicker to set one of them.
 
-        `codes` has the result of the last attempt, because a user may have deleted its keys since.
+        This method schedules itself again until the values are written. `codes` has the result of
+        the last attempt. The store alone cannot tell, because a user may have deleted the keys.
         """
         values = EXAMPLES[name].values
         leader = self.world.leader()
-        is_written = not values or any(
-            values.keys() & store for store in self.world.stores().values()
-        )
-        if is_written or COMMITTED in codes:
+        has_key = any(values.keys() & store for store in self.world.stores().values())
+        if not values or has_key or COMMITTED in codes:
             return
-        if name != self._example[0] or self.world.own_app != self._example[1]:
-            return
+        if self._example != (name, self.world.own_app):
+            return  # The user has chosen another app meanwhile.
+
         wait_ms = STEP_MS
         codes = []
         if leader is not None and not self.awaits_client:
@@ -230,8 +246,7 @@ class LiveCluster(Observer[DemoNode]):
     def _propose(self, node_id: int, command: bytes) -> list[int]:
         """Propose `command`, and return a list that later receives its result code."""
         codes: list[int] = []
-        self.world.nodes[node_id].running.replica.propose(
-            command, lambda code, *_: codes.append(code)
-        )
-        self.world.nodes[node_id].wake()
+        node = self.world.nodes[node_id]
+        node.running.replica.propose(command, lambda code, *_: codes.append(code))
+        node.wake()
         return codes

@@ -12,8 +12,10 @@ class DemoNode(AppNode):
 
     def __init__(self, world: World, settings: dict, timing: Timing | None, drift_ppm: int) -> None:
         super().__init__(world, settings, timing, drift_ppm)
-        self._boot_message = ""  # a node that sleeps cannot send its output
-        self._input_tokens: dict[int, object] = {}  # pin -> token of the latest input
+        # A sleeping node cannot send output, so this line waits for the next boot.
+        self._boot_message = ""
+        # {pin: a token for its latest input}. A newer input cancels a delayed release.
+        self._input_tokens: dict[int, object] = {}
 
     def fail(self, error: BaseException) -> None:
         self.reset("after " + describe_error(error), is_crash=True)
@@ -33,16 +35,16 @@ class DemoNode(AppNode):
 
     def sleep(self, ms: float | None) -> None:
         if ms != 0:
-            ends = ["for %g s" % (ms / 1000)] if ms else []
-            ends += ["until pin %d wakes it" % pin for pin in self.circuit.wake_pins()]
+            ends = [f"for {ms / 1000:g} s"] if ms else []
+            ends += [f"until pin {pin} wakes it" for pin in self.circuit.wake_pins()]
             awake_s = (self.world.now_us - self.circuit.woke_us) / 1e6
-            self._boot_message = f"was awake for {awake_s:.1f} s, and then slept " + " or ".join(
-                ends
+            self._boot_message = (
+                f"was awake for {awake_s:.1f} s, and then slept {' or '.join(ends)}"
             )
         super().sleep(ms)
 
     def parts(self) -> list[dict] | None:
-        """Return its peripherals, or None if it is powered off."""
+        """Return the node's peripherals, or None if it is powered off."""
         if self.is_asleep:
             return [*self.platform.parts(), {"kind": ASLEEP, "name": self.config.name}]
         return self.platform.parts() if self.alive or self.is_restarting else None
@@ -60,5 +62,6 @@ class DemoNode(AppNode):
                 self.set_input(pin, not self.circuit.user_inputs[pin])
         elif value or not self.circuit.user_inputs.get(pin):
             self.set_input(pin, value)
-        else:  # delay the release, so that an app that polls its button sees the click
+        else:
+            # Delay the release, so that an app that polls its button sees the click.
             self.world.after(1000 * CLICK_MS, release, self._input_tokens[pin])

@@ -1,7 +1,7 @@
 """Detection of a running demo, and the paths of its files, for commands that connect to it.
 
 A demo locks a file beside its cluster file. The operating system releases that lock however the
-process ends, and it does not depend on how fast the demo answers.
+process ends. Unlike a request to the demo, the lock also works if the demo is slow to answer.
 """
 
 import sys
@@ -35,7 +35,7 @@ def is_running(cluster_file: Path) -> bool:
     path = cluster_file.with_suffix(".lock")
     try:
         if sys.platform == "win32":
-            path.unlink()  # Windows does not delete a file that is open
+            path.unlink()  # Windows refuses to delete a file that is open.
         else:
             import fcntl
 

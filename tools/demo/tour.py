@@ -22,7 +22,7 @@ NODES = (1, 2, 3, 4, 5)
 # These times are simulated, so a busy host makes the tour slower but does not make it fail.
 WAIT_S = 10
 MINORITY_S = 3  # how long the client tries to write without a majority
-PAUSE_S = 2  # for the reader
+PAUSE_S = 2  # A pause before each step gives the user time to read.
 POLL_S = 0.1
 
 
@@ -87,11 +87,13 @@ class _Tour:
         say("raftnow keeps the same data on several ESP32 boards, with Raft over ESP-NOW radio.")
         say("Here, five simulated nodes run the boards' code and share an array of five integers.")
         say(f"A collector bridges their radio to a client, on UDP port {self._link.port}.")
+
         self._elect()
         self._replicate()
         failover_ms = self._fail_over()
         self._partition()
         self._reunite()
+
         traffic = self._traffic
         say("\nAll five copies agree, and have every committed write. Measured in this run:")
         say(f"   failover       {failover_ms} ms without a leader (real chips are slower)")
@@ -193,7 +195,7 @@ class _Tour:
         return [node for node, copy in copies.items() if copy != self._expected]
 
     def _show_copies(self) -> None:
-        """Print each node's copy. Raises DemoError if that of a connected node is wrong."""
+        """Print each node's copy. Raises DemoError if a connected node's copy is wrong."""
         copies = self._wait_for_copies(self._connected())
         leader = self._link.leader()
         for node in NODES:
@@ -205,6 +207,7 @@ class _Tour:
                 role = "leader" if node == leader else "follower"
                 state = f"{role:<8}  {self._array(copies[node])}"
             self._say(f"     node {node}  {state}")
+
         if differing := self._differing(copies):
             raise DemoError(
                 f"the copies do not agree: node {differing[0]} should have"
