@@ -1,6 +1,6 @@
-"""What builds a flash image: official MicroPython, with the firmware and an app frozen in.
+"""Building a flash image: official MicroPython, with the firmware and an app frozen in.
 
-It may download an image and cache it. It touches no board.
+This package may download and cache an image, but it touches no board.
 
     images.py       loads an official image from a file, the cache or micropython.org
     partitions.py   encodes and decodes the partition table

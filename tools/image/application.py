@@ -9,6 +9,7 @@ from raftnow.tools.image import ImageError
 from raftnow.tools.image.images import BY_NUMBER
 
 _DAMAGED = "the application in this image is damaged"
+_FLASH_80_MHZ = 0x0F  # the code of that clock in an image header
 
 
 class Application:
@@ -23,11 +24,13 @@ class Application:
     """
 
     def __init__(self, data: bytes) -> None:
-        kind = BY_NUMBER.get(int.from_bytes(data[12:14], "little"))
+        chip_id = int.from_bytes(data[12:14], "little")
+        kind = BY_NUMBER.get(chip_id)
         try:
             self._image = LoadFirmwareImage(kind.name if kind else "", data)
         except (RuntimeError, KeyError, struct.error):
             raise ImageError(_DAMAGED) from None
+
         segments = [
             ELFSection(b"", segment.addr, bytearray(segment.data), 0)
             for segment in self._image.segments
@@ -40,13 +43,14 @@ class Application:
         self._image.merge_adjacent_segments()
         if self.pack() != data:
             raise ImageError(_DAMAGED)
+
         self.start = self._constants.addr
         self.end = self.start + len(self._constants.data)
 
     def pack(self) -> bytes:
         """Serialize the application in the bootloader's format."""
         data = self._image.save(None)
-        assert isinstance(data, bytes)  # esptool returns them if it gets no file name
+        assert isinstance(data, bytes)  # esptool returns the bytes if it gets no file name.
         return data
 
     @property
@@ -64,7 +68,7 @@ class Application:
 
     def set_flash_to_80_mhz(self) -> None:
         """Change the header, from which a plain ESP32's application sets the flash clock."""
-        self._image.flash_size_freq |= 0x0F
+        self._image.flash_size_freq |= _FLASH_80_MHZ
 
     def read(self, address: int, form: str) -> tuple:
         """Unpack the values at `address`, using the `struct` format `form`."""

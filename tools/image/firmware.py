@@ -39,13 +39,19 @@ def firmware_image(official: Image, modules: dict[str, bytes] | None = None) -> 
     Raises:
         ImageError: The image is unsupported, or the result does not fit its partition.
     """
+    if modules is None:
+        modules = build.modules()
+    first_boot = {"inisetup.py": build.compiled("inisetup.py", BLANK.encode())}
+    application_address, application = official.application
+    frozen = freeze(application, first_boot | modules)
+
+    # Keep everything before the application, except for the partition table.
     kind = official.kind
-    (start, application) = official.application
-    begin = {"inisetup.py": build.compiled("inisetup.py", BLANK.encode())}
-    frozen = freeze(application, begin | (build.modules() if modules is None else modules))
-    before = official.data[: start - kind.offset]
-    at = partitions.TABLE_ADDRESS - kind.offset
-    data = before[:at] + official.table[1] + before[at + partitions.TABLE_BYTES :] + frozen
+    head = official.data[: application_address - kind.offset]
+    _, table = official.table
+    table_start = partitions.TABLE_ADDRESS - kind.offset
+    table_end = table_start + partitions.TABLE_BYTES
+    data = head[:table_start] + table + head[table_end:] + frozen
     return Image(kind, data, "this image with our firmware in it")
 
 
@@ -56,20 +62,26 @@ def with_fast_flash(image: Image) -> Image:
     """
     if image.kind != KINDS["ESP32"]:
         return image
-    application = Application(image.application[1])
+
+    _, original = image.application
+    application = Application(original)
     application.set_flash_to_80_mhz()
-    return Image(image.kind, image.data[: -len(image.application[1])] + application.pack())
+    return Image(image.kind, image.data.removesuffix(original) + application.pack())
 
 
 def app_modules(app: dict[str, bytes]) -> dict[str, bytes]:
     """Return the modules to freeze for an app, given as {module path: .mpy data}.
 
-    firmware.board.app_mount.mount finds them. Those that cannot be frozen are left out.
+    Modules that cannot be frozen are left out. On a board, firmware.board.app_mount.mount finds
+    the frozen ones by their digests.
     """
     digests = packing.freezable(app)
     if not digests:
         return {}
-    index, source = FROZEN + "/__init__.py", f"DIGESTS = {tuple(sorted({*digests.values()}))!r}"
+
+    index = f"{FROZEN}/__init__.py"
+    distinct = tuple(sorted(set(digests.values())))
+    source = f"DIGESTS = {distinct!r}"
     modules = {f"{FROZEN}/{digests[name]}/{name}.py": app[name] for name in digests}
     return modules | {index: build.compiled(index, source.encode())}
 
@@ -87,12 +99,14 @@ def describe_dry_run() -> Iterator[str]:
     """
     for kind in KINDS.values():
         if images.is_cached(kind):
-            size = len(firmware_image(images.get(kind)).application[1])
-            text = "%s: MicroPython %s with our firmware, %d KB"
-            yield text % (kind.name, images.VERSION, size // 1024)
+            _, application = firmware_image(images.get(kind)).application
+            size = len(application)
+            yield f"{kind.name}: MicroPython {images.VERSION} with our firmware, {size // 1024} KB"
         else:
-            text = "%s: would fetch MicroPython %s from micropython.org, and add our firmware"
-            yield text % (kind.name, images.VERSION)
+            yield (
+                f"{kind.name}: would fetch MicroPython {images.VERSION} from micropython.org, and"
+                " add our firmware"
+            )
 
 
 def main(arguments: list[str]) -> None:

@@ -6,6 +6,7 @@ the read-only data of a finished application, so no C toolchain is needed. An ap
 unexpected layout is rejected.
 """
 
+import math
 import re
 import struct
 from array import array
@@ -16,14 +17,32 @@ from raftnow.tools.app.mpy import Constant, Module
 from raftnow.tools.image import ImageError
 from raftnow.tools.image.application import Application
 
-_PAGE = 0x10000  # bytes; flash is memory-mapped in pages
-_STEP = 0x4000  # bytes; read-only data grows in these steps, so small changes move nothing else
+# Flash is mapped into memory in pages of this many bytes.
+_PAGE = 0x10000
+# The read-only data grows in steps of this many bytes, so that small changes move nothing else.
+_STEP = 0x4000
 
 # A qstr (interned string) pool: previous pool, number of strings in earlier pools, capacity,
 # length, hashes, sizes. The string pointers follow.
 _POOL = struct.Struct("<6I")
-_SORTED = 1 << 31  # a flag in the number of strings in earlier pools
+_SORTED = 1 << 31  # This bit of the second field says that the pool is sorted.
 _POOL_CAPACITY = 10  # the capacity field of each pool in the official image
+
+# MicroPython encodes objects with these numbers (py/obj.h, py/mpz.h and py/emitglue.h).
+_IMMEDIATES = {None: 6, False: 14, True: 30}
+_SMALL_INT_LIMIT = 1 << 30
+_MPZ_NEGATIVE = 1
+_MPZ_FIXED_DIGITS = 2
+_MPZ_CAPACITY_SHIFT = 2
+_KIND_BYTECODE = 2
+
+# ESP-IDF describes a memory region by start, end, size, buses, memory types and capabilities.
+_REGION = struct.Struct("<6I")
+_REGION_ADDRESS_MASK = 0x1FFFFFF
+
+# These are the RISC-V opcodes that load an address.
+_LUI = 0x37
+_ADDI = 0x13
 
 _Found = TypeVar("_Found")
 
@@ -42,6 +61,7 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     """
     for path in modules.keys() & {"boot.py", "main.py"}:
         raise ValueError(f"{path} must stay a file, so that users can change it")
+
     image = Application(application)
     found = Interpreter(image)
     parsed = [Module(path, data) for path, data in modules.items()]
@@ -50,24 +70,32 @@ def freeze(application: bytes, modules: dict[str, bytes]) -> bytes:
     # String lookup starts at the last pool, which has a fixed address. We move that pool and put an
     # empty one in its place, which links to the new strings. Its capacity is 0, so MicroPython
     # never adds strings to it.
-    length = image.read(found.pool, _POOL.format)[3]
-    moved = tables.add(*image.read(found.pool, "%ds" % (_POOL.size + 4 * length)))
-    texts = set().union(*[module.texts for module in parsed])
-    pool = tables.add_strings(texts.union(*map(_import_strings, [*modules, *found.modules])), moved)
+    _, _, _, length, _, _ = image.read(found.pool, _POOL.format)
+    (last_pool,) = image.read(found.pool, f"{_POOL.size + 4 * length}s")
+    moved = tables.add(last_pool)
+    texts = {text for module in parsed for text in module.texts}
+    for path in [*modules, *found.modules]:
+        texts.update(_import_strings(path))
+    pool = tables.add_strings(texts, moved)
     image.write(found.pool, _words(pool, len(tables.strings), 0, 0))
 
     # Redirect the code to the new module lists.
-    frozen = {("official_" * (name in modules) + name): at for name, at in found.modules.items()}
-    frozen |= {module.path: tables.add_module(module) for module in parsed}
+    frozen = {}
+    for name, address in found.modules.items():
+        new_name = f"official_{name}" if name in modules else name
+        frozen[new_name] = address
+    for module in parsed:
+        frozen[module.path] = tables.add_module(module)
     names = "".join(name + "\0" for name in [*frozen, ""]).encode()
     _redirect(image, found.addresses, tables.add(_words(*frozen.values())))
     _redirect(image, found.names, tables.add(names))
 
     # ESP-IDF treats the pages after the read-only data as free address space. Shrink that region.
-    taken = -(-len(tables.data) // _PAGE) * _PAGE
+    taken = math.ceil(len(tables.data) / _PAGE) * _PAGE
     start, end, size = image.read(found.region, "<3I")
     image.write(found.region, _words(start + taken, end, size - taken))
-    image.add(tables.data + b"\xff" * (-len(tables.data) % _STEP))
+    padding = b"\xff" * (-len(tables.data) % _STEP)
+    image.add(tables.data + padding)
     return image.pack()
 
 
@@ -77,7 +105,7 @@ def _import_strings(path: str) -> Iterator[str]:
     yield parts[-1]
     yield ".".join(parts)
     if path.endswith("/__init__.py"):
-        yield "/".join([".frozen", *parts])  # its `__path__`
+        yield "/".join([".frozen", *parts])  # the package's `__path__`
 
 
 class Interpreter:
@@ -106,27 +134,32 @@ class Interpreter:
         self.region = self._find_region()
 
     def _find_strings(self) -> tuple[int, list[str]]:
+        """Return the address of the last qstr pool, and the strings of all pools."""
         pool = 0
         strings = []
-        for _ in range(3):  # MicroPython has three qstr pools
-            header = _words(pool, len(strings) | (_SORTED if strings else 0), _POOL_CAPACITY)
-            pools = [(at, self._read_pool(at)) for at in self._application.find(header)]
-            pool, found = _only([pool for pool in pools if pool[1]], "strings")
+        # MicroPython has three pools. Each points to the one before. Only the first is unsorted.
+        for _ in range(3):
+            flag = _SORTED if strings else 0
+            header = _words(pool, len(strings) | flag, _POOL_CAPACITY)
+            candidates = [(at, self._read_pool(at)) for at in self._application.find(header)]
+            pool, found = _only([(at, texts) for at, texts in candidates if texts], "strings")
             strings += found
         return pool, strings
 
     def _read_pool(self, address: int) -> list[str]:
         """Return the strings of the pool at `address`, or [] if there is no valid pool."""
         try:
-            *_, length, hashes, sizes = self._read(address, _POOL.format)
-            pointers = self._read(address + _POOL.size, "<%dI" % length)
-            sizes = self._read(sizes, "%dB" % length)
-            hashes = self._read(hashes, "<%dH" % length)
-            texts = [
-                self._read(*at)[0] for at in zip(pointers, map("%ds".__mod__, sizes), strict=True)
-            ]
+            *_, length, hashes_at, sizes_at = self._read(address, _POOL.format)
+            pointers = self._read(address + _POOL.size, f"<{length}I")
+            sizes = self._read(sizes_at, f"{length}B")
+            hashes = self._read(hashes_at, f"<{length}H")
+            texts = []
+            for pointer, size in zip(pointers, sizes, strict=True):
+                (text,) = self._read(pointer, f"{size}s")
+                texts.append(text)
         except ImageError:
             return []
+
         # The first string is empty, and has no hash.
         fits = all(value in (0, _hash(text)) for value, text in zip(hashes, texts, strict=True))
         return [text.decode() for text in texts] if fits else []
@@ -143,7 +176,9 @@ class Interpreter:
         for at in application.find(_words(_string(number))):
             (address,) = self._read(at + 4, "<I")
             if application.start <= address < application.end:
-                if self._read(address, "<I2xH") == (self.types.get("type", address), number):
+                its_type, its_name = self._read(address, "<I2xH")
+                # `type` is searched first, and is its own type.
+                if its_type == self.types.get("type", address) and its_name == number:
                     found.add(address)
         return _only(found, "types")
 
@@ -156,46 +191,54 @@ class Interpreter:
         found = []
         for match in re.finditer(rb"(?:[\w/]+\.py\0)+\0", self._application.constants):
             # The names are 4-byte aligned: any earlier bytes belong to the last address.
-            start = match.start() + 3 & ~3
+            start = math.ceil(match.start() / 4) * 4
             names = match[0][start - match.start() : -2].decode().split("\0")
             names_at = self._application.start + start
             addresses_at = names_at - 4 * len(names)
             try:
-                addresses = self._read(addresses_at, "<%dI" % len(names))
-                numbers = [self._read(self._read(at, "<I")[0], "<H")[0] for at in addresses]
-                called = [self.strings[number] for number in numbers]
+                addresses = self._read(addresses_at, f"<{len(names)}I")
+                called = [self._module_name(address) for address in addresses]
             except (ImageError, IndexError):
                 continue
             if called == names:
                 found.append((addresses_at, names_at, dict(zip(names, addresses, strict=True))))
         return _only(found, "frozen modules")
 
-    def _find_region(self) -> int:
-        """Return the address of the flash region's descriptor.
+    def _module_name(self, address: int) -> str:
+        (qstr_table,) = self._read(address, "<I")
+        (number,) = self._read(qstr_table, "<H")
+        return self.strings[number]
 
-        Its fields are start, end, size, buses, memory types and capabilities. Its addresses have 25
-        bits.
-        """
+    def _find_region(self) -> int:
+        """Return the address of the entry for the flash region that has the read-only data."""
         start = self._application.start
         end = self._application.end
         found = []
-        for at in range(start, end - 24, 4):
-            first, behind, size, _, memories, _ = self._read(at, "<6I")
-            if first <= start & 0x1FFFFFF < behind == first + size and (first | size) % _PAGE == 0:
-                if memories in (1, 3):  # flash, or flash and others
-                    found.append(at)
+        for at in range(start, end - _REGION.size, 4):
+            first, behind, size, _, memories, _ = self._read(at, _REGION.format)
+            is_region = behind == first + size and first % _PAGE == 0 and size % _PAGE == 0
+            has_data = first <= (start & _REGION_ADDRESS_MASK) < behind
+            is_flash = memories in (1, 3)  # flash alone, or flash and other memory
+            if is_region and has_data and is_flash:
+                found.append(at)
         return _only(found, "regions of memory")
 
 
 def _redirect(image: Application, old: int, new: int) -> None:
     """Patch all code that loads the address `old` to load `new` instead."""
-    changes = [(at, _words(new)) for at in image.find(_words(old))]  # Xtensa
-    for register in range(1, 32):  # RISC-V
-        (high, low), loads = _loads(old, register), _loads(new, register)
-        for at in image.find(high, 2):
-            for then in (at + 4, at + 6, at + 8):  # another instruction may lie in between
-                if image.read(then, "4s")[0] == low:
-                    changes += zip((at, then), loads, strict=True)
+    # Xtensa code loads an address from a literal word.
+    changes = [(at, _words(new)) for at in image.find(_words(old))]
+
+    # RISC-V code builds an address with two instructions. Another one may lie between them.
+    for register in range(1, 32):
+        old_lui, old_addi = _loads(old, register)
+        new_lui, new_addi = _loads(new, register)
+        for lui_at in image.find(old_lui, 2):
+            for addi_at in (lui_at + 4, lui_at + 6, lui_at + 8):
+                (instruction,) = image.read(addi_at, "4s")
+                if instruction == old_addi:
+                    changes += [(lui_at, new_lui), (addi_at, new_addi)]
+
     if not changes:
         raise ImageError("the code in this image uses its lists of modules in an unknown way")
     for at, data in changes:
@@ -204,9 +247,13 @@ def _redirect(image: Application, old: int, new: int) -> None:
 
 def _loads(address: int, register: int) -> tuple[bytes, bytes]:
     """Encode the RISC-V `lui` (upper 20 bits) and `addi` (signed rest) that load `address`."""
-    high = address + 0x800 & 0xFFFFF000
+    high = (address + 0x800) & 0xFFFFF000
     low = address & 0xFFF
-    return _words(high | register << 7 | 0x37), _words(low << 20 | register * 0x8080 | 0x13)
+    destination = register << 7
+    source = register << 15
+    lui = high | destination | _LUI
+    addi = (low << 20) | source | destination | _ADDI
+    return _words(lui), _words(addi)
 
 
 class Tables:
@@ -233,8 +280,10 @@ class Tables:
     def add(self, data: bytes, step: int = 4) -> int:
         """Append `data`, aligned to `step` bytes, unless already present. Return its address."""
         if (data, step) not in self._addresses:
-            self.data += bytes(-len(self.data) % step) + data
-            self._addresses[data, step] = self._address + len(self.data) - len(data)
+            padding = bytes(-len(self.data) % step)
+            self.data += padding
+            self._addresses[data, step] = self._address + len(self.data)
+            self.data += data
         return self._addresses[data, step]
 
     def add_strings(self, texts: set[str], previous: int) -> int:
@@ -242,18 +291,23 @@ class Tables:
         before = len(self.strings)
         self.strings = self.strings + sorted(texts.difference(self.strings))
         self._numbers = {text: number for number, text in enumerate(self.strings)}
+
         new = [text.encode() for text in self.strings[before:]]
-        hashes = self.add(struct.pack("<%dH" % len(new), *map(_hash, new)))
+        hashes = self.add(struct.pack(f"<{len(new)}H", *map(_hash, new)))
         sizes = self.add(bytes(map(len, new)))
         pointers = [self.add(text + b"\0", 1) for text in new]
-        is_sorted = _SORTED if new else 0  # searching an empty sorted pool would never terminate
-        header = previous, before | is_sorted, len(new), len(new), hashes, sizes
+
+        # MicroPython's search of an empty sorted pool would never end.
+        flag = _SORTED if new else 0
+        header = previous, before | flag, len(new), len(new), hashes, sizes
         return self.add(_words(*header, *pointers))
 
     def add_module(self, module: Module) -> int:
         """Add a module, and return its address."""
-        numbers = [s if isinstance(s, int) else self._numbers[s] for s in module.strings]
-        strings = self.add(struct.pack("<%dH" % len(numbers), *numbers))
+        numbers = [
+            entry if isinstance(entry, int) else self._numbers[entry] for entry in module.strings
+        ]
+        strings = self.add(struct.pack(f"<{len(numbers)}H", *numbers))
         constants = self.add(_words(*map(self._constant, module.constants)))
         return self.add(_words(strings, constants, self._code(*module.code)))
 
@@ -263,18 +317,23 @@ class Tables:
         if not functions:
             return address
         pointers = self.add(_words(*[self._code(*function) for function in functions]))
-        is_generator = bytecode[0] >= 0x80 and bytecode[1] & 0x40 > 0
-        return self.add(struct.pack("<2x2B2I", 2, is_generator, address, pointers))
+
+        # The generator flag is in the second byte of the signature, if there is one (py/bc.h).
+        has_second_byte = bytecode[0] >= 0x80
+        is_generator = has_second_byte and bool(bytecode[1] & 0x40)
+        return self.add(struct.pack("<2x2B2I", _KIND_BYTECODE, is_generator, address, pointers))
 
     def _constant(self, value: Constant) -> int:
         """Encode a constant as an object word: an immediate value or a pointer."""
         if value is None or isinstance(value, bool):
-            return {None: 6, False: 14, True: 30}[value]
-        if isinstance(value, int) and -(1 << 30) <= value < 1 << 30:
-            return (value << 1 | 1) & 0xFFFFFFFF
+            return _IMMEDIATES[value]
+        if isinstance(value, int) and -_SMALL_INT_LIMIT <= value < _SMALL_INT_LIMIT:
+            # The lowest bit marks the word as a small integer.
+            return ((value << 1) | 1) & 0xFFFFFFFF
         if isinstance(value, str) and value in self._numbers:
             return _string(self._numbers[value])
-        return self.add(_words(self._types[type(value).__name__]) + self._content(value))
+        type_address = self._types[type(value).__name__]
+        return self.add(_words(type_address) + self._content(value))
 
     def _content(self, value: int | float | str | bytes | tuple) -> bytes:
         """Encode the fields of an object that follow its type pointer."""
@@ -284,9 +343,12 @@ class Tables:
             # As on the chip, a literal that is too large for 32 bits is infinite.
             return struct.pack("<f", array("f", [value])[0])
         if isinstance(value, int):
-            digits = (value.bit_length() + 15) // 16
+            digits = math.ceil(value.bit_length() / 16)
             address = self.add(abs(value).to_bytes(2 * digits, "little"))
-            return _words(digits << 2 | 2 | (value < 0), digits, address)
+            header = (digits << _MPZ_CAPACITY_SHIFT) | _MPZ_FIXED_DIGITS
+            if value < 0:
+                header |= _MPZ_NEGATIVE
+            return _words(header, digits, address)
         data = value.encode() if isinstance(value, str) else value
         return _words(_hash(data), len(data), self.add(data + b"\0", 1))
 
@@ -298,7 +360,7 @@ def _only(found: Collection[_Found], what: str) -> _Found:
 
 
 def _words(*numbers: int) -> bytes:
-    return struct.pack("<%dI" % len(numbers), *numbers)
+    return struct.pack(f"<{len(numbers)}I", *numbers)
 
 
 def _string(number: int) -> int:
@@ -307,6 +369,7 @@ def _string(number: int) -> int:
 
 
 def _hash(text: bytes) -> int:
+    """Return MicroPython's hash of a string (py/qstr.c). It is never 0, which means no hash."""
     value = 5381
     for byte in text:
         value = (value * 33 ^ byte) & 0xFFFF

@@ -20,7 +20,7 @@ from raftnow.tools.image import ImageError, partitions
 CACHE = DATA / "official"
 URL = "https://micropython.org/resources/firmware/"
 RELEASE = "20251209-v1.27.0"
-VERSION = RELEASE.partition("-")[2]  # the only one with which the firmware is tested
+VERSION = RELEASE.partition("-")[2]  # The firmware is tested only with this version.
 OLDEST = (1, 27)
 MAGIC = 0xE9  # the first byte of a bootloader or an application
 
@@ -53,7 +53,8 @@ KINDS = {
     )
 }
 BY_NUMBER = {kind.number: kind for kind in KINDS.values()}
-WIFI_6 = (KINDS["ESP32-C5"].number, KINDS["ESP32-C6"].number)  # they send at 1 Mbit/s only
+# These chips send ESP-NOW frames at 1 Mbit/s only.
+WIFI_6 = (KINDS["ESP32-C5"].number, KINDS["ESP32-C6"].number)
 # The digests of the official images of RELEASE.
 SHA256 = {
     "ESP32": "aa4be80ec695911ba0f13f7558e559ce540f90efbf40c23b853ca49162136b9f",
@@ -86,31 +87,37 @@ class Image:
     def __init__(self, kind: Kind, data: bytes, source: object = "this file") -> None:
         if len(data) < 0x20000 or data[0] != MAGIC:
             raise ImageError(f"{source} is not an image of MicroPython for the ESP32")
-        number = struct.unpack_from("<H", data, 12)[0]
+
+        (number,) = struct.unpack_from("<H", data, 12)  # the header's chip id
         if number != kind.number:
-            other = BY_NUMBER[number].name if number in BY_NUMBER else "chip %d" % number
+            other = BY_NUMBER[number].name if number in BY_NUMBER else f"chip {number}"
             raise ImageError(
                 f"{source} is for the {other}, and this board has an {kind.name}",
                 f"download {kind.release} from micropython.org/download",
             )
+
         version = re.search(rb"v(\d+)\.(\d+)\.[^ \0]* on \d{4}-", data)
         if version is None or tuple(map(int, version.groups())) < OLDEST:
-            raise ImageError("%s is older than MicroPython %d.%d" % (source, *OLDEST))
-        table = data[partitions.TABLE_ADDRESS - kind.offset :][: partitions.TABLE_BYTES]
+            major, minor = OLDEST
+            raise ImageError(f"{source} is older than MicroPython {major}.{minor}")
+
+        table_start = partitions.TABLE_ADDRESS - kind.offset
+        table = data[table_start : table_start + partitions.TABLE_BYTES]
         applications = [one for one in partitions.unpack(table) if one.type == partitions.TYPE_APP]
         if applications not in ([partitions.STOCK_APPLICATION], [partitions.APPLICATION]):
             raise ImageError(f"{source} has its application at another offset")
+
         start = partitions.APPLICATION.address
-        size = partitions.APPLICATION.size
+        application = data[start - kind.offset :]
         self.version = version[0].split()[0].decode(errors="replace")
         self.kind = kind
         self.data = data
-        self.bootloader = (kind.offset, data[: partitions.TABLE_ADDRESS - kind.offset])
+        self.bootloader = (kind.offset, data[:table_start])
         self.table = (partitions.TABLE_ADDRESS, partitions.pack(partitions.RAFTNOW))
-        self.application = (start, data[start - kind.offset :])
-        excess = len(self.application[1]) - size
+        self.application = (start, application)
+        excess = len(application) - partitions.APPLICATION.size
         if excess > 0:
-            raise ImageError("%s is %d bytes too long for its partition" % (source, excess))
+            raise ImageError(f"{source} is {excess} bytes too long for its partition")
 
 
 def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
@@ -128,10 +135,12 @@ def get(kind: Kind, file: str | os.PathLike | None = None) -> Image:
 
 
 def psram_variant(kind: Kind, psram: str) -> str:
-    """Return the official build variant for a chip with `psram` (esptool's words), or "" if the
-    usual build is the only candidate.
+    """Return the variant of the official image that uses a chip's PSRAM, or "" if there is none.
+
+    `psram` is esptool's description of that memory.
     """
-    if kind.name == "ESP32-S3" and re.search(r"\b(8|16)MB", psram):  # smaller ones are quad SPI
+    # A smaller PSRAM is connected by quad SPI, not by octal SPI.
+    if kind.name == "ESP32-S3" and re.search(r"\b(8|16)MB", psram):
         return "SPIRAM_OCT"
     return "SPIRAM" if kind.name == "ESP32" else ""
 
@@ -144,20 +153,23 @@ def is_cached(kind: Kind) -> bool:
 
 def cache_path(kind: Kind) -> pathlib.Path:
     """Return the file in which the official image for `kind` is cached."""
-    return CACHE / (f"{kind.release}-{RELEASE}.bin")
+    return CACHE / f"{kind.release}-{RELEASE}.bin"
 
 
 def _official(kind: Kind) -> bytes:
     path = cache_path(kind)
     if is_cached(kind):
         return path.read_bytes()
-    why = "the checksum does not match"  # a captive portal's page, for example
+
+    # A download can succeed with the wrong data, such as a captive portal's page.
+    why = "the checksum does not match"
     try:
         with urllib.request.urlopen(URL + path.name, timeout=30) as answer:
             data = answer.read()
     except (OSError, http.client.HTTPException) as error:
         data = b""
         why = str(error)
+
     if not _is_official(kind, data):
         advice = "go online"
         # Python from python.org has no root certificates on a Mac by default.
@@ -168,7 +180,9 @@ def _official(kind: Kind) -> bytes:
             f"{advice}, or download {path.name} from the files of raftnow's release,"
             f" and put it in {CACHE}",
         )
-    with contextlib.suppress(OSError):  # if the disk is full, the next run downloads it again
+
+    # If the disk is full, the next run downloads the image again.
+    with contextlib.suppress(OSError):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
     return data

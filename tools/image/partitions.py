@@ -44,7 +44,8 @@ _SYSTEM = (
 STOCK_APPLICATION = PartitionEntry(TYPE_APP, _SUBTYPE_FACTORY, 0x10000, 0x1F0000, "factory")
 # The official ESP32-C6 application leaves only 160 KB of the stock partition for frozen modules.
 APPLICATION = STOCK_APPLICATION._replace(size=STOCK_APPLICATION.size + 256 * 1024)
-# It must follow the application directly: MicroPython's file system begins after the last entry.
+# The journal must follow the application directly, because MicroPython's file system begins after
+# the last entry.
 JOURNAL = PartitionEntry(TYPE_DATA, _SUBTYPE_JOURNAL, APPLICATION.end, 256 * 1024, "raft")
 
 STOCK = (*_SYSTEM, STOCK_APPLICATION)  # the table of the official images, on all chips
@@ -54,8 +55,8 @@ RAFTNOW = (*_SYSTEM, APPLICATION, JOURNAL)  # the table that we write
 def pack(partitions: Iterable[PartitionEntry]) -> bytes:
     """Encode a table, with its MD5 entry. The result is TABLE_BYTES long."""
     entries = b"".join(
-        _ENTRY.pack(_ENTRY_MAGIC, *partition[:4], partition.label.encode(), 0)
-        for partition in partitions
+        _ENTRY.pack(_ENTRY_MAGIC, kind, subtype, address, size, label.encode(), 0)
+        for kind, subtype, address, size, label in partitions
     )
     checksum = _CHECKSUM_MAGIC.ljust(16, b"\xff") + hashlib.md5(entries).digest()
     return (entries + checksum).ljust(TABLE_BYTES, b"\xff")
