@@ -49,7 +49,8 @@ def _decrypted(key: bytes, iv: bytes | None, data: bytes) -> bytes:
     _, decrypt = _blocks(key)
     if iv is None:
         return decrypt(data)
-    return _xor(decrypt(data), (iv + data)[:-_BLOCK])
+    previous_blocks = (iv + data)[:-_BLOCK]
+    return _xor(decrypt(data), previous_blocks)
 
 
 class aes:  # noqa: N801  its name in MicroPython

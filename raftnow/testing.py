@@ -50,7 +50,9 @@ from raftnow.tools.sim.world import BOOT_SPREAD_MS, World
 __all__ = ["Board", "SimulationNode", "Simulation", "SimulationFailure"]
 
 _LINES_SHOWN = 10
-_ENTRIES_MIN = 50  # fewer log entries may be those of the start
+# Flash wear is not estimated from fewer log entries, which may all stem from the app's start.
+_ENTRIES_MIN = 50
+_FONT_HEIGHT = 8  # pixels
 _DAY_S = 86_400
 
 
@@ -109,31 +111,26 @@ class SimulationNode:
 
     def pixels(self, pin: int) -> list[tuple[int, ...]]:
         """Return the colours that the NeoPixel strip at `pin` shows; empty if the node is off."""
-        return [
-            tuple(colour) for colour in self._node.circuit.outputs.get(pin, {}).get("colours", ())
-        ]
+        strip = self._node.circuit.outputs.get(pin, {})
+        return [tuple(colour) for colour in strip.get("colours", ())]
 
     def display(self) -> list[str]:
         """Return the rows of the node's SSD1306 display, with `#` for a lit pixel and else a space.
 
         The list is empty if the node is off or has never written to a display.
         """
-        rows = next(
-            (out["rows"] for out in self._node.circuit.outputs.values() if "rows" in out), ()
-        )
-        return [format(int(row, 16), "0128b").replace("0", " ").replace("1", "#") for row in rows]
+        for output in self._node.circuit.outputs.values():
+            if "rows" in output:
+                rows = [f"{int(row, 16):0128b}" for row in output["rows"]]
+                return [bits.replace("0", " ").replace("1", "#") for bits in rows]
+        return []
 
     def displays(self, text: str) -> bool:
         """Return True if `text` is anywhere on the display, as `framebuf` draws it on black."""
         rows = self.display()
-        columns = text_columns(text)
-        wanted = ["".join(" #"[column >> bit & 1] for column in columns) for bit in range(8)]
-        return any(
-            all(rows[y + dy].startswith(part, x) for dy, part in enumerate(wanted))
-            for y in range(len(rows) - 7)
-            if all(part in rows[y + dy] for dy, part in enumerate(wanted))
-            for x in range(len(rows[y]))
-        )
+        wanted = _drawn(text)
+        tops = range(len(rows) - _FONT_HEIGHT + 1)
+        return any(_contains(rows[top : top + _FONT_HEIGHT], wanted) for top in tops)
 
     def get(self, key: str | int, default: Any = None) -> Any:
         """Return this node's copy of a value, or `default` if it has none or is off."""
@@ -171,10 +168,38 @@ class SimulationNode:
         """
         circuit = self._node.circuit
         controls = {control["name"]: at for at, control in circuit.controls.items()}
-        if (isinstance(pin, str) and pin not in controls) or pin in circuit.drivers:
-            text = "%s has no input %r that a test can set. Its own controls are: %s"
-            raise ValueError(text % (self.name, pin, ", ".join(map(repr, controls)) or "none"))
-        self._node.set_input(controls[pin] if isinstance(pin, str) else pin, value)
+        is_unknown = isinstance(pin, str) and pin not in controls
+        if is_unknown or pin in circuit.drivers:
+            names = ", ".join(map(repr, controls)) or "none"
+            raise ValueError(
+                f"{self.name} has no input {pin!r} that a test can set."
+                f" Its own controls are: {names}"
+            )
+
+        number = controls[pin] if isinstance(pin, str) else pin
+        self._node.set_input(number, value)
+
+
+def _drawn(text: str) -> list[str]:
+    """Return the rows of pixels that show `text`, in the format of `SimulationNode.display`."""
+    columns = text_columns(text)
+    rows = []
+    for bit in range(_FONT_HEIGHT):
+        pixels = ["#" if column & (1 << bit) else " " for column in columns]
+        rows.append("".join(pixels))
+    return rows
+
+
+def _contains(rows: list[str], picture: list[str]) -> bool:
+    """Return whether `rows` show `picture`, which is equally high, at some column."""
+    pairs = list(zip(rows, picture, strict=True))
+    # This quick test spares most rows the search by column.
+    if not all(part in row for row, part in pairs):
+        return False
+    for column in range(len(rows[0])):
+        if all(row.startswith(part, column) for row, part in pairs):
+            return True
+    return False
 
 
 _Which = SimulationNode | int | str  # a node, its id or its name
@@ -192,14 +217,14 @@ class _Watcher(Observer[AppNode]):
         self._simulation = simulation
         self._allow = allow
         self._console: list[str] = []
-        self.conditions: list[Callable[[], object]] = []  # those of `always`
+        self.conditions: list[Callable[[], object]] = []  # the arguments of `Simulation.always`
         self.failure: SimulationFailure | None = None
         self.applied: dict[int, int] = {}  # node id -> its applied index
-        self.storages: dict[int, set[WearCounters]] = {}  # node id -> that of each boot
+        self.storages: dict[int, set[WearCounters]] = {}  # node id -> the storage of each boot
 
     def fail(self, reason: str) -> SimulationFailure:
         """Return a failure with `reason`, the seed, the time and the latest output."""
-        head = "%s (seed %d, at %.3f s)" % (reason, self._simulation.seed, self._simulation.now)
+        head = f"{reason} (seed {self._simulation.seed}, at {self._simulation.now:.3f} s)"
         return SimulationFailure("\n  ".join([head, *self._console[-_LINES_SHOWN:]]))
 
     def record(self, reason: str, cause: BaseException | None = None) -> None:
@@ -298,24 +323,30 @@ class Simulation:
         hardware: str | PathLike[str] | Callable[[Board], object] | None = None,
     ) -> None:
         voters = _settings_of("nodes", nodes)
-        own = dict(enumerate(voters + _settings_of("learners", learners, vote=False), 1))
+        non_voters = _settings_of("learners", learners, vote=False)
+        own = dict(enumerate(voters + non_voters, 1))  # {node id: the node's own settings}
         check_size(len(voters))
         check_size(len(own))
-        check_names({node_id: its["name"] for node_id, its in own.items() if "name" in its})
+        check_names({node_id: own[node_id]["name"] for node_id in own if "name" in own[node_id]})
+
         footprint = Footprint(Path(app))
         self.seed: int = seed
         self._chaos_calls = 0
-        self._own_writes = 0  # by `set` and `delete`
+        self._own_writes = 0  # the number of writes by `set` and `delete`
         self._watcher = _Watcher(self, allow)
-        self._stamps = count()  # of the writes with a TTL; a node's stamp is larger
-        self._date = date(2026, 1, 1)  # of the last `set_time`
+        # Each write with a TTL needs a unique stamp. The nodes' own stamps are larger than these.
+        self._stamps = count()
+        self._date = date(2026, 1, 1)  # the day of the last `set_time`
+
         self._world = World(
             seed,
             len(own),
             voters=min(len(voters), VOTERS_MAX),
             kind=AppNode,
-            settings={"zone_rules": encode_zone(timezone).hex()}
-            | {"app_wifi": bool(footprint.wifi_import)},
+            settings={
+                "zone_rules": encode_zone(timezone).hex(),
+                "app_wifi": bool(footprint.wifi_import),
+            },
             own_settings=own,
             observers=[self._watcher],
             drift_ppm=DRIFT_MAX_PPM,
@@ -324,6 +355,7 @@ class Simulation:
         self._zone = zone_named(timezone)
         self._world.own_app = sources(Path(app))
         _report_heap(footprint)
+
         self.nodes: list[SimulationNode] = [
             SimulationNode(self, node) for node in self._world.nodes.values()
         ]
@@ -349,14 +381,21 @@ class Simulation:
         app_entries = entries - self._own_writes
         if app_entries < _ENTRIES_MIN:
             return
-        written = max(sum(each.written for each in of) for of in self._watcher.storages.values())
-        wear = WearCounters()
-        wear.sectors = SECTORS
-        wear.erases = round(written * app_entries / entries / SECTOR * _DAY_S / self.now)
-        if 0 < (wear.years(_DAY_S) or 0) <= YEARS_LOW:
-            text = "the app makes %.0f log entries per second; %s: %s"
-            facts = app_entries / self.now, WEARS_OUT % "each board", WEARS_OUT_ADVICE
-            warnings.warn(text % facts, stacklevel=3)
+
+        most_bytes = 0
+        for storages in self._watcher.storages.values():
+            most_bytes = max(most_bytes, sum(storage.written for storage in storages))
+        app_sectors = most_bytes * app_entries / entries / SECTOR
+
+        one_day = WearCounters()
+        one_day.sectors = SECTORS
+        one_day.erases = round(app_sectors * _DAY_S / self.now)
+        years = one_day.years(_DAY_S)
+        if years and years <= YEARS_LOW:
+            rate = app_entries / self.now
+            effect = WEARS_OUT % "each board"
+            text = f"the app makes {rate:.0f} log entries per second; {effect}: {WEARS_OUT_ADVICE}"
+            warnings.warn(text, stacklevel=3)
 
     # State
 
@@ -409,18 +448,23 @@ class Simulation:
         world = self._world
         end = self.now + timeout
         while self._run(world.leader, end - self.now) and self.now < end:
-            leader = world.nodes[world.leader() or 0]
-            proposal = self._do(world.propose, leader.id, command)
-            self._run(lambda p=proposal, node=leader: p.code or not node.alive, end - self.now)
-            if proposal.code == COMMITTED:
+            code = self._propose(command, end)
+            if code == COMMITTED:
                 self._own_writes += 1
                 return
-            if proposal.code == FULL:
+            if code == FULL:
                 raise self._watcher.fail("the write was " + RESULT_TEXTS[FULL])
             self.run(0.05)
         raise self._watcher.fail(
             f"the write was not committed within {timeout:g} s: is there a quorum?"
         )
+
+    def _propose(self, command: bytes, end: float) -> int | None:
+        """Propose `command` to the leader. Return its result code, if there is one by `end`."""
+        leader = self._world.nodes[self._world.leader() or 0]
+        proposal = self._do(self._world.propose, leader.id, command)
+        self._run(lambda: proposal.code or not leader.alive, end - self.now)
+        return proposal.code
 
     # Time
 
@@ -435,7 +479,7 @@ class Simulation:
                 seconds. Without a date, it is on the day of the last call, at first 2026-01-01.
 
         Raises:
-            ValueError: It is malformed, or not in the years 2025 to 2058.
+            ValueError: `when` is malformed, or not in the years 2025 to 2058.
         """
         text = f'{when!r} is not a time from 2025 to 2058, like "2026-06-01 05:59" or "05:59"'
         try:
@@ -447,6 +491,7 @@ class Simulation:
             check_unix_time(when)
         except ValueError:
             raise ValueError(text) from None
+
         self._date = datetime.fromtimestamp(when, self._zone).date()
         if self._world.now_ms < BOOT_SPREAD_MS:
             self._do(self._world.run_until, BOOT_SPREAD_MS)
@@ -469,7 +514,7 @@ class Simulation:
         """Run until `condition()` is true.
 
         Raises:
-            SimulationFailure: It is still false after `timeout` seconds of simulated time.
+            SimulationFailure: The condition is still false after `timeout` simulated seconds.
         """
         _check_callable(condition)
         if not self._run(condition, timeout):
@@ -500,9 +545,13 @@ class Simulation:
 
     def partition(self, *groups: _Which | Iterable[_Which]) -> None:
         """Split the network into `groups`, each a node or a list. All other nodes form one more."""
-        lists = [[group] if isinstance(group, _Which) else group for group in groups]
-        ids = [[self.node(node).id for node in group] for group in lists]
-        rest = [node.id for node in self.nodes if not any(node.id in group for group in ids)]
+        ids = []
+        for group in groups:
+            members = [group] if isinstance(group, _Which) else group
+            ids.append([self.node(node).id for node in members])
+
+        named = {node_id for group in ids for node_id in group}
+        rest = [node.id for node in self.nodes if node.id not in named]
         self._world.links.partition([group for group in [*ids, rest] if group])
 
     def cut(self, one: _Which, other: _Which) -> None:
@@ -524,7 +573,7 @@ class Simulation:
             ValueError: There is no such channel.
         """
         if not 1 <= channel <= CHANNELS:
-            raise ValueError("there is no channel %r: use 1 to %d" % (channel, CHANNELS))
+            raise ValueError(f"there is no channel {channel!r}: use 1 to {CHANNELS}")
         self._world.set_router(channel)
 
     def internet_off(self) -> None:
@@ -559,15 +608,18 @@ class Simulation:
     def _run(self, condition: Callable[[], object], seconds: float) -> bool:
         world = self._world
         end_ms = world.now_ms + 1000 * max(0, seconds)
-        if self._do(
-            world.run_until_true, lambda: self._watcher.failure or condition(), 1000 * seconds
-        ):
+
+        def must_stop() -> object:
+            return self._watcher.failure or condition()
+
+        if self._do(world.run_until_true, must_stop, 1000 * seconds):
             return True
-        world.run_until(end_ms)  # no event is left before then
+        # No event is left before the end, so this only advances the clock.
+        world.run_until(end_ms)
         return bool(condition())
 
     def _do(self, action: Callable[..., Any], *arguments: object) -> Any:
-        __tracebackhide__ = True  # for pytest
+        __tracebackhide__ = True  # pytest leaves this function out of its tracebacks.
         result = None
         try:
             result = action(*arguments)
@@ -579,10 +631,12 @@ class Simulation:
 
 
 def _settings_of(what: str, nodes: int | Sequence[str], **settings: object) -> list[dict]:
-    """Return the settings of each of `nodes`, which is the argument `what`."""
+    """Return the settings of each of `nodes`. An error calls that argument `what`."""
     if isinstance(nodes, str):
         raise ValueError(f"{what} must be a number or a list of names, like [{nodes!r}]")
-    return [settings] * nodes if isinstance(nodes, int) else [settings | {"name": n} for n in nodes]
+    if isinstance(nodes, int):
+        return [settings] * nodes
+    return [settings | {"name": name} for name in nodes]
 
 
 def _report_heap(footprint: Footprint) -> None:
@@ -606,4 +660,4 @@ def _describe(condition: Callable[[], object]) -> str:
     code = getattr(condition, "__code__", None)
     if code is None:
         return repr(condition)
-    return "the condition at %s:%d" % (Path(code.co_filename).name, code.co_firstlineno)
+    return f"the condition at {Path(code.co_filename).name}:{code.co_firstlineno}"

@@ -16,7 +16,10 @@ from raftnow.tools.demo.running_demo import CLUSTER_FILE, is_running
 def nearest_cluster_file() -> Path:
     """Return cluster.toml in the current folder or its nearest ancestor. It may not exist."""
     here = Path.cwd()
-    return next((f / PATH for f in (here, *here.parents) if (f / PATH).exists()), PATH)
+    for folder in (here, *here.parents):
+        if (folder / PATH).exists():
+            return folder / PATH
+    return PATH
 
 
 def _chosen_file(cluster_file: str | os.PathLike | None, demo: bool) -> Path:

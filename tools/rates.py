@@ -1,5 +1,6 @@
 """The airtime of an ESP-NOW frame at each data rate."""
 
+import math
 from functools import cache
 from typing import NamedTuple
 
@@ -13,14 +14,15 @@ class Rate(NamedTuple):
 
     preamble_us: int  # including the PLCP header
     symbol_us: int
-    extra_bits: int  # service and tail
+    extra_bits: int  # the service and tail bits
     extension_us: int
     dbm: float
 
 
-# By Mbit/s: the rates that ESP-NOW has names for, and MCS0. Espressif does not publish the format
-# of its long range mode (0.25 and 0.5): its rates and the gain of 4 dB are from the ESP-IDF Wi-Fi
-# guide, and we assume that its preamble is slower by the same factor as its bits.
+# The keys are Mbit/s. These are the rates that ESP-NOW has names for, and MCS0.
+# Espressif does not publish the format of the long range mode (0.25 and 0.5). Its rates and its
+# gain of 4 dB are from the ESP-IDF Wi-Fi guide. We assume that its preamble is slower by the same
+# factor as its bits.
 RATES = {
     0.25: Rate(768, 1, 0, 0, -102.4),
     0.5: Rate(384, 1, 0, 0, -102.4),
@@ -48,7 +50,8 @@ _ELEMENT_MAX = 250
 def airtime_us(length: int, rate: float = 1) -> int:
     """Return the airtime of a frame with `length` payload bytes at `rate`, a key of RATES."""
     row = RATES[rate]
-    elements = max(1, -(-length // _ELEMENT_MAX))
+    elements = max(1, math.ceil(length / _ELEMENT_MAX))
     bits = row.extra_bits + 8 * (_FRAME_BYTES + _ELEMENT_BYTES * elements + length)
-    symbols = -(-1000 * bits // int(1000 * rate * row.symbol_us))
+    bits_per_symbol = rate * row.symbol_us
+    symbols = math.ceil(bits / bits_per_symbol)
     return row.preamble_us + row.symbol_us * symbols + row.extension_us
