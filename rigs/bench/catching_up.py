@@ -6,16 +6,18 @@ from raftnow.raft.message import COMMITTED
 from rigs.bench.cluster import BenchCluster
 
 _LIMIT_S = 15
-_WATCH_MS = 7000  # the writer goes on for at least this long
+# The writer continues for at least this long, even if all nodes catch up earlier.
+_WATCH_MS = 7000
 _WRITE_MS = 100
 
 
-def mass_return(repeats=3):
-    """Ten learners of 19 nodes return from a power cut, and all need a snapshot of a full store.
+def mass_return(repeats: int = 3) -> list[dict]:
+    """In a cluster of 19 nodes, ten learners return from a power cut, and each needs a snapshot of
+    a full store.
 
-    Meanwhile, a voter that follows begins ten writes per second. `failed` counts those that were
-    not committed, and `write_p99` is their latency in ms. `seconds` is the time from power-on until
-    all ten have caught up.
+    `seconds` is the time from power-on until all ten have caught up. Meanwhile, a voting follower
+    begins ten writes per second. `failed` counts the writes that were not committed, and
+    `write_p99` is the 99th percentile of the write latency in ms.
     """
     return [_mass_return(seed) for seed in range(1, repeats + 1)]
 
@@ -29,6 +31,7 @@ def _mass_return(seed: int) -> dict:
     for node_id in off:
         world.crash(node_id)
     _leave_behind(cluster)
+
     for node_id in off:
         world.restart(node_id)
     began_ms = world.now_ms
@@ -43,12 +46,12 @@ def _mass_return(seed: int) -> dict:
     return _row(cluster, writes, seconds)
 
 
-def loaded_catch_up(repeats=5, tasks=8):
-    """One follower of five returns, and needs a snapshot of a full store, while each other node's
-    app has `tasks` that write without a pause.
+def loaded_catch_up(repeats: int = 5, tasks: int = 8) -> list[dict]:
+    """In a busy cluster of five nodes, one follower returns and needs a snapshot of a full store.
 
-    `seconds` is the time from power-on until it has caught up. `failed` and `write_p99` (ms) are of
-    the writes in that time.
+    The app of each other node has eight tasks that write without a pause. `seconds` is the time
+    from power-on until the follower has caught up. `failed` counts the writes in that time that
+    were not committed, and `write_p99` is the 99th percentile of the write latency in ms.
     """
     return [_loaded_catch_up(seed, tasks) for seed in range(1, repeats + 1)]
 
@@ -61,6 +64,7 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
     world.crash(late)
     _leave_behind(cluster)
     writers = [node.id for node in world.alive()]
+
     # The return falls into another phase of the log's compaction for each seed.
     began_ms = world.now_ms + 1000 + 400 * seed
     first = len(world.history.proposals)
@@ -71,6 +75,7 @@ def _loaded_catch_up(seed: int, tasks: int) -> dict:
         (began_ms - world.now_ms) / 1000 + _LIMIT_S,
         lambda: _have_caught_up(cluster, [late]),
     )
+
     seconds = (world.now_ms - began_ms) / 1000 if _have_caught_up(cluster, [late]) else None
     writes = [write for write in world.history.proposals[first:] if write.at_us >= 1000 * began_ms]
     return _row(cluster, writes, seconds)
@@ -98,7 +103,7 @@ def _row(cluster: BenchCluster, writes: list, seconds: float | None) -> dict:
     return {
         "seed": cluster.world.seed,
         "writes": len(writes),
-        "failed": sum(write.code != COMMITTED for write in writes),
+        "failed": len([write for write in writes if write.code != COMMITTED]),
         "write_p99": round(quantiles(times_ms, n=100, method="inclusive")[98]),
         "seconds": round(seconds or _LIMIT_S, 1),
     }

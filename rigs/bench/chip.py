@@ -1,23 +1,29 @@
 """The benchmarks of what a node's processor limits: latency, load, throughput and stalls."""
 
-from itertools import pairwise
+from collections.abc import Sequence
 from statistics import fmean
 
 from raftnow.raft.membership import NODES_MAX
-from raftnow.raft.message import APPEND
 from raftnow.tools.sim.timing.model import FAST_FLASH_MHZ, FLASH_MHZ, MHZ
 from rigs.bench.benchmarks import failover
-from rigs.bench.cluster import BenchCluster, spread
+from rigs.bench.cluster import BenchCluster, longest_gap_ms, spread
 from rigs.bench.viewer import Viewer
 
 _IDLE_MS = 500
 _WATCH_MS = 2000
 
 
-def latency(writes=1000, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLASH_MHZ):
-    """The time in ms from an app's call of `set` until it returns, at the leader and at a follower,
-    in 500 writes each, with random pauses. `idle` is the processor load in percent without writes.
-    Up to seven nodes all vote. Larger clusters have five voters, as they do by default.
+def latency(
+    writes: int = 1000,
+    nodes: Sequence[int] = (3, 5, 7, 15, NODES_MAX),
+    mhz: int = MHZ,
+    flash_mhz: int = FLASH_MHZ,
+) -> list[dict]:
+    """The time in ms from an app's call of `set` until the call returns.
+
+    The leader and the followers make 500 writes each, with random pauses. The `idle` columns give
+    the processor load in percent without writes. In a cluster of up to seven nodes, all nodes vote.
+    Larger clusters have five voters, as they do by default.
     """
     rows = []
     for count in nodes:
@@ -32,15 +38,21 @@ def latency(writes=1000, nodes=(3, 5, 7, 15, NODES_MAX), mhz=MHZ, flash_mhz=FLAS
             world.run(100 + world.random.randrange(100))
             # The load depends on how heartbeats and ticks are aligned, which each write changes.
             idle[where].append(cluster.load(node_id, _IDLE_MS))
+
         row = {"nodes": count} | spread("leader", at["leader"]) | spread("follower", at["follower"])
         row |= {where + "_idle": round(100 * fmean(loads), 1) for where, loads in idle.items()}
         rows.append(row)
     return rows
 
 
-def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, flash_mhz=FLASH_MHZ):
-    """Committed writes per second, when each node's app has `tasks` that write without a pause.
-    `make ram` shows that eight such tasks fit into the heap of a node that is no gateway.
+def throughput(
+    tasks: Sequence[int] = (1, 4, 8),
+    seconds: float = 10,
+    nodes: int = 5,
+    flash_mhz: int = FLASH_MHZ,
+) -> list[dict]:
+    """Committed writes per second, when `tasks` tasks on each node write without a pause.
+    `make ram` shows that eight such tasks fit into the heap of a node that is not the gateway.
 
     `fairness` is the slowest node's writes divided by the fastest node's.
     """
@@ -63,9 +75,12 @@ def throughput(tasks=(1, 4, 8), seconds=10, nodes=5, flash_mhz=FLASH_MHZ):
     return rows
 
 
-def flash_speed():
-    """The figures of `latency`, the `committed` writes per second of 8 tasks per node, and the
-    median ms of a `failover` at 5 % frame loss, without and with `fast_flash`.
+def flash_speed() -> list[dict]:
+    """What the setting `fast_flash` gains. The first row is without it, and the second is with it.
+
+    The `leader` and `follower` columns are those of the benchmark `latency`. `committed` is the
+    number of writes per second with eight writing tasks per node. `failover` is the median time in
+    ms to replace a dead leader at 5 % frame loss.
     """
     rows = []
     for flash_mhz in FLASH_MHZ, FAST_FLASH_MHZ:
@@ -77,8 +92,9 @@ def flash_speed():
     return rows
 
 
-def full_store(minutes=10, nodes=5):
-    """A full store, three apps that write without a pause, and a viewer.
+def full_store(minutes: float = 10, nodes: int = 5) -> list[dict]:
+    """Whether heartbeats stay regular with a full store, a viewer, and three apps that write
+    without a pause.
 
     `longest_gap` is the longest time in ms between two heartbeats, of any leader. `elections`
     includes leadership transfers.
@@ -88,30 +104,36 @@ def full_store(minutes=10, nodes=5):
     cluster.warm_up()
     keys = cluster.fill_up()
     Viewer(cluster.world)
+
     terms = len(world.checks.leaders)
-    beats_us = [world.now_us]
-    world.add_listener(lambda frame: frame[1] == APPEND and beats_us.append(world.now_us))
+    beats_us = cluster.record_heartbeats()
+    beats_us.append(world.now_us)
     writers = [cluster.leader(), *cluster.followers()][:3]
     done = cluster.keep_writing(writers, 1, 60 * minutes)
+
     row = {
         "minutes": minutes,
         "keys": keys,
         "committed": sum(done),
-        "longest_gap": round(max(b - a for a, b in pairwise([*beats_us, world.now_us])) / 1000),
+        "longest_gap": longest_gap_ms([*beats_us, world.now_us]),
         "elections": len(world.checks.leaders) - terms,
     }
     return [row]
 
 
-def power_up(starts=20, sizes=((7, 7), (NODES_MAX, 5), (NODES_MAX, 7))):
-    """All nodes are switched on together, and again after a power cut; the worst of `starts`.
+def power_up(
+    starts: int = 20, sizes: Sequence[tuple[int, int]] = ((7, 7), (NODES_MAX, 5), (NODES_MAX, 7))
+) -> list[dict]:
+    """How long a cluster takes to form when all nodes are switched on together, first as new nodes
+    and then after a power cut. Each time is the worst of all `starts`.
 
-    `first_leader` is the ms until all voters follow one leader. `gathered` is the seconds until all
-    nodes have joined and are up to date, and `regathered` the same after the power cut.
+    `first_leader` is the time in ms until all voters follow one leader. `gathered` is the time in
+    seconds until all nodes have joined and are up to date. `regathered` is the same time after the
+    power cut.
 
-    `deposed` is the total of leaders that were replaced before all voters followed them: after a
-    split vote, the loser can win a pre-vote before the winner's first heartbeat arrives.
-    `elections` counts all later ones, until two seconds after the nodes have gathered.
+    `deposed` counts the leaders that were replaced before all voters followed them. That can happen
+    after a split vote, if the loser wins a pre-vote before the winner's first heartbeat arrives.
+    `elections` counts all later elections, until two seconds after the nodes have gathered.
     """
     rows = []
     for nodes, voters in sizes:
@@ -130,13 +152,16 @@ def _power_up(nodes: int, voters: int, seed: int) -> dict[str, float]:
         "gathered": round(world.now_ms / 1000, 1),
     }
     world.run(_WATCH_MS)
+
     for node_id in world.nodes:
         world.crash(node_id)
     began_ms = world.now_ms
     for node_id in world.nodes:
         world.restart(node_id)
+
     leaders = cluster.first_leaders + cluster.elect()
     cluster.settled()
     row["regathered"] = round((world.now_ms - began_ms) / 1000, 1)
     world.run(_WATCH_MS)
+    # Each of the two power-ups ends with one leader that was not deposed.
     return row | {"deposed": leaders - 2, "elections": len(world.checks.leaders) - leaders}

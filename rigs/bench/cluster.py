@@ -2,23 +2,27 @@
 and collisions.
 """
 
-from collections.abc import Callable
-from itertools import takewhile
+from collections.abc import Callable, Iterator, Sequence
+from itertools import pairwise
 from math import cos, pi, sin
 from statistics import median, quantiles
+from typing import Any
 
 from raftnow.firmware.config.values import FAR
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.firmware.store.results import FULL
 from raftnow.raft.membership import VOTERS_MAX
-from raftnow.raft.message import COMMITTED, id_of
+from raftnow.raft.message import APPEND, COMMITTED, id_of
 from raftnow.raft.settings import Settings
+from raftnow.raft.wire import SRC_AT, TYPE_AT
 from raftnow.tools.rates import MBITS, airtime_us
 from raftnow.tools.sim.node import SimulatedNode
+from raftnow.tools.sim.observer import Observer, Proposal
 from raftnow.tools.sim.timing.model import FLASH_MHZ, MHZ, Timing
 from raftnow.tools.sim.world import World
 
-_RADIUS_M = 5.0  # all links are strong
+# The nodes stand on a circle that is small enough for all links to be strong.
+_RADIUS_M = 5.0
 _KEY = "sensor %03d"
 _KEYS_MAX = 1000
 _LIMIT_MS = 60_000
@@ -42,18 +46,20 @@ class BenchCluster:
 
     def __init__(
         self,
-        nodes,
-        loss=0.0,
-        seed=1,
+        nodes: int,
+        loss: float = 0.0,
+        seed: int = 1,
         mhz: int | None = MHZ,
-        slow=(),
+        slow: Sequence[int] = (),
         voters: int | None = None,
         flash_mhz: int = FLASH_MHZ,
         kind: type[SimulatedNode] = SimulatedNode,
-        observers=(),
-        **settings,
-    ):
-        self.world = world = World(
+        observers: Sequence[Observer] = (),
+        **settings: Any,
+    ) -> None:
+        if not voters:
+            voters = nodes if nodes <= VOTERS_MAX else Settings().planned_voters
+        world = World(
             seed,
             nodes,
             kind=kind,
@@ -62,12 +68,14 @@ class BenchCluster:
             settings=settings,
             own_settings={node_id: {"rate": FAR} for node_id in slow},
             timing=Timing(mhz, flash_mhz=flash_mhz) if mhz else None,
-            voters=voters or (nodes if nodes <= VOTERS_MAX else Settings().planned_voters),
+            voters=voters,
         )
+        self.world = world
         world.air.use("radio")
         self._place_nodes(nodes)
         if loss:
             world.links.lose(loss)
+
         self.mbits = MBITS[world.nodes[1].radio.rate]
         self._written = 0
         self.last_us = {}  # node id -> when it last passed a frame to the radio
@@ -75,34 +83,46 @@ class BenchCluster:
         self.lengths = {}  # frame type -> longest length seen
         self._power_up()
 
-    def _power_up(self):
+    def _power_up(self) -> None:
         world = self.world
         self.first_leaders = self.elect()
-        self.first_leader_ms = world.now_ms  # all nodes are switched on at 0
+        # All nodes were switched on at time 0.
+        self.first_leader_ms = world.now_ms
         self.wait(lambda: len(self._members()) == len(world.nodes))
         self.settled()
 
-    def _place_nodes(self, nodes):
+    def _place_nodes(self, nodes: int) -> None:
         for node_id in self.world.nodes:
             angle = 2 * pi * node_id / nodes
             x = _RADIUS_M * cos(angle)
             y = _RADIUS_M * sin(angle)
             self.world.links.place(node_id, round(x, 1), round(y, 1))
 
-    def _members(self):
+    def _members(self) -> Sequence[tuple]:
         leader = self.world.leader()
         return self.world.nodes[leader].raft.configuration.members if leader else ()
 
-    def _on_overheard(self, frame):
-        self.last_us[frame[4]] = self.world.now_us
-        kind = frame[1]
+    def _on_overheard(self, frame: bytes) -> None:
+        self.last_us[frame[SRC_AT]] = self.world.now_us
+        kind = frame[TYPE_AT]
         self.lengths[kind] = max(self.lengths.get(kind, 0), len(frame))
 
-    def air_us(self, kind):
+    def record_heartbeats(self) -> list[int]:
+        """Return a list to which the time in us of each later heartbeat is appended."""
+        beats_us = []
+
+        def record(frame: bytes) -> None:
+            if frame[TYPE_AT] == APPEND:
+                beats_us.append(self.world.now_us)
+
+        self.world.add_listener(record)
+        return beats_us
+
+    def air_us(self, kind: int) -> float:
         """Return the airtime of the longest frame of this type."""
         return airtime_us(self.lengths[kind], self.mbits)
 
-    def cost_us(self, act, count=1):
+    def cost_us(self, act: Callable[[], object], count: int = 1) -> float:
         """Return the airtime that `act()` uses, divided by `count`."""
         self.lengths.clear()
         before_us = self.busy_us()
@@ -118,7 +138,7 @@ class BenchCluster:
         self.wait(lambda: all(world.nodes[voter].raft.leader == world.leader() for voter in voters))
         return len(world.checks.leaders) - earlier
 
-    def settled(self):
+    def settled(self) -> None:
         """Run until there is a leader and all logs are equal."""
         world = self.world
         self.wait(lambda: world.leader() and world.checks.all_equal())
@@ -140,16 +160,16 @@ class BenchCluster:
         self.world.run(time_ms)
         return (processor.busy_us - before_us) / (1000 * time_ms)
 
-    def wait(self, predicate):
+    def wait(self, predicate: Callable[[], object]) -> None:
         """Run until `predicate()` is true. Raises RuntimeError on a timeout."""
         if not self.world.run_until_true(predicate, _LIMIT_MS):
             raise RuntimeError("the simulated nodes took too long")
 
-    def busy_us(self):
+    def busy_us(self) -> int:
         """Return the total time for which the channel was busy. A collision counts once."""
         return sum(channel["busy_us"] for channel in self.world.air.stats()["channels"].values())
 
-    def warm_up(self):
+    def warm_up(self) -> None:
         """Write once from each node, so that later measurements exclude opening a session."""
         for node_id in self.world.nodes:
             self.write(node_id)
@@ -161,13 +181,20 @@ class BenchCluster:
         while keys < _KEYS_MAX:
             commands = [set_command(_KEY % (keys + n), 1 << 20) for n in range(at_once)]
             codes = [asked.code for asked in self.try_writes(writer, commands)]
-            keys += len(list(takewhile(COMMITTED.__eq__, codes)))
+            for code in codes:
+                if code != COMMITTED:
+                    break
+                keys += 1
             if FULL in codes:
                 break
         return keys
 
     def keep_writing(
-        self, node_ids: list[int], tasks: int, seconds: float, until: Callable[[], bool] = bool
+        self,
+        node_ids: list[int],
+        tasks: int,
+        seconds: float,
+        until: Callable[[], bool] = lambda: False,
     ) -> list[int]:
         """Run `tasks` on each of these nodes that write again as soon as a write has returned.
 
@@ -181,23 +208,24 @@ class BenchCluster:
         end_ms = world.now_ms + 1000 * seconds
         pending = [self.propose(node_id) for node_id in node_ids for _ in range(tasks)]
 
-        def replace_returned():
+        def replace_returned() -> bool:
             for position, asked in enumerate(pending):
                 if asked.took_ms is not None:
-                    done[asked.node] += asked.code == COMMITTED
+                    if asked.code == COMMITTED:
+                        done[asked.node] += 1
                     pending[position] = self.propose(asked.node)
             return until()
 
         world.run_until_true(replace_returned, end_ms - world.now_ms)
         return list(done.values())
 
-    def propose(self, node_id: int, command: bytes | None = None):
+    def propose(self, node_id: int, command: bytes | None = None) -> Proposal:
         """Propose `command` (by default any write) at a node, and return the Proposal at once."""
         self._written += 1
         usual = set_command(_KEY % (self._written % 5), (1 << 20) + self._written)
         return self.world.propose(node_id, command or usual)
 
-    def write(self, node_id, command=None):
+    def write(self, node_id: int, command: bytes | None = None) -> Proposal:
         """Propose `command` (by default any write) at a node until it is committed, and return the
         Proposal.
         """
@@ -205,17 +233,17 @@ class BenchCluster:
             self.wait(self.world.leader)
         return asked
 
-    def try_write(self, node_id: int, command: bytes | None = None):
+    def try_write(self, node_id: int, command: bytes | None = None) -> Proposal:
         """Propose `command` at a node once, and return the Proposal when the call has returned."""
         return self.try_writes(node_id, [command])[0]
 
-    def try_writes(self, node_id: int, commands: list):
+    def try_writes(self, node_id: int, commands: list) -> list[Proposal]:
         """As `try_write`, for several commands at once."""
         asked = [self.propose(node_id, command) for command in commands]
         self.wait(lambda: all(each.took_ms is not None for each in asked))
         return asked
 
-    def flood(self, rate, seconds):
+    def flood(self, rate: float, seconds: float) -> list[Proposal]:
         """Propose `rate` writes per second, round-robin over the nodes, without waiting for
         results. Return the Proposals.
         """
@@ -226,8 +254,8 @@ class BenchCluster:
             self.world.run(1000 / rate)
         return asked
 
-    def proposers(self, count):
-        """Return `count` node ids, alternating between the leader and a follower."""
+    def proposers(self, count: int) -> Iterator[int]:
+        """Yield `count` node ids, alternating between the leader and a follower."""
         for number in range(count):
             leader = self.world.leader()
             others = self.followers()
@@ -237,7 +265,12 @@ class BenchCluster:
                 yield others[number // 2 % len(others)]
 
 
-def spread(what, times_ms):
+def longest_gap_ms(times_us: Sequence[int]) -> int:
+    """Return the longest time between two successive `times_us`."""
+    return round(max(later - earlier for earlier, later in pairwise(times_us)) / 1000)
+
+
+def spread(what: str, times_ms: Sequence[float]) -> dict[str, float]:
     """Return the median and p99 of `times_ms` as table columns."""
     p99 = quantiles(times_ms, n=100, method="inclusive")[98]
     return {what + "_median": round(median(times_ms), 1), what + "_p99": round(p99, 1)}

@@ -2,25 +2,28 @@
 
 import contextlib
 import io
-from itertools import pairwise
+from collections.abc import Iterator
 from statistics import median
 
 from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.node.admin import ADMIN_RUN
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.host_ui.client.push import Push
-from raftnow.raft.message import APPEND, COMMITTED
+from raftnow.raft.message import COMMITTED
 from raftnow.tools.app.packing import pack
-from rigs.bench.cluster import BenchCluster, spread
+from raftnow.tools.sim.node import SimulatedNode
+from rigs.bench.cluster import BenchCluster, longest_gap_ms, spread
 from rigs.bench.viewer import POLL_US, Viewer
 from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 _APP_BYTES = 8000
 _PUSH_MS = 300_000
 _READERS = 8
-_AFTERMATH_MS = 500  # in which the nodes still write files
+# The nodes still write files for this long after a push or an exception.
+_AFTERMATH_MS = 500
 _TRACEBACK = b"x" * 300
-_SLEEP_MS = 2000  # long enough for the leader to regard the node as silent
+# A node sleeps long enough for the leader to regard it as silent.
+_SLEEP_MS = 2000
 
 
 class _Pusher:
@@ -38,12 +41,12 @@ class _Pusher:
         self._count += 1
         self._advance(self._push(Viewer(self._world)))
 
-    def _advance(self, steps) -> None:
+    def _advance(self, steps: Iterator[bool]) -> None:
         self.is_done = next(steps, True)
         if not self.is_done:
             self._world.after(POLL_US, self._advance, steps)
 
-    def _push(self, viewer: Viewer):
+    def _push(self, viewer: Viewer) -> Iterator[bool]:
         world = self._world
         client = viewer.client
         app = pack({"app": (b"#%d" % self._count).ljust(_APP_BYTES)})
@@ -62,20 +65,20 @@ class _Pusher:
         viewer.close()
 
 
-def file_writes(times=64, nodes=5):
+def file_writes(times: int = 64, nodes: int = 5) -> list[dict]:
     """The longest time in ms between two heartbeats, while an app of 8 KB is pushed and while the
     leader logs an exception of its app. The store is full, and three apps write without a pause.
 
-    `longest_gap` is that of all `times`, and `median_gap` that of a typical one. There are enough
-    for littlefs to compact a folder in each kind of operation. Importing takes no time here.
+    Each event is repeated `times` times, which is enough for the file system (littlefs) to compact
+    a folder in each kind of operation. `longest_gap` is the gap in the worst repetition, and
+    `median_gap` the gap in a typical one. Importing the app takes no time here.
     """
     cluster = BenchCluster(nodes)
     world = cluster.world
     pusher = _Pusher(cluster)
     cluster.warm_up()
     cluster.fill_up()
-    beats_us: list[int] = []
-    world.add_listener(lambda frame: frame[1] == APPEND and beats_us.append(world.now_us))
+    beats_us = cluster.record_heartbeats()
 
     def log_exception() -> None:
         node = world.nodes[cluster.leader()]
@@ -92,19 +95,22 @@ def file_writes(times=64, nodes=5):
             cluster.keep_writing(writers, 1, 60, lambda: pusher.is_done)
             cluster.keep_writing(writers, 1, _AFTERMATH_MS / 1000)
             cluster.wait(lambda: pusher.is_done and world.leader())
-            gaps_ms.append(round(max(b - a for a, b in pairwise(beats_us)) / 1000))
+            gaps_ms.append(longest_gap_ms(beats_us))
         row = {"event": event, "times": times, "median_gap": round(median(gaps_ms))}
         elections = len(world.checks.leaders) - terms
         rows.append(row | {"longest_gap": max(gaps_ms), "elections": elections})
     return rows
 
 
-def router_off(minutes=10.0, nodes=3):
-    """How often a node loses its lock in `minutes` without a router for the MQTT gateway. Every
-    node holds a lock of its own, and has 8 tasks that read without a pause. An app is pushed at the
-    start and every five minutes, and the locks are held through that.
+def router_off(minutes: float = 10.0, nodes: int = 3) -> list[dict]:
+    """How often a busy node loses its lock while the MQTT gateway's router is switched off.
+
+    Every node holds a lock of its own, and has eight tasks that read without a pause. An app is
+    pushed at the start and every five minutes, and the locks are held during each push. `probes`
+    counts the nodes' scans for the router.
     """
-    with contextlib.redirect_stdout(io.StringIO()):  # the gateway prints its state
+    # The gateway prints its state, which would clutter the report.
+    with contextlib.redirect_stdout(io.StringIO()):
         wifi = Wifi()
         cluster = BenchCluster(nodes, observers=[wifi], **GATEWAY_SETTINGS)
         world = cluster.world
@@ -113,12 +119,16 @@ def router_off(minutes=10.0, nodes=3):
         holders = [keep_own_lock(world, node_id, ttl_ms) for node_id in world.nodes]
         cluster.wait(lambda: wifi.has_gateway() and all(holder.token for holder in holders))
         wifi.set_router(0)
-        terms = len(world.checks.leaders)
-        reads = [0]
 
-        def read(node) -> None:
+        terms = len(world.checks.leaders)
+        reads = 0
+
+        def read(node: SimulatedNode) -> None:
             def done(code: int) -> None:
-                reads[0] += code == COMMITTED
+                nonlocal reads
+                if code == COMMITTED:
+                    reads += 1
+                assert node.processor is not None
                 node.processor.resume_app(lambda: read(node))
 
             node.calls.append(lambda driver: driver.replica.read(done))
@@ -126,6 +136,7 @@ def router_off(minutes=10.0, nodes=3):
         for node in world.nodes.values():
             for _ in range(_READERS):
                 read(node)
+
         end_ms = world.now_ms + 60_000 * minutes
         while world.now_ms < end_ms:
             pusher.begin()
@@ -135,19 +146,19 @@ def router_off(minutes=10.0, nodes=3):
         "minutes": minutes,
         "nodes": nodes,
         "probes": wifi.probes(),
-        "reads": reads[0],
+        "reads": reads,
         "locks_lost": world.checks.counts["locks lost"],
         "elections": len(world.checks.leaders) - terms,
     }
     return [row]
 
 
-def wake_up(wakes=100, voters=5):
-    """The time in ms from the start of a sleeping node's firmware until its first write is
-    committed. The chip's own boot comes before that, and reading the journal takes no time here.
+def wake_up(wakes: int = 100, voters: int = 5) -> list[dict]:
+    """The time in ms that a node needs after deep sleep, from the start of its firmware until its
+    first write is committed. The chip's own boot and the reading of the journal are not included.
 
-    While the node slept, the others have made `missed` writes, and perhaps `moved` the cluster to
-    another channel.
+    `missed` is the number of writes that the other nodes made while the node slept. `moved` says
+    whether they also moved the cluster to another channel.
     """
     rows = []
     sleeper = voters + 1
@@ -160,10 +171,12 @@ def wake_up(wakes=100, voters=5):
             world.crash(sleeper)
             if moved:
                 channels = world.nodes[cluster.leader()].channels
+                # The cluster moves by 1 to 12 channels, and wraps around after channel 13.
                 channel = (channels.home + number % 12) % 13 + 1
                 world.admin.touch(
                     cluster.leader(), lambda _, c=channels, to=channel: c.propose_move(to)
                 )
+
             for _ in range(missed):
                 cluster.write(cluster.leader())
             world.run(_SLEEP_MS + world.random.randrange(100))

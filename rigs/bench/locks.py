@@ -3,6 +3,7 @@
 All nodes compete for one lock, and keep it.
 """
 
+from collections.abc import Sequence
 from itertools import product
 from statistics import median
 
@@ -18,7 +19,7 @@ _ROLES = ("follower", "leader")
 class Contest(BenchCluster):
     """A cluster whose nodes compete for a lock with `ttl_ms`, or with the default TTL."""
 
-    def __init__(self, nodes: int, loss: float, ttl_ms: int | None = None):
+    def __init__(self, nodes: int, loss: float, ttl_ms: int | None = None) -> None:
         super().__init__(nodes, loss)
         world = self.world
         self.ttl_ms = ttl_ms or default_ttl_ms(world.nodes[1].raft.settings)
@@ -34,7 +35,7 @@ class Contest(BenchCluster):
         return self.world.checks.counts["locks lost"]
 
     def arrange(self, holder_leads: bool) -> None:
-        """Run to a random moment at which the holder is the leader, or is not."""
+        """Run to a random moment at which the holder leads, or follows if not `holder_leads`."""
         world = self.world
         while True:
             world.run(500 + world.random.randrange(500))
@@ -69,9 +70,13 @@ class Contest(BenchCluster):
         return self.losses() - before
 
 
-def lock_failover(deaths=40, nodes: tuple[int, ...] = (3, 5), losses: tuple[float, ...] = _LOSSES):
-    """The median time in ms from the death of a lock's holder until another node has entered, if
-    the holder was a `follower` or the `leader`. The first TTL is the default.
+def lock_failover(
+    deaths: int = 40, nodes: tuple[int, ...] = (3, 5), losses: tuple[float, ...] = _LOSSES
+) -> list[dict]:
+    """The median time in ms from the death of a lock's holder until another node holds the lock.
+
+    The columns `follower` and `leader` stand for the role of the holder that died. `ttl_ms` is the
+    lock's time to live (TTL). The first rows have the default TTL.
     """
     rows = []
     for count, ttl_ms, loss in product(nodes, (None, _SHORT_TTL_MS), losses):
@@ -84,9 +89,13 @@ def lock_failover(deaths=40, nodes: tuple[int, ...] = (3, 5), losses: tuple[floa
     return rows
 
 
-def lock_retention(minutes=10, deaths=100, nodes=3, losses=_LOSSES):
-    """How often a running holder loses a lock with the default TTL: in `minutes` without any node
-    failure, and in `deaths` of a leader that does not hold it.
+def lock_retention(
+    minutes: float = 10, deaths: int = 100, nodes: int = 3, losses: Sequence[float] = _LOSSES
+) -> list[dict]:
+    """How often a running node loses a lock that it holds with the default TTL.
+
+    `lost_idle` counts the losses during `minutes` in which no node fails. `lost_in_deaths` counts
+    the losses during `deaths` power cuts of a leader that does not hold the lock.
     """
     rows = []
     for loss in losses:

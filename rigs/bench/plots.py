@@ -68,7 +68,8 @@ PLOTS = {
 _STYLE = Style(
     background="white",
     plot_background="white",
-    colors=("#0072b2", "#56b4e9", "#d55e00", "#e69f00", "#009e73"),  # safe for colour blindness
+    # People with colour blindness can tell these colours apart.
+    colors=("#0072b2", "#56b4e9", "#d55e00", "#e69f00", "#009e73"),
     font_family="sans-serif",
     title_font_size=15,
     label_font_size=13,
@@ -105,7 +106,8 @@ def draw(plot: Plot, rows: list[dict]) -> str:
         js=[],
         no_prefix=True,
     )
-    chart.uuid = "plot"  # random by default
+    # The default id is random, which would change the file on every run.
+    chart.uuid = "plot"
     chart.x_labels = sorted({round(scale * row[plot.x]) for row in rows})
     for group in sorted({row.get(plot.split, 0) for row in rows}):
         own = [row for row in rows if row.get(plot.split, 0) == group]

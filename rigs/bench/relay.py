@@ -1,13 +1,16 @@
 """The benchmarks of relaying, with distances, hidden nodes and collisions."""
 
+from collections.abc import Sequence
 from statistics import median
 from typing import NamedTuple
 
 from raftnow.raft.message import COMMITTED
 from rigs.bench.cluster import BenchCluster
 
-_START_MS = 5000  # from power-up until all nodes must be served
-_WRITES = 3  # timed, from each follower in each start
+# Every node must be able to write this long after power-up.
+_START_MS = 5000
+# After each power-up, this many writes of each follower are timed.
+_WRITES = 3
 _WEAK_LOSS = 0.5
 
 
@@ -38,15 +41,15 @@ TOPOLOGIES = {
 class RowCluster(BenchCluster):
     """A cluster in the given `topology`, five seconds after power-up. It may have no leader."""
 
-    def __init__(self, topology: Topology, seed: int, relay: bool):
+    def __init__(self, topology: Topology, seed: int, relay: bool) -> None:
         self._topology = topology
         super().__init__(topology.nodes, seed=seed, relay=relay)
 
-    def _place_nodes(self, nodes):
+    def _place_nodes(self, nodes: int) -> None:
         for node_id in self.world.nodes:
             self.world.links.place(node_id, node_id * self._topology.apart_m, 0)
 
-    def _power_up(self):
+    def _power_up(self) -> None:
         world = self.world
         if self._topology.has_weak_link:
             self.wait(world.leader)
@@ -90,14 +93,17 @@ class RowCluster(BenchCluster):
         return self.world.now_ms - died_ms
 
 
-def relaying(starts=20, topologies=tuple(TOPOLOGIES)):
-    """Service for nodes out of the leader's range. The nodes stand in a row.
+def relaying(starts: int = 20, topologies: Sequence[str] = tuple(TOPOLOGIES)) -> list[dict]:
+    """Whether nodes out of the leader's range can write, and how fast. The nodes stand in a row.
 
-    `served` is the number of power-ups after which, five seconds later, a write from each node
-    commits; `unrelayed` is the same with `relay = false`. The other columns are from the `relayed`
-    power-ups, in which some node needed a relay node. They are medians in ms: a write from a
-    `direct` follower, through `one_relay` node and through `two_relays`, and the time from the
-    death of a relay node until its far nodes have written again, where there is another.
+    `served` counts the power-ups in which, after five seconds, a write from each node commits.
+    `unrelayed` is the same count with `relay = false`. `relayed` counts the power-ups in which some
+    node needed a relay node.
+
+    The other columns are median times in ms, from the `relayed` power-ups. `direct`, `one_relay`
+    and `two_relays` give the latency of a follower's write through no, one or two relay nodes.
+    `relay_dies` is the time from the death of a relay node until the nodes that it served have
+    written again. It is measured only where another node can take over the relaying.
     """
     return [_measure(name, range(1, starts + 1)) for name in topologies]
 
@@ -118,10 +124,12 @@ def _measure(name: str, seeds: range) -> dict:
             cluster.time_writes(writes_ms)
         if cluster.world.relays() and topology.has_spare:
             recoveries_ms.append(cluster.kill_relay())
+
+    unrelayed = [seed for seed in seeds if RowCluster(topology, seed, relay=False).serves_all()]
     return {
         "topology": name,
         "starts": len(seeds),
-        "unrelayed": sum(RowCluster(topology, seed, relay=False).serves_all() for seed in seeds),
+        "unrelayed": len(unrelayed),
         "served": served,
         "relayed": relayed,
         "direct": _median(writes_ms[0]),

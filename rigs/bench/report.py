@@ -3,6 +3,7 @@
 import inspect
 import json
 import pathlib
+from collections.abc import Callable, Sequence
 
 from rich.console import Console
 from rich.table import Table
@@ -22,7 +23,7 @@ from rigs.bench import (
 from rigs.docs import markup, tables
 
 # To add a benchmark, list its function here. It may take the options of `bench`.
-BENCHMARKS = {
+BENCHMARKS: dict[str, Callable[..., list[dict]]] = {
     function.__name__: function
     for function in (
         chip.latency,
@@ -48,7 +49,7 @@ BENCHMARKS = {
     )
 }
 FOLDER = pathlib.Path("build/bench")
-# The docs say that none of what these columns count ever happens in the benchmarks.
+# These columns count failures. The docs say that no benchmark has any.
 _MUST_BE_ZERO = (
     "elections",
     "failed",
@@ -60,8 +61,12 @@ _MUST_BE_ZERO = (
 )
 
 
-def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.README):
-    """Write the latest results into `document`, its plots and `readme`, if there are any.
+def write_documents(
+    folder: pathlib.Path = FOLDER,
+    document: pathlib.Path = tables.BENCHMARKS,
+    readme: pathlib.Path = tables.README,
+) -> None:
+    """Write the latest results, if there are any, into `document`, its plots and `readme`.
 
     Raises:
         UserError: Only some benchmarks have results. A page must not mix old and new figures.
@@ -71,9 +76,10 @@ def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.REA
     if len(missing) == len(paths):
         return
     if missing:
-        text = "%s was not updated: first run 'make bench NAME=\"%s\"'"
-        raise UserError(text % (document.name, " ".join(missing)))
+        names = " ".join(missing)
+        raise UserError(f"{document.name} was not updated: first run 'make bench NAME=\"{names}\"'")
     rows = {name: json.loads(path.read_text()) for name, path in paths.items()}
+
     sections = []
     for name, function in BENCHMARKS.items():
         sections.append(f"### {name}\n\n{inspect.getdoc(function)}\n")
@@ -84,12 +90,13 @@ def write_documents(folder=FOLDER, document=tables.BENCHMARKS, readme=tables.REA
             (document.parent / image).write_text(plots.draw(plot, rows[name]), encoding="utf-8")
             sections.append(f"![{plot.title}: a plot of the table below]({image})\n")
         sections.append(_markdown(rows[name]))
+
     made = {"results": "\n".join(sections)}
     for path, parts in (document, made), (readme, {"figures": _key_figures(rows)}):
         path.write_text(markup.with_parts(path, path.read_text(), parts))
 
 
-def _key_figures(rows):
+def _key_figures(rows: dict[str, list[dict]]) -> str:
     """Return the README's table, from the `rows` of all benchmarks."""
     speeds = rows["flash_speed"]
     figures = (
@@ -105,11 +112,11 @@ def _key_figures(rows):
     return markup.table(["Five nodes", *heads], lines)
 
 
-def _markdown(lines):
+def _markdown(lines: list[dict]) -> str:
     return markup.table(lines[0], [line.values() for line in lines])
 
 
-def bench(names=(), folder=FOLDER, **options):
+def bench(names: Sequence[str] = (), folder: pathlib.Path = FOLDER, **options: float) -> dict:
     """Run the benchmarks with these `names`, or all, and save their rows in `folder`/NAME.json.
 
     Each benchmark gets those `options` that it has a parameter for, such as `minutes`.
@@ -122,8 +129,9 @@ def bench(names=(), folder=FOLDER, **options):
     """
     unknown = sorted(set(names) - set(BENCHMARKS))
     if unknown:
-        text = "there is no benchmark '%s': choose from %s"
-        raise UserError(text % (unknown[0], ", ".join(BENCHMARKS)))
+        choices = ", ".join(BENCHMARKS)
+        raise UserError(f"there is no benchmark '{unknown[0]}': choose from {choices}")
+
     console = Console(stderr=True)
     not_zero = []
     folder.mkdir(parents=True, exist_ok=True)
@@ -133,12 +141,13 @@ def bench(names=(), folder=FOLDER, **options):
         (folder / (name + ".json")).write_text(json.dumps(rows, indent=1))
         console.print(f"[bold]{name}[/]: {inspect.getdoc(BENCHMARKS[name])}")
         console.print(_table(rows))
+
         columns = [column for column in _MUST_BE_ZERO if any(row.get(column) for row in rows)]
         not_zero += [f"{name}: {column}" for column in columns]
     return {"ok": not not_zero, "not_zero": not_zero}
 
 
-def _table(lines):
+def _table(lines: list[dict]) -> Table:
     table = Table(*lines[0])
     for line in lines:
         table.add_row(*map(str, line.values()))

@@ -4,6 +4,7 @@ import contextlib
 import io
 from collections.abc import Sequence
 from statistics import median
+from typing import Any
 
 from raftnow.firmware.api.lock import default_ttl_ms
 from raftnow.firmware.services.leases import CHECK_MS
@@ -17,17 +18,18 @@ from rigs.wifi import GATEWAY_SETTINGS, Wifi, keep_own_lock
 
 LAYOUTS = ("three", "two of three", "three in a row", "nine")
 _TTL_MS = default_ttl_ms(Settings())
-_NOTICED_MS = LOSS_MS + 4000  # by then, all nodes search for a router that has been switched off
+# This long after the router has been switched off, all nodes are searching for it.
+_NOTICED_MS = LOSS_MS + 4000
 _SETTLE_MS = 6000
 
 
 class Home(BenchCluster):
     """A cluster in one of the LAYOUTS, with a router on its channel. `options` are BenchCluster's.
 
-    The row begins with its leader at one end, so that a node depends on a relay node.
+    In "three in a row", the leader starts at one end, so the other end needs a relay node.
     """
 
-    def __init__(self, layout: str, **options) -> None:
+    def __init__(self, layout: str, **options: Any) -> None:
         self.wifi = Wifi()
         super().__init__(9 if layout == "nine" else 3, observers=[self.wifi], **options)
         self.world.run(_SETTLE_MS)
@@ -55,13 +57,21 @@ class _QuorumWatch(Observer[SimulatedNode]):
             self.losses += 1
 
 
-def router_outage(minutes=10.0, layouts: Sequence[str] = LAYOUTS, seed=1):
-    """What `minutes` without a router cost a cluster with an MQTT gateway, in which every node
-    holds a lock with the default TTL. `no_quorum` counts the steps in which `has_quorum` is false.
-    The one log entry dismisses the gateway. The router then returns on the same channel, and after
-    further outages on channels 6, 11 and 13: the last columns give the longest wait for a gateway.
+def router_outage(
+    minutes: float = 10.0, layouts: Sequence[str] = LAYOUTS, seed: int = 1
+) -> list[dict]:
+    """What a router outage costs a cluster with an MQTT gateway, in which every node holds a lock
+    with the default TTL.
+
+    `no_quorum` counts the steps of a node after which `has_quorum` is false. `log_entries` counts
+    the entries written during the outage: one is needed to dismiss the gateway.
+
+    The router then returns on its old channel, and `same_channel_s` is the time until a gateway is
+    active again. After further outages, the router returns on channels 6, 11 and 13.
+    `other_channel_s` is the longest of these three waits for a gateway.
     """
-    with contextlib.redirect_stdout(io.StringIO()):  # the nodes print the state of their Wi-Fi
+    # The nodes print the state of their Wi-Fi, which would clutter the report.
+    with contextlib.redirect_stdout(io.StringIO()):
         return [_outage(layout, minutes, seed) for layout in layouts]
 
 
@@ -70,11 +80,13 @@ def _outage(layout: str, minutes: float, seed: int) -> dict:
     world = home.world
     holders = [keep_own_lock(world, node.id, _TTL_MS) for node in world.alive()]
     home.wait(lambda: home.wifi.has_gateway() and all(holder.token for holder in holders))
+
     terms = len(world.checks.leaders)
     log = world.nodes[home.leader()].raft.log
     last_index = log.last_index
     watch = _QuorumWatch()
     world.observers.append(watch)
+
     home.wifi.set_router(0)
     world.run(60_000 * minutes)
     row = {
@@ -85,6 +97,7 @@ def _outage(layout: str, minutes: float, seed: int) -> dict:
         "elections": len(world.checks.leaders) - terms,
         "log_entries": log.last_index - last_index,
     }
+
     row["same_channel_s"] = home.gateway_after_s(1)
     times_s = []
     for channel in 6, 11, 13:
@@ -94,11 +107,15 @@ def _outage(layout: str, minutes: float, seed: int) -> dict:
     return row | {"other_channel_s": max(times_s)}
 
 
-def router_lock_failover(deaths=12, layouts: Sequence[str] = LAYOUTS, seed=1):
-    """The time in ms from the death of a lock's holder until another node has entered: in a cluster
-    without Wi-Fi, and while all nodes search for a router that is off. The holder is a follower on
-    which no other node depends. Of two nodes, none can be spared, so there the holder only stops
-    renewing its lock.
+def router_lock_failover(
+    deaths: int = 12, layouts: Sequence[str] = LAYOUTS, seed: int = 1
+) -> list[dict]:
+    """The time in ms from the death of a lock's holder until another node holds the lock.
+
+    The `no_wifi` columns are for a cluster without Wi-Fi. In the `router_off` columns, all nodes
+    search for a router that is off. The holder is a follower that relays for no other node. In the
+    layout "two of three", the quorum needs both running nodes, so the holder does not die but only
+    stops renewing its lock.
     """
     rows = []
     with contextlib.redirect_stdout(io.StringIO()):
@@ -125,6 +142,7 @@ def _fail_over(home: Home) -> float:
     others = [node for node in world.alive() if node is not victim]
     standby = Keeper(world, world.random.choice(others), (_TTL_MS,))
     world.run(world.random.uniform(200, 1000))
+
     began_ms = world.now_ms
     if len(others) > 1:
         world.crash(victim.id)
@@ -132,6 +150,7 @@ def _fail_over(home: Home) -> float:
         victim.leases.tick = lambda now_ms: now_ms + CHECK_MS
     home.wait(lambda: standby.token)
     took_ms = world.now_ms - began_ms
+
     holder.keeps_running = False
     standby.keeps_running = False
     world.reset(victim.id)

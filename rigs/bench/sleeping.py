@@ -1,11 +1,7 @@
 """The benchmark of apps that call time.sleep, which must not disturb the cluster."""
 
-from itertools import pairwise
-
-from raftnow.raft.message import APPEND
-from raftnow.raft.wire import TYPE_AT
 from raftnow.tools.sim.board.app_node import AppNode, Output
-from rigs.bench.cluster import BenchCluster
+from rigs.bench.cluster import BenchCluster, longest_gap_ms
 
 SLEEPS = (5, 750, 5000)
 APP = """
@@ -30,11 +26,12 @@ def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
     cluster = BenchCluster(nodes, kind=AppNode, observers=[output])
     world = cluster.world
     world.own_app = {"app": (APP % sleep_ms).encode()}
-    cluster.wait(lambda: sum(text == "enters" for _, text in output.lines) == nodes)
+    cluster.wait(lambda: [text for _, text in output.lines].count("enters") == nodes)
+
     terms = len(world.checks.leaders)
-    beats_us = []
-    world.add_listener(lambda frame: frame[TYPE_AT] == APPEND and beats_us.append(world.now_us))
+    beats_us = cluster.record_heartbeats()
     world.run(1000 * seconds)
+
     lines = [text for _, text in output.lines]
     slept_ms = [int(line.split()[1]) for line in lines if line.startswith("slept")]
     row = {
@@ -42,17 +39,18 @@ def measure(sleep_ms: int, seconds: float, nodes: int = 3) -> dict:
         "seconds": seconds,
         "elections": len(world.checks.leaders) - terms,
         "locks_lost": lines.count("leaves"),
-        "longest_gap": round(max(b - a for a, b in pairwise(beats_us)) / 1000),
+        "longest_gap": longest_gap_ms(beats_us),
         "most_late": max(slept_ms) - sleep_ms,
     }
     world.close()
     return row
 
 
-def sleeping_apps(minutes=10):
+def sleeping_apps(minutes: float = 10) -> list[dict]:
     """Three nodes hold a lock each, while their apps call `time.sleep_ms` in an endless loop.
 
-    `longest_gap` is the longest time in ms between two heartbeats, and `most_late` the most by
-    which a sleep has ended late. A simulated app resumes only every 10 ms, which adds to that.
+    `longest_gap` is the longest time in ms between two heartbeats. `most_late` is the longest time
+    in ms by which a sleep overran. Part of that delay comes from the simulator, which resumes an
+    app only every 10 ms.
     """
     return [measure(sleep_ms, 60 * minutes) for sleep_ms in SLEEPS]
