@@ -1,23 +1,24 @@
 /* Unicorn hooks that count instructions and misses of an ESP32's flash cache.
  *
- * This is C because they run a hundred million times, which would take an hour in Python.
+ * The hooks are in C because they run a hundred million times, which would take an hour in Python.
  */
 #include <stdint.h>
 #include <string.h>
 
 enum { LINE_BYTES = 32, SETS = 32 * 1024 / LINE_BYTES / 2, BLOCKS = 1 << 16 };
+enum { INSTRUCTIONS, MISSES }; /* the two counts of an account */
 static const uint32_t FLASH_CODE = 0x42000000;
 
-/* Shared with measured.py, which has the same structure. */
+/* This structure is shared with measured.py, which declares the same fields. */
 struct {
     int (*read)(void *cpu, uint64_t address, void *to, uint64_t size);
     uint64_t collect_at;   /* the address of gc_collect */
-    uint64_t allocated_at; /* the address of the number of blocks allocated since it ran */
+    uint64_t allocated_at; /* the address of the number of blocks allocated since gc_collect ran */
     uint64_t work[2];      /* instructions and misses, without garbage collections */
     uint64_t collecting[2];
     uint64_t collections;
-    uint64_t collected_blocks; /* all that were allocated before the last collection */
-    uint64_t collect_caller;   /* its return address */
+    uint64_t collected_blocks; /* all blocks allocated before the last collection */
+    uint64_t collect_caller;   /* the return address of gc_collect */
 } counter;
 
 static uint64_t *account = counter.work;
@@ -33,7 +34,9 @@ static void fetch(uint32_t address, uint32_t size) {
     for (uint32_t line = address / LINE_BYTES; line <= (address + size - 1) / LINE_BYTES; line++) {
         uint32_t *set = cache[line % SETS];
         if (set[0] != line) {
-            account[1] += set[1] != line;
+            if (set[1] != line) {
+                account[MISSES]++;
+            }
             set[1] = set[0];
             set[0] = line;
         }
@@ -67,13 +70,13 @@ void on_block(void *cpu, uint64_t address, uint32_t size, void *unused) {
         account = counter.work;
     }
     previous_end = address + size;
-    account[0] += instructions_in(cpu, address, size);
+    account[INSTRUCTIONS] += instructions_in(cpu, address, size);
     if (address >= FLASH_CODE && size) {
         fetch(address, size);
     }
 }
 
-/* Called for reads from flash: constants and frozen bytecode. */
+/* Unicorn calls this for reads from flash: constants and frozen bytecode. */
 void on_read(void *cpu, int type, uint64_t address, int size, int64_t value, void *unused) {
     fetch(address, size);
 }

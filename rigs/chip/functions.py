@@ -7,32 +7,37 @@ RELEASE = b"v1.27.0 on 2025-12-09"
 
 GLOBAL_POINTER = 0x3FC97600
 
-# These start the interpreter, and run a program.
+# These functions start the interpreter, and run a program.
 START_THREADS = 0x4202BB06  # mp_thread_init
 THIS_THREAD = 0x4202BAB2  # mp_thread_get_state
 START_HEAP = 0x4202CD0A  # gc_init
 START_PYTHON = 0x42038C48  # mp_init
 RUN_FROZEN = 0x42049F7E  # pyexec_frozen_module
 
-# The rigs watch garbage collections and allocations with these.
+# The rigs watch garbage collections and allocations at these addresses.
 COLLECT = 0x42050E6C  # gc_collect
 FIRST_AREA = 0x3FC9BA58  # mp_state_ctx.mem.area
 ALLOCATED_BLOCKS = 0x3FC9BC80  # mp_state_ctx.mem.gc_alloc_amount
 
-# Printed text passes through these, in this order. interpreter.py skips the UART and USB in WRITE.
+# Printed text passes through these functions in order. interpreter.py skips the UART and USB in
+# WRITE.
 PRINT = 0x420499E8  # mp_hal_stdout_tx_strn_cooked
 WRITE = 0x42029C4A  # mp_hal_stdout_tx_strn
 DUPLICATE = 0x42045A7E  # mp_os_dupterm_tx_strn
 STDIN_RING = 0x3FC97268  # stdin_ringbuf, into which uart.py puts the console's input
 
-# These need the chip, so interpreter.py replaces them.
+# These functions need the chip, so interpreter.py replaces them.
 CLOCK = 0x403819CE  # esp_timer_get_time
 SLEEP = 0x42029D3A  # mp_hal_delay_ms
 WAIT = 0x40391572  # ulTaskGenericNotifyTake
 RANDOM = 0x40389DE4  # esp_random
-HASH_START, HASH_UPDATE, HASH_FINISH = 0x420D52E6, 0x420D5314, 0x420D543A  # of mbedtls_sha256
+# These three functions belong to mbedtls_sha256.
+HASH_START = 0x420D52E6
+HASH_UPDATE = 0x420D5314
+HASH_FINISH = 0x420D543A
 LARGEST_FREE_BLOCK = 0x420082FE  # heap_caps_get_largest_free_block
 MALLOC = 0x4039492C
 FREE = 0x40394934
-CIPHER_START = 0x420D3FF0  # prepares AES
-CIPHER_BLOCKS, CIPHER_CHAIN = 0x420D40F6, 0x420D416A  # esp_aes_crypt_ecb, esp_aes_crypt_cbc
+CIPHER_START = 0x420D3FF0  # the function that prepares AES
+CIPHER_BLOCKS = 0x420D40F6  # esp_aes_crypt_ecb
+CIPHER_CHAIN = 0x420D416A  # esp_aes_crypt_cbc

@@ -17,7 +17,7 @@ import struct
 import threading
 import time
 from collections.abc import Callable
-from typing import Self
+from typing import Any, Self
 
 import unicorn
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -34,30 +34,43 @@ from rigs.chip.rom import ARITHMETIC, LIBRARY, PATHS, SPEED, TYPES
 STUB_HARDWARE = pathlib.Path(__file__).with_name("stub_hardware.py")
 
 # Addresses that the image does not use.
-_TASK = 0  # without a FreeRTOS task, the current task's data is read from address 0
+_TASK = 0  # Without a FreeRTOS task, the current task's data is read from address 0.
 _STACK = 0x10010000
 _STACK_SIZE = 0x4000
-_STACK_RESERVE = 0x400  # for MicroPython's own functions
+# This part of the stack is kept for MicroPython's own functions.
+_STACK_RESERVE = 0x400
 _PATH = 0x10010000
 _HEAP = 0x10011000
-_AREAS = 0x10200000  # further areas of the heap follow here, one in each _BLOCK
+# Further areas of the heap start here, one in each _BLOCK.
+_AREAS = 0x10200000
 _RETURN = 0x40080000  # Functions that we call return to this address.
-_COLLECTED = 0x40080100  # A garbage collection that we watch returns to this one.
-_WRITTEN = 0x40080200  # A write to the console that we watch returns to this one.
-_PERIPHERALS = 0x60000000  # This is ordinary memory here.
+_COLLECTED = 0x40080100  # A garbage collection that we watch returns to this address.
+_WRITTEN = 0x40080200  # A write to the console that we watch returns to this address.
+_PERIPHERALS = 0x60000000  # The peripherals' registers are ordinary memory here.
 _BLOCK = 0x100000  # Memory is mapped in blocks of this size.
-_CODE = 0x40000000  # code lies above this address; writes below it are much faster
+# Code lies above this address. The emulator writes much faster to the memory below it.
+_CODE = 0x40000000
 
 _READ_WRITE = unicorn.UC_PROT_READ | unicorn.UC_PROT_WRITE
 
-_CLOCK_READ_US = 10  # each read of the clock advances it by this much
-_TICK_US = 10_000  # of FreeRTOS
+# Each read of the clock advances the clock by this much.
+_CLOCK_READ_US = 10
+_TICK_US = 10_000  # the length of a FreeRTOS tick
 
 _HEAP_BLOCK = 16  # bytes
-# The allocation table has two bits for each block of the heap, which are 0 if it is free.
-_BLOCK_STATES = ["".join(".#"[byte >> at & 3 > 0] for at in (0, 2, 4, 6)) for byte in range(256)]
+_RET = b"\x82\x80"  # the RISC-V instruction `ret`
+_JAL = 0x6F  # the RISC-V opcode of a jump
 
-_RET = b"\x82\x80"
+
+def _block_states(byte: int) -> str:
+    """Decode a byte of the allocation table: "." for each free block, and "#" for a used one.
+
+    The table has two bits for each block of the heap, which are 0 if the block is free.
+    """
+    return "".join("#" if (byte >> shift) & 0b11 else "." for shift in (0, 2, 4, 6))
+
+
+_BLOCK_STATES = [_block_states(byte) for byte in range(256)]
 
 
 class ProgramError(Exception):
@@ -87,6 +100,7 @@ class OfficialInterpreter:
         self._printed = bytearray()
         self._clock_us = 1000 * clock_ms
         self._hashes: dict[int, hashlib._Hash] = {}
+
         for address, data in Application(application).segments.items():
             self.put(address, data)
         for address, size in ((_TASK, 1), (_HEAP, heap_bytes), (_PERIPHERALS, 1)):
@@ -119,11 +133,12 @@ class OfficialInterpreter:
     ) -> None:
         """Let MicroPython add areas to its heap, as ESP-IDF would.
 
-        It does so when an allocation fails after a garbage collection, and returns an empty area.
+        MicroPython adds an area when an allocation fails after a garbage collection. It gives an
+        area back when the area is empty.
 
         Args:
-            largest_block: Returns how many bytes it can get.
-            on_change: Called with the bytes that it has taken, or with minus those it has returned.
+            largest_block: Returns how many bytes MicroPython can get.
+            on_change: Called with the bytes taken, or with a negative number for bytes given back.
         """
         sizes: dict[int, int] = {}
 
@@ -148,11 +163,11 @@ class OfficialInterpreter:
         """
         callers = []
 
-        def on_begin(cpu, *_):
+        def on_begin(cpu: Uc, *_: object) -> None:
             callers.append(cpu.reg_read(riscv.UC_RISCV_REG_RA))
             cpu.reg_write(riscv.UC_RISCV_REG_RA, _COLLECTED)
 
-        def on_end(cpu, *_):
+        def on_end(cpu: Uc, *_: object) -> None:
             cpu.reg_write(riscv.UC_RISCV_REG_RA, callers.pop())
             sizes = [_HEAP_BLOCK * len(free) for free in self._heap_map().split("#")]
             on_collection(sum(sizes), max(sizes))
@@ -165,13 +180,13 @@ class OfficialInterpreter:
         """Call `on_write(data)` for everything that the image would pass to its UART."""
         calls = []
 
-        def on_begin(cpu, *_):
+        def on_begin(cpu: Uc, *_: object) -> None:
             size = cpu.reg_read(riscv.UC_RISCV_REG_A1)
             on_write(self.get(cpu.reg_read(riscv.UC_RISCV_REG_A0), size))
             calls.append((cpu.reg_read(riscv.UC_RISCV_REG_RA), size))
             cpu.reg_write(riscv.UC_RISCV_REG_RA, _WRITTEN)
 
-        def on_end(cpu, *_):
+        def on_end(cpu: Uc, *_: object) -> None:
             caller, size = calls.pop()
             cpu.reg_write(riscv.UC_RISCV_REG_RA, caller)
             cpu.reg_write(riscv.UC_RISCV_REG_A0, size)  # A UART takes all bytes.
@@ -183,9 +198,10 @@ class OfficialInterpreter:
     def watch_allocations(self, on_allocation: Callable[[int], object]) -> None:
         """Call `on_allocation(bytes)` for every allocation on the heap."""
 
-        def on_write(cpu, access, address, size, blocks, _):
+        def on_write(cpu: Uc, access: int, address: int, size: int, blocks: int, _: object) -> None:
             added = blocks - int.from_bytes(cpu.mem_read(address, size), "little")
-            if added > 0:  # a collection resets the count
+            # A garbage collection resets the count, which is no allocation.
+            if added > 0:
                 on_allocation(_HEAP_BLOCK * added)
 
         at = functions.ALLOCATED_BLOCKS
@@ -202,7 +218,8 @@ class OfficialInterpreter:
         area = functions.FIRST_AREA
         while area:
             area, table, size = struct.unpack("<3I", self._cpu.mem_read(area, 12))
-            blocks += "".join(map(_BLOCK_STATES.__getitem__, self._cpu.mem_read(table, size))) + "#"
+            states = [_BLOCK_STATES[byte] for byte in self._cpu.mem_read(table, size)]
+            blocks += "".join(states) + "#"
         return blocks
 
     def get(self, at: int, size: int) -> bytes:
@@ -236,6 +253,7 @@ class OfficialInterpreter:
             cpu.reg_write(register, argument)
         cpu.reg_write(riscv.UC_RISCV_REG_SP, _STACK)
         cpu.reg_write(riscv.UC_RISCV_REG_RA, _RETURN)
+
         returned = threading.Event()
         threading.Thread(target=_stop_after, args=(limit_s, cpu, returned)).start()
         why = f"it took more than {limit_s:g} s of CPU time"
@@ -245,6 +263,7 @@ class OfficialInterpreter:
             why = "it needs something that only a chip has"
         finally:
             returned.set()
+
         at = cpu.reg_read(riscv.UC_RISCV_REG_PC)
         if at != _RETURN:
             raise ProgramError(f"{self.output()}MicroPython stopped at 0x{at:08x}: {why}")
@@ -260,13 +279,16 @@ class OfficialInterpreter:
     def _stand_in(self) -> None:
         """Replace the functions that need the chip."""
         for number, (at, code) in enumerate(LIBRARY.items(), 1):
-            distance = number << 12  # the ROM's jump table has space for one jump per entry
+            # An entry of the ROM's jump table has space only for a jump, so the code lies
+            # elsewhere.
+            distance = number << 12
             self.put(at, _jump(distance))
             self.put(at + distance, bytes.fromhex(code))
         for at, (form, function) in ARITHMETIC.items():
             self._replace(at, form, function)
         for at, is_in in PATHS.items():
             self._replace(at, "II>I", functools.partial(self._span, is_in))
+
         randomness = random.Random(0)
         self._replace(SPEED, ">I", lambda: 160)
         self._replace(functions.RANDOM, ">I", lambda: randomness.getrandbits(32))
@@ -276,6 +298,7 @@ class OfficialInterpreter:
         self._replace(functions.CLOCK, ">Q", self._now_us)
         self._replace(functions.SLEEP, "I>I", self._sleep)
         self._replace(functions.WAIT, "8xI>I", self._wait)
+
         self._replace(functions.HASH_START, "I>I", self._start_hash)
         self._replace(functions.HASH_UPDATE, "III>I", self._update_hash)
         self._replace(functions.HASH_FINISH, "II>I", self._finish_hash)
@@ -291,12 +314,11 @@ class OfficialInterpreter:
         arguments = struct.Struct("<" + arguments)
         registers = range(riscv.UC_RISCV_REG_A0, riscv.UC_RISCV_REG_A0 + arguments.size // 4)
 
-        def on_call(cpu, *_):
-            words = struct.pack("<%dI" % len(registers), *map(cpu.reg_read, registers))
-            data = bytes(TYPES[answer](function(*arguments.unpack(words))))
-            for register, (word,) in enumerate(
-                struct.iter_unpack("<I", data), riscv.UC_RISCV_REG_A0
-            ):
+        def on_call(cpu: Uc, *_: object) -> None:
+            words = struct.pack(f"<{len(registers)}I", *map(cpu.reg_read, registers))
+            result = function(*arguments.unpack(words))
+            result_words = struct.iter_unpack("<I", bytes(TYPES[answer](result)))
+            for register, (word,) in enumerate(result_words, riscv.UC_RISCV_REG_A0):
                 cpu.reg_write(register, word)
 
         self.put(address, _RET)
@@ -349,21 +371,26 @@ class OfficialInterpreter:
         return 0
 
     def _cipher_chain(
-        self, context: int, encrypts: int, size: int, last: int, data: int, out: int
+        self, context: int, encrypts: int, size: int, iv_at: int, data: int, out: int
     ) -> int:
-        before = bytes(self._cpu.mem_read(last, 16))
-        encrypted = bytes(self._cpu.mem_read(data, size))
-        result = self._ciphered(context, encrypts, modes.CBC(before), data, size)
-        self.put(last, (result if encrypts else encrypted)[-16:])
+        iv = bytes(self._cpu.mem_read(iv_at, 16))
+        given = bytes(self._cpu.mem_read(data, size))
+        result = self._ciphered(context, encrypts, modes.CBC(iv), data, size)
+        # The last block of ciphertext is the IV of the next call.
+        ciphertext = result if encrypts else given
+        self.put(iv_at, ciphertext[-16:])
         self.put(out, result)
         return 0
 
-    def _ciphered(self, context: int, encrypts: int, mode, data: int, size: int) -> bytes:
+    def _ciphered(
+        self, context: int, encrypts: int, mode: modes.ECB | modes.CBC, data: int, size: int
+    ) -> bytes:
         """Encrypt or decrypt with AES. The context starts with the key size, a flag and the key."""
-        key = self._cpu.mem_read(context + 2, *self._cpu.mem_read(context, 1))
+        (key_size,) = self._cpu.mem_read(context, 1)
+        key = self._cpu.mem_read(context + 2, key_size)
         cipher = Cipher(algorithms.AES(bytes(key)), mode)
-        there = cipher.encryptor() if encrypts else cipher.decryptor()
-        return there.update(bytes(self._cpu.mem_read(data, size)))
+        operation = cipher.encryptor() if encrypts else cipher.decryptor()
+        return operation.update(bytes(self._cpu.mem_read(data, size)))
 
 
 def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None = None) -> bytes:
@@ -377,8 +404,9 @@ def with_firmware(sources: dict[str, bytes], compiled: dict[str, bytes] | None =
 
 def _jump(distance: int) -> bytes:
     """Return the instruction that jumps forward by `distance` bytes, which is below 1 MB."""
+    # RISC-V scatters the bits of the distance over the instruction.
     scattered = (distance & 0x7FE) << 20 | (distance & 0x800) << 9 | distance & 0xFF000
-    return struct.pack("<I", scattered | 0x6F)
+    return struct.pack("<I", scattered | _JAL)
 
 
 def _stop_after(limit_s: float, cpu: Uc, returned: threading.Event) -> None:
@@ -390,7 +418,7 @@ def _stop_after(limit_s: float, cpu: Uc, returned: threading.Event) -> None:
             cpu.emu_stop()
 
 
-def _on_new_page(cpu, address: int, access: int, page, _) -> bool:
+def _on_new_page(cpu: Uc, address: int, access: int, page: Any, _: object) -> bool:
     """Grant access rights for a memory page. The emulator calls this on a TLB miss."""
     page.paddr = address
     page.perms = unicorn.UC_PROT_ALL if address >= _CODE else _READ_WRITE

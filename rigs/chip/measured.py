@@ -33,15 +33,28 @@ _COUNTER = pathlib.Path(__file__).with_name("counter.c")
 _ON_CHIP = pathlib.Path(__file__).with_name("on_chip.py")
 _BLOCK_BYTES = 16
 _FLASH_DATA = 0x3C000000, 0x3C7FFFFF
-_LIMIT_S = 900  # of CPU time
+_LIMIT_S = 900  # CPU time
 
-# As in on_chip.py.
+# These constants must match on_chip.py, which explains them.
 _TRAP = 1 << 29
 _SHARED_AT = 0x20000000
-_WAITING, _LENGTH, _WRITERS, _IS_STEPPING, _MAC = range(_SHARED_AT, _SHARED_AT + 5)
+_WAITING = _SHARED_AT
+_WRITERS = _SHARED_AT + 2
+_IS_STEPPING = _SHARED_AT + 3
+_MAC = _SHARED_AT + 4
 _WANTS_LOCK = _SHARED_AT + 16
 _IS_INSIDE = _SHARED_AT + 17
-_INBOX, _OUTBOX, _CONFIG, _ERASED = (_SHARED_AT + at for at in (256, 512, 1024, SECTOR))
+_INBOX = _SHARED_AT + 256
+_OUTBOX = _SHARED_AT + 512
+_CONFIG = _SHARED_AT + 1024
+_ERASED = _SHARED_AT + SECTOR
+_OPERATION_SHIFT = 25
+_OPERATION_MASK = 0xF
+_KIND_SHIFT = 20
+_FRAME_TYPE_SHIFT = 15
+_FIVE_BITS = 0x1F
+_IS_LEADER = 1 << 14
+_SIZE_MASK = 0x3FFF
 _KINDS = [None, *sorted(probes.KINDS)]
 assert len(_KINDS) <= 32, "a mark has 5 bits for the kind"
 
@@ -80,14 +93,15 @@ class MeasuredChip(OfficialInterpreter):
         mhz: The processor's frequency.
         heap_bytes: The size of the heap, which cannot grow.
         on_time: `on_time(now_us)` is called whenever the firmware could notice that time passed.
-        on_send: `on_send(frame)` is called for each frame that it sends.
+        on_send: `on_send(frame)` is called for each frame that the chip sends.
 
     Attributes:
         samples: {name in the cost table: [(size, instructions, misses, allocated bytes)]}.
         busy_us: The time that was not spent waiting.
     """
 
-    scripts: tuple[pathlib.Path, ...] = (_ON_CHIP,)  # these are frozen in, and the last one is run
+    # These scripts are frozen into the image, and the last one is run.
+    scripts: tuple[pathlib.Path, ...] = (_ON_CHIP,)
 
     def __init__(
         self,
@@ -103,24 +117,40 @@ class MeasuredChip(OfficialInterpreter):
         self._on_time = on_time
         self._on_send = on_send
         self._frames: deque[bytes] = deque()
+        # Work nests. The first item is the work outside the driver, and the last is the innermost.
         self._stack = [_Work(None)]
+        # The totals of (instructions, misses, allocated bytes) that have been accounted for.
         self._counted = (0, 0, 0)
+        # The same for garbage collections: (collections, instructions, misses).
         self._collecting = (0, 0, 0)
         self._marks = 0
         self._mark_instructions: float | None = None  # what the marks cost per interval
         self._writers = 0
+        # This many writes have been answered, but have not yet returned to the app.
         self._results = 0
+        # The loop has waited this often since the last answer.
         self._waits = 0
         self._return_waits = []
         self._is_leader = False
-        self._counter = _Counter()  # the interpreter may read the clock while it starts
+        # The interpreter may read the clock while it starts, before the real counter exists.
+        self._counter = _Counter()
+        # The position of a handler is the number of its operation. `probes` has the first four.
         self._operations = (
             *[self._mark] * 4,
-            *(self._receive, self._send, self._poll, self._watch, self._program, self._erase),
-            *(self._answered, self._returned, self._calibrated),
+            self._receive,
+            self._send,
+            self._poll,
+            self._watch,
+            self._program,
+            self._erase,
+            self._answered,
+            self._returned,
+            self._calibrated,
         )
+
         super().__init__(self._application(), heap_bytes)
         self._hooks, self._counter = count_instructions(self._cpu)
+
         journal = model.erased_partition()
         node.initialize_journal(RingStorage(journal))
         self.put(_SHARED_AT + len(journal.image), journal.image + ERASED * model.SECTORS)
@@ -143,8 +173,8 @@ class MeasuredChip(OfficialInterpreter):
 
     def forget(self) -> None:
         """Discard the measurements so far."""
-        for measured in (self.samples, self._return_waits):
-            measured.clear()
+        self.samples.clear()
+        self._return_waits.clear()
 
     def set_writers(self, count: int) -> None:
         """Make the app write in batches of `count` concurrent calls."""
@@ -171,13 +201,17 @@ class MeasuredChip(OfficialInterpreter):
         counter = self._counter
         blocks = int.from_bytes(self._cpu.mem_read(functions.ALLOCATED_BLOCKS, 4), "little")
         counted = (*counter.work, _BLOCK_BYTES * (counter.collected_blocks + blocks))
-        cost = [now - before for now, before in zip(counted, self._counted, strict=True)]
+        instructions, misses, allocated = (
+            now - before for now, before in zip(counted, self._counted, strict=True)
+        )
         self._counted = counted
-        if is_mark:
-            cost[0] -= self._mark_instructions or 0
+        if is_mark and self._mark_instructions is not None:
+            instructions -= self._mark_instructions
+
+        cost = instructions, misses, allocated
         work = self._stack[-1]
         work.cost = [sum(pair) for pair in zip(work.cost, cost, strict=True)]
-        self._spend(model.duration_us(cost[0], cost[1], self._mhz))
+        self._spend(model.duration_us(instructions, misses, self._mhz))
         if counter.collections != self._collecting[0]:
             self._account_collections()
 
@@ -206,7 +240,7 @@ class MeasuredChip(OfficialInterpreter):
             self._begin_wait()
             self._pass(1000 * argument)
         else:
-            self._operations[argument >> 25 & 15](argument)
+            self._operations[_operation(argument)](argument)
         return 0
 
     def _wait(self, ticks: int) -> int:
@@ -214,7 +248,7 @@ class MeasuredChip(OfficialInterpreter):
         return self._now_us()
 
     def _poll(self, argument: int) -> None:
-        """Wait as `ipoll` does, which looks for frames and at the time only after each tick."""
+        """Wait as `ipoll` does, which notices a frame or its timeout only after a tick."""
         self._begin_wait()
         end_us = self._now_us() + 1000 * _size(argument)
         while not self._frames and self._clock_us < end_us:
@@ -228,22 +262,28 @@ class MeasuredChip(OfficialInterpreter):
     # Kinds of work
 
     def _name(self, kind: str | None, frame_type: int = 0) -> str | None:
-        return kind and model.cost_name(kind, frame_type, self._is_leader)
+        if kind is None:
+            return None
+        return model.cost_name(kind, frame_type, self._is_leader)
 
     def _mark(self, argument: int) -> None:
         self._account(is_mark=True)
         self._marks += 1
         if self._marks == 1:
             self._first_mark_instructions = self._counted[0]
-        self._is_leader = bool(argument >> 14 & 1)
-        move = argument >> 25 & 3
-        kind = _KINDS[argument >> 20 & 31]
-        work = _Work(self._name(kind, argument >> 15 & 31), _size(argument))
+
+        self._is_leader = bool(argument & _IS_LEADER)
+        move = _operation(argument)
+        kind = _KINDS[(argument >> _KIND_SHIFT) & _FIVE_BITS]
+        frame_type = (argument >> _FRAME_TYPE_SHIFT) & _FIVE_BITS
+        work = _Work(self._name(kind, frame_type), _size(argument))
+
         if kind == "step":
             self.put(_IS_STEPPING, b"\1")
             self._continue_loop(None)
         elif kind == "call":
             self._writers = work.size
+
         if move == probes.ENTER:
             self._stack.append(work)
         elif move == probes.SWITCH:
@@ -266,7 +306,7 @@ class MeasuredChip(OfficialInterpreter):
             self.samples[work.name].append((work.size, *work.cost))
 
     def _continue_loop(self, kind: str | None) -> None:
-        """Begin other work outside the driver. While the app has a result due, it is "return"."""
+        """Begin work of this `kind` outside the driver, or "return" if the app has a result due."""
         if not self._results:
             self._switch(_Work(self._name(kind)))
         elif self._stack[0].name != "return":
@@ -276,8 +316,10 @@ class MeasuredChip(OfficialInterpreter):
         self._account()
         self._waits += 1
         work = self._stack[-1]
-        if work.name == self._name("wake"):  # since the last wait, it has only been polling
-            self.busy_us -= model.duration_us(work.cost[0], work.cost[1], self._mhz)
+        if work.name == self._name("wake"):
+            # The loop has only been polling since its last wait, which does not count as work.
+            instructions, misses, _ = work.cost
+            self.busy_us -= model.duration_us(instructions, misses, self._mhz)
             work.cost = [0, 0, 0]
         elif len(self._stack) == 1:
             self._continue_loop("wake")
@@ -302,6 +344,7 @@ class MeasuredChip(OfficialInterpreter):
     def _receive(self, _: int) -> None:
         frame = self._frames.popleft()
         self.put(_INBOX, frame)
+        # The frame's length is in the byte after _WAITING.
         self.put(_WAITING, bytes([len(self._frames), len(frame)]))
 
     def _send(self, argument: int) -> None:
@@ -315,8 +358,12 @@ class MeasuredChip(OfficialInterpreter):
         self._spend(model.ERASE_US)
 
 
+def _operation(argument: int) -> int:
+    return (argument >> _OPERATION_SHIFT) & _OPERATION_MASK
+
+
 def _size(argument: int) -> int:
-    return argument & 0x3FFF
+    return argument & _SIZE_MASK
 
 
 @functools.cache
@@ -332,12 +379,14 @@ def count_instructions(cpu: Uc) -> tuple[ctypes.CDLL, _Counter]:
     counter.collect_at = functions.COLLECT
     counter.allocated_at = functions.ALLOCATED_BLOCKS
     for kind, hook, addresses in (
-        (unicorn.UC_HOOK_BLOCK, hooks.on_block, (1, 0)),  # an empty range means everywhere
+        # With an empty range, Unicorn calls the hook at every address.
+        (unicorn.UC_HOOK_BLOCK, hooks.on_block, (1, 0)),
         (unicorn.UC_HOOK_MEM_READ, hooks.on_read, _FLASH_DATA),
     ):
         handle = ctypes.byref(ctypes.c_size_t())
         limits = map(ctypes.c_uint64, addresses)
-        assert not uclib.uc_hook_add(cpu._uch, handle, kind, hook, None, *limits)
+        error = uclib.uc_hook_add(cpu._uch, handle, kind, hook, None, *limits)
+        assert not error
     cpu.ctl_flush_tb()
     cpu.ctl(unicorn.UC_CTL_TLB_FLUSH, unicorn.UC_CTL_IO_WRITE)
     return hooks, counter

@@ -1,21 +1,27 @@
 """Boot the firmware with an app on the official image. Its hardware is in measured.py.
 
-The two sides share the memory at SHARED_AT. This side calls the other with `time.sleep_ms(n)`,
-where n has the bits TRAP, 4 of the operation, 5 of the kind, 5 of the frame type, 1 that is set on
-the leader, and 14 of the size. Unlike a Python function, that costs almost nothing.
+This script and measured.py share the memory at SHARED_AT. The script calls measured.py with
+`time.sleep_ms(n)`, which costs almost nothing, unlike a Python function. The bits of n are:
+
+    29        TRAP, which tells such a call from a real sleep
+    25 to 28  the operation
+    20 to 24  the kind of work
+    15 to 19  the frame type
+    14        whether the node is the leader
+    0 to 13   the size
 """
 
-import asyncio  # before the fake `select`
+import asyncio  # asyncio must be imported before `select` is replaced by a fake.
 import sys
 from time import sleep_ms as trap
 
-import probes  # of tools/sim
+import probes  # This is tools/sim/timing/probes.py.
 import uctypes
 from micropython import const
 from stub_hardware import Fake, StubESPNow, put_files, put_modules
 
 TRAP = const(1 << 29)
-# The operations that follow those of `probes`.
+# The operations 0 to 3 are those of `probes`.
 _RECEIVE = const(TRAP | 4 << 25)
 _SEND = const(TRAP | 5 << 25)
 _POLL = const(TRAP | 6 << 25)
@@ -31,15 +37,16 @@ _SECTOR = const(4096)
 _SECTORS = const(64)
 _FRAME = const(250)
 _LEADER = const(2)
-# Bytes of `shared`.
+# The offsets of the bytes in `shared`.
 _WAITING = const(0)  # the number of frames in the receive buffer
-_LENGTH = const(1)  # of the frame in `inbox`
+_LENGTH = const(1)  # the length of the frame in `inbox`
 _WRITERS = const(2)  # how many concurrent writes the app makes
 _IS_STEPPING = const(3)
 
 shared = uctypes.bytearray_at(SHARED_AT, 4)
 mac = uctypes.bytes_at(SHARED_AT + 4, 6)
-locking = uctypes.bytearray_at(SHARED_AT + 16, 2)  # whether the app is to be inside, and is
+# Byte 0 says whether the app should hold the lock, and byte 1 whether it does.
+locking = uctypes.bytearray_at(SHARED_AT + 16, 2)
 inbox = uctypes.bytearray_at(SHARED_AT + 256, _FRAME)
 outbox = uctypes.bytearray_at(SHARED_AT + 512, _FRAME)
 config = uctypes.bytearray_at(SHARED_AT + 1024, 3072)
@@ -49,21 +56,24 @@ raft = None
 
 
 class Partition:
-    def __init__(self, number):
+    """A flash partition in the shared memory, with the interface of esp32.Partition."""
+
+    def __init__(self, number: int) -> None:
         self._at = SHARED_AT + (number + 1) * _SECTOR * _SECTORS
 
-    def _bytes(self, sector, offset, size):
+    def _bytes(self, sector: int, offset: int, size: int) -> bytearray:
         """Return just these bytes: assigning to a slice would also move all bytes after it."""
         return uctypes.bytearray_at(self._at + sector * _SECTOR + offset, size)
 
-    def readblocks(self, sector, buffer, offset):
+    def readblocks(self, sector: int, buffer: bytearray, offset: int) -> None:
         buffer[:] = self._bytes(sector, offset, len(buffer))
 
-    def writeblocks(self, sector, data, offset):
+    def writeblocks(self, sector: int, data: bytes, offset: int) -> None:
         self._bytes(sector, offset, len(data))[:] = data
         trap(_PROGRAM | len(data))
 
-    def ioctl(self, operation, sector):
+    def ioctl(self, operation: int, sector: int) -> int:
+        # A block device's operation 4 counts the sectors, 5 gives their size, and 6 erases one.
         if operation == 6:
             self._bytes(sector, 0, _SECTOR)[:] = erased
             trap(_ERASE)
@@ -71,45 +81,48 @@ class Partition:
 
 
 class ESPNow(StubESPNow):
+    """A radio that exchanges its frames with measured.py."""
+
     sent = 0
     received = 0
 
-    def active(self, on):
+    def active(self, on: bool) -> None:
         super().active(on)
         while shared[_WAITING]:
             trap(_RECEIVE)
 
-    def any(self):
+    def any(self) -> int:
         if not shared[_IS_STEPPING]:
             trap(_WATCH)
         return shared[_WAITING]
 
-    def recvinto(self, slot, timeout_ms):
+    def recvinto(self, slot: list, timeout_ms: int) -> int:
         trap(_RECEIVE)
         slot[1][:] = inbox
         slot[2] = -60
         self.received += 1
         return shared[_LENGTH]
 
-    def send(self, mac, frame, sync):
+    def send(self, mac: bytes, frame: bytes, sync: bool) -> None:
         outbox[: len(frame)] = frame
         self.sent += 1
         trap(_SEND | len(frame))
 
-    def stats(self):
+    def stats(self) -> tuple:
         return self.sent, self.sent, 0, self.received + shared[_WAITING], 0
 
 
-def ipoll(ms):
+def ipoll(ms: int) -> None:
     trap(_POLL | ms)
 
 
-def mark(move, kind, frame_type, size):
+def mark(move: int, kind: str | None, frame_type: int, size: int) -> None:
+    """Tell measured.py that a kind of work begins or ends. The bits are listed at the top."""
     is_leader = raft.role == _LEADER
     trap(TRAP | move << 25 | kinds[kind] | frame_type << 15 | is_leader << 14 | size)
 
 
-async def main(cluster):
+async def main(cluster: object) -> None:
     """Make a batch of concurrent writes now and then, out of step with the heartbeats."""
     starts = []
     while True:
@@ -123,7 +136,7 @@ async def main(cluster):
             starts[number].set()
 
 
-async def hold(cluster):
+async def hold(cluster: object) -> None:
     async with cluster.lock("pump"):
         locking[1] = 1
         while locking[0]:
@@ -131,7 +144,7 @@ async def hold(cluster):
         locking[1] = 0
 
 
-async def write(cluster, start):
+async def write(cluster: object, start: asyncio.Event) -> None:
     value = 0
     while True:
         await start.wait()
@@ -139,18 +152,19 @@ async def write(cluster, start):
         mark(probes.SWITCH, "call", 0, shared[_WRITERS])
         try:
             await cluster.set("written", value)
-        except Exception as error:  # such as a timeout while the workload cuts this node off
+        except Exception as error:
+            # A write times out, for example, while the workload cuts this node off.
             print(repr(error))
         trap(_RETURNED)
         start.clear()
 
 
-def attach(driver):
+def attach(driver: object) -> None:
     """Measure what the marks themselves cost, and attach them."""
     global raft
     raft = driver.raft
 
-    def marked_nothing():
+    def marked_nothing() -> None:
         mark(probes.ENTER, None, 0, 0)
         mark(probes.LEAVE, None, 0, 0)
 
@@ -160,18 +174,18 @@ def attach(driver):
     probes.attach(driver, mark)
     propose = driver.replica.propose
 
-    def propose_and_note(command, answer, fence=b""):
-        def noted(*result):
+    def propose_and_note(command: bytes, answer: object, fence: bytes = b"") -> object:
+        def noted(*result: object) -> None:
             trap(_ANSWERED)
             answer(*result)
 
-        # No call of the app returns when the write of a lease is answered.
+        # While the app holds the lock, the writes are those of its lease, for which no `set` waits.
         return propose(command, answer if locking[0] else noted, fence)
 
     driver.replica.propose = propose_and_note
 
 
-def boot():
+def boot() -> None:
     put_files(
         Partition(1), {"raftnow-config.json": config, "app.py": "from measured_app import main"}
     )
@@ -188,5 +202,6 @@ def boot():
     run()
 
 
-if __name__ == "__main__":  # rigs/ram imports the hardware
+# rigs/ram imports this module for its hardware, and boots the firmware itself.
+if __name__ == "__main__":
     boot()

@@ -5,12 +5,12 @@ import math
 import operator
 from functools import partial
 
-SPEED = 0x40000584  # returns the processor's speed in MHz
+SPEED = 0x40000584  # the function that returns the processor's speed in MHz
 
 # Functions of the C library, as machine code, because they are called very often.
 _MOVE = (
-    "63eda500aa872a966385c70203c705002380e70085058507c5bf"  # copies from the first byte on
-    "b307c500b2956389a700fd15fd1703c705002380e700c5bf8280"  # copies from the last byte on
+    "63eda500aa872a966385c70203c705002380e70085058507c5bf"  # the forward copy
+    "b307c500b2956389a700fd15fd1703c705002380e700c5bf8280"  # the backward copy
 )
 _COMPARE = "2a96630bc5000347050083c70500050585056315f70075f7014582803305f7408280"
 LIBRARY = {
@@ -25,28 +25,36 @@ LIBRARY = {
     0x400003E0: "93f5f50f034705006305b70005057dfb01458280",  # strchr
 }
 
-# File systems use these to split paths. They count bytes that are in a set (True), or not in it.
+# File systems split paths with these functions, which count the leading bytes that are in a set
+# (True) or not in it (False).
 PATHS = {0x40000410: True, 0x400003E4: False}  # strspn, strcspn
 
 
-def _divide(one, other):
-    return abs(one) // abs(other) * (1 if (one < 0) == (other < 0) else -1)
+def _divide(one: int, other: int) -> int:
+    """Divide as C does, which rounds towards zero."""
+    quotient = abs(one) // abs(other)
+    have_same_sign = (one < 0) == (other < 0)
+    return quotient if have_same_sign else -quotient
 
 
-def _compare(unordered, one, other):
+def _compare(unordered: int, one: float, other: float) -> int:
     """Compare two floats. If one is NaN, return `unordered`, which makes the comparison false."""
-    return unordered if math.isnan(one) or math.isnan(other) else (one > other) - (one < other)
+    if math.isnan(one) or math.isnan(other):
+        return unordered
+    if one == other:
+        return 0
+    return 1 if one > other else -1
 
 
-def _swap_bytes(value):
+def _swap_bytes(value: int) -> int:
     return int.from_bytes(value.to_bytes(4, "little"), "big")
 
 
-def _leading_zeros(value):
+def _leading_zeros(value: int) -> int:
     return 32 - value.bit_length()
 
 
-def _trailing_zeros(value):
+def _trailing_zeros(value: int) -> int:
     return (value & -value).bit_length() - 1
 
 
@@ -83,5 +91,10 @@ ARITHMETIC = {
 }
 
 # {format character of a result: its C type}
-TYPES = {"I": ctypes.c_uint32, "q": ctypes.c_int64, "Q": ctypes.c_uint64}
-TYPES |= {"f": ctypes.c_float, "d": ctypes.c_double}
+TYPES = {
+    "I": ctypes.c_uint32,
+    "q": ctypes.c_int64,
+    "Q": ctypes.c_uint64,
+    "f": ctypes.c_float,
+    "d": ctypes.c_double,
+}

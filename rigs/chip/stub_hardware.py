@@ -7,7 +7,7 @@ import sys
 FRAME = 250
 
 
-def nothing(*arguments, **values):
+def nothing(*arguments: object, **values: object) -> None:
     pass
 
 
@@ -17,31 +17,33 @@ class Fake:
     It has the attributes of `module`, if that is given, and `attributes`.
     """
 
-    def __init__(self, module=None, **attributes):
+    def __init__(self, module: object = None, **attributes: object) -> None:
         for name in dir(module) if module else ():
             setattr(self, name, getattr(module, name))
         for name, value in attributes.items():
             setattr(self, name, value)
 
-    def __call__(self, *arguments, **values):
+    def __call__(self, *arguments: object, **values: object) -> "Fake":
         return self
 
 
 class NVS:
+    """A fake esp32.NVS, whose namespaces all share one dictionary."""
+
     numbers = {}
 
-    def __init__(self, namespace):
+    def __init__(self, namespace: str) -> None:
         pass
 
-    def get_i32(self, name):
+    def get_i32(self, name: str) -> int:
         if name not in self.numbers:
-            raise OSError(-4354)
+            raise OSError(-4354)  # ESP_ERR_NVS_NOT_FOUND
         return self.numbers[name]
 
-    def set_i32(self, name, value):
+    def set_i32(self, name: str, value: int) -> None:
         self.numbers[name] = value
 
-    def commit(self):
+    def commit(self) -> None:
         pass
 
 
@@ -50,20 +52,20 @@ class StubESPNow:
 
     peers_table = {}
 
-    def active(self, on):
+    def active(self, on: bool) -> None:
         self._buffer = bytearray(self._rxbuf) if on else None
 
-    def config(self, rxbuf=None, rate=None):
+    def config(self, rxbuf: int | None = None, rate: int | None = None) -> None:
         self._rxbuf = rxbuf or self._rxbuf
 
-    def add_peer(self, mac):
+    def add_peer(self, mac: bytes) -> None:
         pass
 
 
 class StubPoller:
     """The base of a fake select.poll. For the console, it uses the real one."""
 
-    def register(self, stream, events):
+    def register(self, stream: object, events: int) -> None:
         if stream is sys.stdin:
             poller = select.poll()
             poller.register(stream, events)
@@ -72,17 +74,20 @@ class StubPoller:
             self._stream = stream
 
 
-def _restart():
+def _restart() -> None:
     raise RuntimeError("the firmware has restarted its board")
 
 
-def put_modules(mac, journal, espnow_class, ipoll, idf_bytes=0):
+def put_modules(
+    mac: bytes, journal: object, espnow_class: type, ipoll: object, idf_bytes: int = 0
+) -> None:
     """Put fakes of the chip's modules into sys.modules. `journal` is the flash partition.
 
-    Wi-Fi has enough memory. It is in blocks that the heap cannot use, unless `idf_bytes` is given.
+    ESP-IDF reports enough free memory for Wi-Fi. The heap can take some of that memory only if
+    `idf_bytes`, the size of the largest free block, is given.
     """
 
-    def new_poller():
+    def new_poller() -> StubPoller:
         poller = StubPoller()
         poller.ipoll = ipoll
         return poller
@@ -116,7 +121,7 @@ def put_modules(mac, journal, espnow_class, ipoll, idf_bytes=0):
     )
 
 
-def put_files(disk, files):
+def put_files(disk: object, files: dict) -> None:
     """Make a new file system on the partition `disk`, and write `files`, {path: text}."""
     os.VfsLfs2.mkfs(disk)
     os.mount(os.VfsLfs2(disk), "/")

@@ -13,7 +13,8 @@ from rigs.chip import functions
 from rigs.chip.interpreter import OfficialInterpreter
 
 FIFO_BYTES = 128
-_BYTE_US = 10 * 1_000_000 / BAUD  # with a start bit and a stop bit
+# A byte takes ten bits on the line, with its start bit and stop bit.
+_BYTE_US = 10 * 1_000_000 / BAUD
 _RING = struct.Struct("<IHHH")  # ringbuf_t: the address, the size, and where to get and to put
 
 

@@ -1,6 +1,7 @@
 """A cheap estimate of the firmware's cost, which shows when the cost table is stale."""
 
 import sys
+from types import FrameType
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.tools.sim.world import World
@@ -14,11 +15,13 @@ def python_calls() -> int:
     world.run(1000)
     calls = 0
 
-    def count(frame, event, _):
+    def count(frame: FrameType, event: str, _: object) -> None:
         nonlocal calls
         # Comprehensions are left out, because only CPython 3.11 calls them.
         if event == "call" and not frame.f_code.co_name.endswith("comp>"):
-            calls += frame.f_globals.get("__name__", "").startswith(_BOARD_CODE)
+            module = frame.f_globals.get("__name__", "")
+            if module.startswith(_BOARD_CODE):
+                calls += 1
 
     sys.setprofile(count)
     try:

@@ -22,11 +22,13 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-NO_SPOOL: "Any" = None  # no snapshot is sent
-_LARGE = 1 << 20  # takes four bytes more than 0
+# The core needs no spool, because it sends no snapshot here.
+NO_SPOOL: "Any" = None
+# This value takes four bytes more in the store than 0 does.
+_LARGE = 1 << 20
 
 
-def timed(name, function, *arguments):
+def timed(name: str, function: "Any", *arguments: object) -> "Any":
     mark(0)
     result = function(*arguments)
     mark(1)
@@ -34,11 +36,11 @@ def timed(name, function, *arguments):
     return result
 
 
-def write(name, store, command):
+def write(name: str, store: KeyValueStore, command: bytes) -> None:
     assert timed(name, store.apply, command) == COMMITTED
 
 
-def full_node(key_of):
+def full_node(key_of: "Any") -> Raft:
     """Return a core whose store and session table are full."""
     members = Configuration([(node_id, 1, VOTER, node_id) for node_id in range(1, 6)])
     raft = Raft(1, 1, members, KeyValueStore(), NO_SPOOL, Settings(), lambda n: 0)
@@ -52,8 +54,8 @@ def full_node(key_of):
     return raft
 
 
-def measure(key_of):
-    """The first keys are the slowest to change, because all other records move."""
+def measure(key_of: "Any") -> None:
+    """Time each operation on the first keys, which are the slowest: all other records move."""
     raft = full_node(key_of)
     store = raft.state_machine
     first = key_of(0)
@@ -73,4 +75,5 @@ def measure(key_of):
 
 
 measure(lambda number: "sensor %03d" % number)
-measure(lambda number: "%03d" % number)  # as many keys as a store can have
+# With keys this short, the store has as many keys as it can have.
+measure(lambda number: "%03d" % number)

@@ -26,25 +26,35 @@ def generate(mhz: int = model.MHZ, on_progress: Callable[[str], object] = print)
     for name, more in LocksAndRelaying(mhz, on_progress).chip.samples.items():
         if name == "relay" or name not in samples:
             samples[name] += more
+
     missing = sorted(set(probes.KINDS) - {name.split()[0] for name in samples})
     if missing:
         return {"ok": False, "missing": missing}
     observed = {"mhz": mhz, **workload.observed, "python_calls": python_calls()}
     head = {"policy": workload.policy, "observed": observed}
-    work = ",\n".join(
+    model.COSTS.write_text(_as_json(head, samples))
+    return {"ok": True, **observed, **workload.policy}
+
+
+def _as_json(head: dict[str, dict], samples: dict[str, list[tuple]]) -> str:
+    """Format the cost table with one line for each kind of work, so that its diffs are readable."""
+    head_lines = [f" {json.dumps(name)}: {json.dumps(part)}," for name, part in head.items()]
+    work_lines = [
         f"  {json.dumps(name)}: {json.dumps(_points(samples[name]))}" for name in sorted(samples)
-    )
-    lines = [f" {json.dumps(name)}: {json.dumps(part)},\n" for name, part in head.items()]
-    model.COSTS.write_text('{{\n{} "work": {{\n{}\n }}\n}}\n'.format("".join(lines), work))
-    return {"ok": True, **head["observed"], **head["policy"]}
+    ]
+    lines = ["{", *head_lines, ' "work": {', ",\n".join(work_lines), " }", "}"]
+    return "\n".join(lines) + "\n"
 
 
 def _points(samples: list[tuple]) -> list[list[int]]:
     """Return the means of samples whose sizes have the same power of two, in order of size."""
     groups = defaultdict(list)
     for sample in samples:
-        groups[sample[0].bit_length()].append(sample)
-    return [
-        [max(0, round(fmean(column))) for column in zip(*groups[bits], strict=True)]
-        for bits in sorted(groups)
-    ]
+        size, *_ = sample
+        groups[size.bit_length()].append(sample)
+
+    points = []
+    for bits in sorted(groups):
+        columns = zip(*groups[bits], strict=True)
+        points.append([max(0, round(fmean(column))) for column in columns])
+    return points

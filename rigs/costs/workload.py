@@ -4,6 +4,7 @@ Its peers are simulated, and take no time.
 """
 
 from collections.abc import Callable, Iterator
+from typing import Any
 
 from raftnow.firmware.store.kvstore import set_command
 from raftnow.raft.membership import NODES_MAX
@@ -18,18 +19,22 @@ _MOST_NODES = NODES_MAX
 _KEYS = 250
 _LIMIT_US = 30_000_000
 
-Script = Iterator[Callable[[], object]]  # yields the conditions that it waits for
+# A script is a generator that yields each condition for which it waits.
+Script = Iterator[Callable[[], object]]
 
 
 class _Absent(SimulatedNode):
-    """The place of the measured node in the world."""
+    """A placeholder for the measured node in the simulated world. It never runs."""
 
     def power_on(self) -> None:
         pass
 
 
-def peers(nodes: int, **options) -> World:
-    """Return a world in which the node CHIP stays off. Checks would miss its votes and its log."""
+def peers(nodes: int, **options: Any) -> World:
+    """Return a world in which the node CHIP stays off, so that a chip can take its place.
+
+    The world's checkers are off, because they cannot see the chip's votes and log.
+    """
     return World(1, nodes, own_kinds={CHIP: _Absent}, is_checked=False, boot_spread_ms=0, **options)
 
 
@@ -40,14 +45,14 @@ class Workload:
 
     def __init__(self, mhz: int, on_progress: Callable[[str], object]) -> None:
         self._on_progress = on_progress
-        self._world = world = self._new_world()
+        self._world = self._new_world()
         self._is_connected = True
         self._written = 0
         self._script = self._boot_and_play()
         self._condition: Callable[[], object] = lambda: True
         self._limit_us = _LIMIT_US
         self.chip = self._new_chip(mhz)
-        world.add_listener(self._to_chip)
+        self._world.add_listener(self._to_chip)
         self.chip.boot()
 
     def _new_world(self) -> World:
@@ -74,8 +79,10 @@ class Workload:
             self._condition = next(self._script)
 
     def _boot_and_play(self) -> Script:
-        yield from self._app_writes(1, 1)  # the node has booted, and its app has a session
-        yield from self._pause(3000)  # it fills its reserve of flash
+        # Once a write has returned, the node has booted and its app has a session.
+        yield from self._app_writes(1, 1)
+        # The node needs some time to fill its reserve of erased flash.
+        yield from self._pause(3000)
         self.chip.forget()
         yield from self._play()
         raise Finished
@@ -83,10 +90,11 @@ class Workload:
     def _play(self) -> Script:
         raise NotImplementedError
 
-    def _peer(self):
+    def _peer(self) -> SimulatedNode:
         """Return a simulated node that is not the leader, if there is one."""
         leader = self._world.leader()
-        return min(self._world.alive(), key=lambda node: node.id == leader)
+        alive = self._world.alive()
+        return next((node for node in alive if node.id != leader), alive[0])
 
     def _pause(self, time_ms: int) -> Script:
         end_ms = self._world.now_ms + time_ms
@@ -115,7 +123,7 @@ class Workload:
             proposals = []
             for _ in range(batch):
                 self._written += 1
-                command = set_command("sensor %03d" % (self._written % keys), self._written)
+                command = set_command(f"sensor {self._written % keys:03d}", self._written)
                 proposals.append(self._world.propose(self._peer().id, command))
             yield lambda proposals=proposals: all(each.code is not None for each in proposals)
             yield from self._pause(10 + 5 * batch)
@@ -137,12 +145,14 @@ class Everyday(Workload):
         yield from self._lead()
         yield from self._usual_work("leader")
         self.policy = self.chip.policy()
-        self._on_progress("%d nodes" % _MOST_NODES)
+
+        self._on_progress(f"{_MOST_NODES} nodes")
         for node_id in range(_NODES + 1, _MOST_NODES + 1):
             self._world.join(node_id)
         yield lambda: len(self._peer().raft.configuration.members) == _MOST_NODES
         yield from self._write(5, batch=1)
         yield from self._pause(1000)
+
         self._is_connected = False
         yield self._world.leader
         yield from self._pause(500)
@@ -157,6 +167,7 @@ class Everyday(Workload):
         yield from self._pause(3000)
         load = (self.chip.busy_us - busy_us) / (self._world.now_us - began_us)
         self.observed[role + "_idle_percent"] = round(100 * load, 1)
+
         yield from self._app_writes(1, 15)
         yield from self._app_writes(12, 2)
         yield from self._write(10, batch=1)
@@ -169,7 +180,8 @@ class Everyday(Workload):
 class Snapshots(Workload):
     """Packing, saving, sending and installing snapshots, while the store fills up."""
 
-    heap_bytes = 320 * 1024  # for large objects, a board's heap would grow
+    # This heap is larger, because a board's heap would grow for large objects.
+    heap_bytes = 320 * 1024
 
     def _play(self) -> Script:
         yield from self._lead()
@@ -178,8 +190,10 @@ class Snapshots(Workload):
         yield from self._write(self._snapshot_entries(), batch=1, keys=_KEYS // 8)
         self._world.restart(_NODES)
         yield from self._pause(1000)
+
         self._on_progress("the store fills up")
         yield from self._write(self._snapshot_entries(), batch=5, keys=_KEYS)
+
         self._on_progress("the node needs a snapshot")
         self._is_connected = False
         yield self._world.leader
@@ -208,11 +222,12 @@ class LocksAndRelaying(Everyday):
         yield from self._write(5, batch=1)
         yield from self._pause(1000)
         world.links.heal()
+
         self._on_progress("inside a lock")
         chip.set_locking(True)
         yield from self._pause(2000)
         yield from self._lead()
         for number in range(8):
             peer = self._peer()
-            world.propose(peer.id, peer.leases.as_ephemeral(set_command("here/%d" % number, 1)))
+            world.propose(peer.id, peer.leases.as_ephemeral(set_command(f"here/{number}", 1)))
             yield from self._pause(400)

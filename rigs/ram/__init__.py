@@ -2,10 +2,10 @@
 
 measure.py          `make ram`: runs the measurements and reports them
 life.py             what a board goes through there, among simulated peers
-usb_link.py         what it goes through as the USB link of a host
+usb_link.py         what a board goes through as the USB link of a host
 board.py            that board: an emulated chip with the memory of an ESP32
 on_board.py         runs on the official image, and boots the firmware
-app.py, *_app.py    apps that it then runs
+app.py, *_app.py    apps that the board runs
 waiting_tasks.py    also runs on the official image, and measures an app's tasks
 linked_hardware.py  the hardware of on_board.py
 """

@@ -1,7 +1,7 @@
 """The app of `make ram`. It holds a lock, prints, and its tasks keep writing.
 
 The rig sets the keys `tasks`, `pause` (ms), `held` (bytes), `leak` (bytes per 10 ms) and `wifi`.
-If `alive` is "no lock", the app takes no lock. It sees the progress in the store.
+If `alive` is "no lock", the app takes no lock. The rig sees the app's progress in the store.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ OBJECT_BYTES = 96
 held = None
 
 
-async def write(cluster, key, pause_ms):
+async def write(cluster: raftnow.Cluster, key: str, pause_ms: int) -> None:
     while True:
         try:
             await cluster.set(key, 1)
@@ -22,7 +22,7 @@ async def write(cluster, key, pause_ms):
         await asyncio.sleep(pause_ms / 1000)
 
 
-async def keep_lock(cluster):
+async def keep_lock(cluster: raftnow.Cluster) -> None:
     while True:
         try:
             async with cluster.lock("pump"):
@@ -32,13 +32,13 @@ async def keep_lock(cluster):
             pass
 
 
-def hold(size):
+def hold(size: int) -> None:
     global held
     for _ in range(0, size, OBJECT_BYTES):
-        held = held, bytearray(OBJECT_BYTES - 32)  # both headers have 16 bytes
+        held = held, bytearray(OBJECT_BYTES - 32)  # Both headers have 16 bytes.
 
 
-async def main(cluster):
+async def main(cluster: raftnow.Cluster) -> None:
     if await cluster.get("wifi", stale=True):
         import network
 
@@ -59,7 +59,7 @@ async def main(cluster):
         if held_bytes < wanted_bytes:
             hold(wanted_bytes - held_bytes)
             held_bytes = wanted_bytes
-            await cluster.get("held")  # the node must keep nothing of a call in a full heap
+            await cluster.get("held")  # A call in a full heap must leave nothing behind.
         leak_bytes = await cluster.get("leak", stale=True)
         while leak_bytes:
             hold(leak_bytes)

@@ -9,13 +9,17 @@ from raftnow.tools.sim.timing.model import MHZ
 from rigs.chip.interpreter import STUB_HARDWARE, OfficialInterpreter, with_firmware
 from rigs.chip.measured import MeasuredChip
 
-# Observed on a completely emulated ESP32 with the official image.
-FIRST_AREA_BYTES = 56_000  # of MicroPython's heap
+# These sizes were observed on a completely emulated ESP32 with the official image.
+FIRST_AREA_BYTES = 56_000  # the first area of MicroPython's heap
 IDF_BYTES = 98_304  # what ESP-IDF has left when Wi-Fi has started
 
-_FAKES_BYTES = 10_240  # as in on_board.py
-_TABLES = 131 / 128  # each block of 16 bytes has three bits in the collector's tables
-_IDF_FREE_AT, _HAS_RADIO_AT = 0x20000010, 0x20000014  # as in linked_hardware.py
+# This size must match on_board.py.
+_FAKES_BYTES = 10_240
+# Each block of 128 bits takes three more bits in the garbage collector's tables.
+_TABLES = 131 / 128
+# These addresses must match linked_hardware.py.
+_IDF_FREE_AT = 0x20000010
+_HAS_RADIO_AT = 0x20000014
 _GROW = """\
 from stub_hardware import put_modules
 put_modules(b"", None, None, None, idf_bytes=%d)
@@ -41,7 +45,7 @@ class EmulatedBoard(MeasuredChip):
     """A board that takes the place of `node`.
 
     Args:
-        uses_router: Whether the node's settings say that it may.
+        uses_router: Whether the node's settings allow it to use a router.
         frozen: {path: .mpy data} of an app's frozen modules.
         node, on_time, on_send: As for MeasuredChip.
 
@@ -88,11 +92,13 @@ class EmulatedBoard(MeasuredChip):
     def _largest_block(self) -> int:
         if self._lent_bytes:
             return IDF_BYTES - self._lent_bytes
-        # A new area is at least as large as the first, which the fakes have enlarged here. The heap
-        # must not need it before the radio has started: the firmware could not choose its size.
+        # The second area gets the size that it has on a board. MicroPython would otherwise make it
+        # at least as large as the first area, which the fakes have enlarged here. Nothing is
+        # offered before the radio has started, because the firmware could not yet choose the size.
         return self._second_bytes if self._cpu.mem_read(_HAS_RADIO_AT, 1)[0] else 0
 
     def _on_lent(self, size: int) -> None:
         self._lent_bytes += size
-        self.overflows += size > 0 and self._lent_bytes > self._second_bytes
+        if size > 0 and self._lent_bytes > self._second_bytes:
+            self.overflows += 1
         self.put(_IDF_FREE_AT, (IDF_BYTES - self._lent_bytes).to_bytes(4, "little"))

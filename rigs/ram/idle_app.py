@@ -1,8 +1,8 @@
 """An app that only waits, so that `make ram` measures the node alone."""
 
 
-async def main(cluster):
-    await cluster.holder("pump")  # this loads the modules for locks
+async def main(cluster: object) -> None:
+    await cluster.holder("pump")  # This call loads the modules for locks.
     print("waits")
     async for _ in cluster.watch("lamp"):
         pass

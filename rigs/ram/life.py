@@ -1,10 +1,11 @@
 """What an emulated board goes through in `make ram`, while its app runs.
 
-The store is full, all sessions are open, and each node holds a lock. The board's app has TASKS that
-keep writing. Four of its peers have as many. They are simulated and take no time, so their
-tasks pause: they would otherwise leave the board behind. One of them follows the board's logs.
-That is the worst case. An ordinary cluster goes through the same, with few keys, no locks, and
-one writing task.
+In the worst case, the store is full, all sessions are open, and each node holds a lock. The board's
+app has TASKS tasks that keep writing, and so do four of its peers. The peers are simulated and take
+no time, so their tasks pause, or they would leave the board behind.
+One peer also reads the board's logs.
+
+An ordinary cluster goes through the same phases, with few keys, no locks, and one writing task.
 """
 
 import pathlib
@@ -24,6 +25,7 @@ from raftnow.firmware.store.kvstore import delete_command, set_command
 from raftnow.host_ui.client.entities import expand
 from raftnow.host_ui.client.logs import ROUND_MS
 from raftnow.raft import message as codes
+from raftnow.raft.core import Raft
 from raftnow.raft.sessions import SESSIONS_MAX, client_name, commands_entry
 from raftnow.raft.wire import SRC_AT, TYPE_AT
 from raftnow.tools.app import packing
@@ -40,25 +42,33 @@ from rigs.ram.board import EmulatedBoard
 
 APP = pathlib.Path(__file__).with_name("app.py")
 IDLE_APP = APP.with_name("idle_app.py")
-TASKS = 8  # that write, on each node
+TASKS = 8  # the number of writing tasks on each node
 
 _GATEWAY = {"wifi": "Home", "broker": "10.0.0.5"}
 _VOTERS = 5
-_WLAN_BYTES = 1024  # `network.WLAN` counts as the app's, like a library
-_PEER_PAUSE_MS = 1000  # between the writes of a peer's task
-# While the board leads. If its heap is crowded, more would overload it until it is replaced.
+# The heap that `network.WLAN` takes counts as the app's, like that of a library.
+_WLAN_BYTES = 1024
+# A peer's task pauses this long between its writes.
+_PEER_PAUSE_MS = 1000
+# The pause is longer while the board leads. With a crowded heap, more writes would overload the
+# board until it lost the leadership.
 _LED_PEER_PAUSE_MS = 4000
 _KEY = "sensor %03d"
-_KEYS = 300  # more than fit
+# The store cannot hold this many keys.
+_KEYS = 300
 ORDINARY_KEYS = 20
-_ORDINARY_PAUSE_MS = 500  # between the single writes of a peer
-_SPARE_KEYS = 8  # their space is for the board's lock and the keys of its app
+# In an ordinary cluster, a peer pauses this long between single writes.
+_ORDINARY_PAUSE_MS = 500
+# This many keys are deleted from the full store, for the board's lock and the keys of its app.
+_SPARE_KEYS = 8
 _LOCK_MS = 60_000
 _LOAD_MS = 1500
 _IDLE_MS = 2000
 _TRIES = 3
-_SAMPLES = 25  # garbage collections: about a second of load
-_STEP_US = 1000  # the peers advance this much at a time, which halves the run time
+# A median is taken over this many garbage collections, which is about a second of load.
+_SAMPLES = 25
+# The peers advance this much at a time, which halves the run time.
+_STEP_US = 1000
 _BOTH = """\
 import asyncio, load, other
 async def main(cluster):
@@ -71,16 +81,16 @@ class Case(NamedTuple):
     """A node and its app.
 
     Attributes:
-        app_bytes: The heap that the app holds, without its tasks. What its bundle does not take, it
-            fills with small objects.
+        app_bytes: The heap that the app holds, without its tasks. The app allocates small objects
+            until they and its bundle have this size.
         nodes: The size of the cluster.
         is_gateway: Whether the node is the active MQTT gateway.
         app_wifi: The nodes' setting of that name. The app then joins a network.
         is_ordinary: Whether there are few keys and sessions, nobody locks, and peers write little.
         pause_ms: How long each of the app's tasks pauses after two writes.
         tasks: How many of the app's tasks write.
-        also_runs: An app that runs beside APP, or None. It may import those of rigs.libraries. Both
-            are then frozen.
+        also_runs: An app that runs beside APP, or None. It may import the libraries of
+            rigs.libraries. Both apps are then frozen.
         entities: The gateway's setting of that name, as in a cluster file.
     """
 
@@ -100,7 +110,7 @@ class Case(NamedTuple):
 
 
 def _build(case: Case) -> tuple[bytes, dict[str, bytes]]:
-    """Return the bundle of the app, and {path: .mpy data} of what is frozen of it."""
+    """Return the bundle of the app, and {path: .mpy data} of its frozen modules."""
     if case.also_runs is None:
         return packing.load(APP).bundle, {}
     with tempfile.TemporaryDirectory() as name:
@@ -116,7 +126,7 @@ class IdleLife(Workload):
     """The board follows and then leads an idle cluster with an empty store, while its app waits.
 
     Attributes:
-        garbage_bytes: What it allocates per heartbeat, in the role that takes more.
+        garbage_bytes: What the board allocates per heartbeat, in the role that takes more.
         free_bytes: The free heap after a garbage collection at the end.
     """
 
@@ -142,7 +152,8 @@ class IdleLife(Workload):
         raise Finished
 
     def _idle(self) -> Script:
-        yield from self._pause(_IDLE_MS)  # until its background work is done
+        # The board first needs to finish its background work.
+        yield from self._pause(_IDLE_MS)
         self._allocations.clear()
         yield from self._pause(_IDLE_MS)
         heartbeats = _IDLE_MS / self._peer().config.settings.heartbeat_ms
@@ -154,7 +165,7 @@ class _Life(Workload):
 
     Raises:
         ProgramError: The board has restarted.
-        RuntimeError: It does not get through a phase.
+        RuntimeError: The board does not get through a phase.
     """
 
     chip: EmulatedBoard
@@ -167,21 +178,26 @@ class _Life(Workload):
         self._polls = 0
         self._has_sent_output = False
         self._acked_index = 0  # the board's applied index
-        self._lowest_kb = 0  # as it reports
+        self._lowest_kb = 0  # the lowest free memory that the board has reported
         self._unheard = codes.NOBODY  # a peer whose frames reach the board only through a relay
-        self._sent_types = set()  # of the board's frames
+        self._sent_types = set()  # the types of the frames that the board has sent
         super().__init__(MHZ, on_progress)
 
     def _new_world(self) -> World:
         case = self._case
         gateway = _GATEWAY | {"entities": expand(case.entities or {})}
-        world = self._world = peers(
+        world = peers(
             case.nodes,
-            settings={"gateway_nodes": [CHIP] * case.is_gateway, "app_wifi": case.app_wifi},
+            settings={
+                "gateway_nodes": [CHIP] if case.is_gateway else [],
+                "app_wifi": case.app_wifi,
+            },
             voters=_VOTERS,
             own_settings={CHIP: {"gateway": gateway} if case.is_gateway else {}},
         )
+        self._world = world
         self._prepare(lambda: len(self._peer().raft.configuration.members) == case.nodes)
+
         if case.app_wifi:
             self._commit([set_command("wifi", True)])
         if case.is_ordinary:
@@ -192,8 +208,10 @@ class _Life(Workload):
         else:
             self._open_sessions()
             self._fill_store()
+
         bundle, self._frozen = _build(case)
-        self._held_bytes = max(0, case.app_bytes - len(bundle) - _WLAN_BYTES * case.app_wifi)
+        wlan_bytes = _WLAN_BYTES if case.app_wifi else 0
+        self._held_bytes = max(0, case.app_bytes - len(bundle) - wlan_bytes)
         world.admin.push(bundle)
         self._prepare(lambda: self._peer().apps.running_app)
         self._boot_us = world.now_us
@@ -218,7 +236,7 @@ class _Life(Workload):
         self._prepare(lambda: all(write.code is not None for write in writes))
 
     def _open_sessions(self) -> None:
-        def open_and_write(raft) -> None:
+        def open_and_write(raft: Raft) -> None:
             for number in range(SESSIONS_MAX):
                 client = client_name(codes.FIRST_CLIENT_ID, 1, number)
                 session = raft.propose(client, codes.OPEN_SESSION)
@@ -234,6 +252,7 @@ class _Life(Workload):
         self._prepare(lambda: len(self._store.leases()) == len(self._world.alive()))
         self._commit([set_command("tasks", 0), set_command("held", 0), set_command("leak", 0)])
         self._commit([set_command("pause", self._case.pause_ms)])
+
         for first in range(0, _KEYS, 20):
             self._commit([set_command(_KEY % key, 1 << 20) for key in range(first, first + 20)])
         self._keys = len(list(self._store.items("sensor"))) - _SPARE_KEYS
@@ -259,8 +278,13 @@ class _Life(Workload):
     def _write_at_next_peer(self) -> None:
         world = self._world
         peers = self._world.alive()[: _VOTERS - 1]
-        pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
-        pause_ms, tasks = (_ORDINARY_PAUSE_MS, 1) if self._case.is_ordinary else (pause_ms, TASKS)
+        if self._case.is_ordinary:
+            pause_ms = _ORDINARY_PAUSE_MS
+            tasks = 1
+        else:
+            pause_ms = _LED_PEER_PAUSE_MS if peers[0].raft.leader == CHIP else _PEER_PAUSE_MS
+            tasks = TASKS
+
         self._writes_ms = world.now_ms + pause_ms / len(peers)
         node = peers[self._written // tasks % len(peers)]
         for _ in range(tasks):
@@ -271,7 +295,7 @@ class _Life(Workload):
     def _read_logs_if_due(self) -> None:
         """Ask for the output and the crash log in turn. A node may send a POLL, as clients do."""
 
-        def poll(_) -> None:
+        def poll(_: object) -> None:
             message = peer.running.replica.send(frame_types.POLL, CHIP)
             message.request = self._polls
             message.part = LOGS
@@ -280,7 +304,8 @@ class _Life(Workload):
             message.data = struct.pack(QUERY, self._polls % 2, 0)
 
         if self._world.now_ms >= self._poll_ms:
-            self._poll_ms, peer = self._world.now_ms + ROUND_MS, self._peer()
+            self._poll_ms = self._world.now_ms + ROUND_MS
+            peer = self._peer()
             self._polls += 1
             self._world.admin.touch(peer.id, poll)
 
@@ -293,17 +318,21 @@ class _Life(Workload):
         message = self._world.message_of(frame)
         if message is not None and message.type == codes.ACK:
             self._acked_index = message.applied_index
+            # The high byte of this field is one more than the lowest free memory in KB.
             self._lowest_kb = (message.heap >> 8) - 1
         if message is not None and message.type == frame_types.STATUS and message.part == LOGS:
-            self._has_sent_output |= b"---" in bytes(message.data)
+            if b"---" in bytes(message.data):
+                self._has_sent_output = True
         super()._from_chip(frame)
 
     # Phases.
 
     def _boot_and_play(self) -> Script:
-        yield lambda: self._store.get("alive") and "tasks:" in self.chip.output()  # the app runs
+        # Wait until the app runs.
+        yield lambda: self._store.get("alive") and "tasks:" in self.chip.output()
         if self._case.is_gateway:
             yield lambda: "the MQTT gateway is active" in self.chip.output()
+
         yield from self._set("tasks", self._case.tasks)
         self._writes_ms = self._world.now_ms
         yield from self._keep_writing()
@@ -345,7 +374,8 @@ class _Life(Workload):
     def _send_snapshot(self) -> Script:
         self._on_progress("leads, and sends a snapshot")
         self._sent_types.clear()
-        for _ in range(_TRIES):  # an overloaded leader may be replaced too early
+        # An overloaded leader may be replaced before it has sent the snapshot.
+        for _ in range(_TRIES):
             yield from self._lead_a_late_follower()
             if codes.SNAPSHOT in self._sent_types:
                 yield from self._pause(_LOAD_MS)
@@ -358,9 +388,12 @@ class _Life(Workload):
         last_index = self._peer().raft.log.last_index
         world.crash(late.id)
         kept = late.config.settings.snapshot_entries + late.config.settings.keep_entries
-        # A follower compacts its log by then. So does a leader, since the late node is silent.
+        # After this many entries, the followers have compacted their logs. The leader has too,
+        # because the late node is silent.
         yield lambda: self._peer().raft.applied_index > last_index + kept
-        self._writes_ms = None  # a leadership transfer does not wait for a node that lags
+
+        # The peers stop writing, because a leadership transfer does not wait for a node that lags.
+        self._writes_ms = None
         yield from self._lead()
         self._writes_ms = world.now_ms
         world.restart(late.id)
@@ -373,12 +406,12 @@ class BusyLife(_Life):
     Attributes:
         largest_block_bytes: The largest free block under load, before the app takes its share.
         spare_kb: The lowest free memory that the node has reported for its app.
-        free_bytes: The least free heap after any garbage collection from then on.
-        largest_allocation_bytes: Also from then on. The radio's buffer does not count, because it
-            takes the place of the old one.
+        free_bytes: The least free heap after a garbage collection, once the app takes its share.
+        largest_allocation_bytes: The largest allocation in the same period. The radio's buffer does
+            not count, because a new buffer takes the place of the old one.
 
     Raises:
-        ProgramError: Also if the app was stopped, or the heap has taken Wi-Fi's memory.
+        ProgramError: The board restarted, the app was stopped, or the heap took Wi-Fi's memory.
     """
 
     def _from_chip(self, frame: bytes) -> None:
@@ -392,7 +425,8 @@ class BusyLife(_Life):
         collections.clear()
         self.chip.allocations.clear()
         yield from self._set("held", self._held_bytes)
-        if not self._case.is_gateway:  # which would transfer its leadership at once
+        # A gateway skips this phase, because it would transfer its leadership at once.
+        if not self._case.is_gateway:
             yield from self._send_snapshot()
         yield from self._receive_snapshot()
         yield from self._follow_through_relay()
@@ -421,7 +455,7 @@ class Overload(_Life):
 
     def _play(self) -> Script:
         for key, value in self._ways:
-            self._on_progress("%s = %d" % (key, value))
+            self._on_progress(f"{key} = {value}")
             usual = self._store.get(key)
             printed = len(self.chip.output())
             free_bytes = median_low(free for free, _ in self.chip.collections[-_SAMPLES:])
@@ -429,13 +463,14 @@ class Overload(_Life):
             yield lambda printed=printed: OUT_OF_MEMORY in self.chip.output()[printed:]
             yield from self._set(key, usual)
             yield from self._keep_writing()
+
             lines = self.chip.output()[printed:].split("\n")
             reports = [line for line in lines if OUT_OF_MEMORY in line]
-            self.messages["%s = %d" % (key, value)] = reports[0].removeprefix("raftnow: ")
+            self.messages[f"{key} = {value}"] = reports[0].removeprefix("raftnow: ")
 
 
 class DeepSleeper(_Life):
-    """The node runs inside a deeply nested time.sleep of its app, also while that is replaced.
+    """The node runs inside a deeply nested time.sleep of its app, also while the app is replaced.
 
     Attributes:
         spare_stack_bytes: The stack that is still free at the deepest point.

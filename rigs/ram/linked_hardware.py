@@ -2,18 +2,20 @@
 
 import sys
 
-import on_chip  # of rigs/chip
+import on_chip  # This is rigs/chip/on_chip.py.
 import uctypes
 from stub_hardware import Fake, StubPoller, nothing, put_files, put_modules
 
-# ESP-IDF's free bytes, and whether the radio has started: as in board.py.
+# board.py shares these two fields: ESP-IDF's free bytes, and whether the radio has started.
 memory = uctypes.struct(
     on_chip.SHARED_AT + 16, {"free": uctypes.UINT32, "has_radio": 4 | uctypes.UINT32}
 )
 
 
 class ESPNow(on_chip.ESPNow):
-    def active(self, on):
+    """A radio that tells board.py when it has started."""
+
+    def active(self, on: bool) -> None:
         memory.has_radio = 1
         super().active(on)
 
@@ -21,30 +23,29 @@ class ESPNow(on_chip.ESPNow):
 class WLAN:
     """A station that finds its router at once, on channel 1.
 
-    It is not tools.sim.medium.wifi_driver, because that would take some of the heap that is
-    measured.
+    The more faithful tools.sim.medium.wifi_driver would take some of the heap that is measured.
     """
 
     PM_NONE = 0
     is_connected = False
     active = status = nothing
 
-    def __init__(self, interface):
+    def __init__(self, interface: int) -> None:
         pass
 
-    def config(self, name=None, **values):
+    def config(self, name: str | None = None, **values: object) -> int | bytes:
         return 1 if name == "channel" else on_chip.mac
 
-    def connect(self, ssid=None, password=None):
+    def connect(self, ssid: str | None = None, password: str | None = None) -> None:
         WLAN.is_connected = True
 
-    def disconnect(self):
+    def disconnect(self) -> None:
         WLAN.is_connected = False
 
-    def isconnected(self):
+    def isconnected(self) -> bool:
         return WLAN.is_connected
 
-    def ifconfig(self):
+    def ifconfig(self) -> tuple:
         return "10.0.0.2", "255.0.0.0", "10.0.0.1", "10.0.0.1"
 
 
@@ -53,15 +54,17 @@ class StubSocket:
 
     setblocking = connect = close = nothing
 
-    def __init__(self):
+    def __init__(self) -> None:
+        # The broker's first packet is a CONNACK.
         self.unread = b"\x20\3\0\0\0"
 
-    def send(self, data):
+    def send(self, data: bytes) -> int:
+        # The broker answers a PINGREQ with a PINGRESP.
         if data[-2:] == b"\xc0\0":
             self.unread += b"\xd0\0"
         return len(data)
 
-    def recv(self, size):
+    def recv(self, size: int) -> bytes:
         data = self.unread
         self.unread = b""
         return data
@@ -70,10 +73,11 @@ class StubSocket:
 class StubUdpSocket(StubSocket):
     """The socket to a DNS server or a time server, for which it is always 2026-01-01."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.unread = b""
 
-    def send(self, data):
+    def send(self, data: bytes) -> int:
+        # A request of 48 bytes is for the time server, and any other is a DNS query.
         if len(data) == 48:
             self.unread = b"\x24\2" + bytes(22) + data[40:] + b"\xed\x00\x37\x80\0\0\0\0" * 2
         else:
@@ -82,17 +86,18 @@ class StubUdpSocket(StubSocket):
         return len(data)
 
 
-def _socket(family=2, kind=1):
+def _socket(family: int = 2, kind: int = 1) -> StubSocket:
     return StubSocket() if kind == 1 else StubUdpSocket()
 
 
 class Poller(StubPoller):
-    """It waits for the radio with `ipoll`, and asks the broker's socket with `poll`."""
+    """A poller that waits for the radio with `ipoll`, and asks the broker's socket with `poll`."""
 
-    def ipoll(self, ms):
+    def ipoll(self, ms: int) -> None:
         on_chip.ipoll(ms)
 
-    def poll(self, ms):
+    def poll(self, ms: int) -> list:
+        # The socket is always writable (4), and it is readable (1) while it has unread data.
         return [(self._stream, 4 | bool(self._stream.unread))]
 
 
@@ -101,14 +106,14 @@ class I2C:
 
     __init__ = writeto = writevto = writeto_mem = readfrom_mem_into = nothing
 
-    def scan(self):
+    def scan(self) -> list:
         return [0x3C, 0x76]
 
-    def readfrom_mem(self, address, register, size):
+    def readfrom_mem(self, address: int, register: int, size: int) -> bytes:
         return bytes(size)
 
 
-def install():
+def install() -> on_chip.Partition:
     """Put the fakes into sys.modules, and the config onto a new file system. Return its flash."""
     disk = on_chip.Partition(1)
     put_files(disk, {"raftnow-config.json": on_chip.config})

@@ -26,8 +26,14 @@ _WAITING_TASKS = RESULTS.with_name("waiting_tasks.py")
 _SOCKETS = RESULTS.with_name("sockets.py")
 _STATION = ROOT / "examples" / "weather" / "station.py"
 _ENTITIES = {
-    "heating": {"component": "climate", "temperature": "goal", "mode": "mode"}
-    | {"current_temperature": "temperature/hall", "min_temp": 10, "max_temp": 30},
+    "heating": {
+        "component": "climate",
+        "temperature": "goal",
+        "mode": "mode",
+        "current_temperature": "temperature/hall",
+        "min_temp": 10,
+        "max_temp": 30,
+    },
     "lamp": {"component": "light", "brightness": "brightness"},
     "pump": {"component": "switch"},
     "door": {"component": "lock"},
@@ -61,26 +67,37 @@ CASES = {
     ),
     # Without pauses, this leader is so overloaded that it never gets to send the snapshot.
     "large": Case(chips.LARGE_APP_KB * 1024, nodes=15, pause_ms=1500),
-    # In the worst case, this app leaves gaps that are sometimes too small for the node.
+    # This app runs in an ordinary cluster. In the worst case, it would leave gaps in the heap that
+    # are sometimes too small for the node.
     "weather": _ORDINARY(0, is_gateway=True, also_runs=_STATION),
     "web": Case(0, app_wifi=True, tasks=1, also_runs=RESULTS.with_name("web_app.py")),
 }
-# The ways of an Overload of the gateway. There are two lives, because each way doubles the backoff.
+# These are the ways in which the gateway's app asks for too much. They are split over two runs,
+# because each failure doubles the delay before the app restarts.
 _OVERLOADS = {
     "overload": (("tasks", 32), ("tasks", 200), ("held", 1_000_000)),
     "hoard": (("held", -1500), ("held", 25_000), ("leak", 3000)),
 }
 _SLEEPER = Case(0, tasks=1, also_runs=RESULTS.with_name("sleeping_app.py"))
-# For what this emulator lacks: a handler that interrupts the deepest step, and an ESP32's frames.
+# This much stack must stay free for what the emulator lacks: an interrupt handler during the
+# deepest step, and the stack frames of an ESP32.
 _SPARE_STACK_BYTES = 1500
-# Each of these can be measured alone.
+# Each of these names can be measured alone.
 NAMES = (*CASES, *_OVERLOADS, "sleep", "basics", "entities", "link", "sockets")
 
-# Upper limits. An idle heartbeat's garbage is mostly that of encrypting its frames.
-LIMITS = {"heartbeat_garbage_bytes": 2500, "waiting_task_bytes": 608}
-# About 5 ms. An empty flash cache alone costs a write 4 ms, of which a running node pays 3.
-LIMITS |= {name + "_ms": 6.5 for name in "get next_key items records set add delete pack".split()}
-LIMITS |= {"restore_ms": 50}  # a follower is silent for less than a heartbeat interval
+# An operation on the store should take about 5 ms. The limit is higher, because the measurement
+# starts with an empty flash cache. That costs a write 4 ms, of which a running node pays 3 ms.
+_STORE_MS = 6.5
+_STORE_OPERATIONS = ("get", "next_key", "items", "records", "set", "add", "delete", "pack")
+# No figure may exceed its limit in these two tables.
+LIMITS = {
+    # An idle heartbeat's garbage comes mostly from encrypting its frames.
+    "heartbeat_garbage_bytes": 2500,
+    "waiting_task_bytes": 608,
+    **{f"{name}_ms": _STORE_MS for name in _STORE_OPERATIONS},
+    # A follower that restores a snapshot must be silent for less than a heartbeat interval.
+    "restore_ms": 50,
+}
 LINK_LIMITS = {
     "open_bytes": TAP_BYTES,
     "follower_missed_percent": 2,
@@ -97,15 +114,15 @@ def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = N
 
     Returns:
         The JSON report: {name: its figures}, and `missed`, {figure: the distance to its limit, or
-            an error}. `ok` is true if that is empty.
+            an error}. `ok` is true if `missed` is empty.
 
     Raises:
         UserError: There is no such measurement.
     """
-    for name in set(names) - set(NAMES):
-        raise UserError(
-            "there is no measurement {!r}: use one of {}".format(name, ", ".join(NAMES))
-        )
+    for name in names:
+        if name not in NAMES:
+            raise UserError(f"there is no measurement {name!r}: use one of {', '.join(NAMES)}")
+
     earlier = json.loads(RESULTS.read_text())
     results = {name: earlier[name] for name in NAMES if name in earlier}
     with workers() as pool:
@@ -113,6 +130,7 @@ def measure(on_progress: Callable[[str], None] = print, names: Sequence[str] = N
             results[name] = figures
             for line in lines:
                 on_progress(f"{name}: {line}")
+
     missed = {}
     for name, figures in results.items():
         missed |= {f"{name} {what}": how for what, how in _missed(name, figures).items()}

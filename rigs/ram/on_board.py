@@ -1,18 +1,18 @@
 """Boot the firmware on the official image, as on a board. Its memory and its peers are in board.py.
 
-The fakes are padded to FAKES_BYTES, which board.py adds to the heap. All else counts.
+The fakes are padded to FAKES_BYTES, which board.py adds to the heap. Everything else is measured.
 """
 
-import asyncio  # noqa: F401  before the fake `select`
+import asyncio  # noqa: F401  asyncio must be imported before `select` is faked.
 import gc
 import os
 
-import machine  # noqa: F401  the image's wrapper, which a board loads too
+import machine  # noqa: F401  A real board loads this module too.
 
-FAKES_BYTES = 10_240  # as in board.py
+FAKES_BYTES = 10_240  # This size must match board.py.
 
 
-def used():
+def used() -> int:
     gc.collect()
     return gc.mem_alloc()
 
@@ -22,7 +22,8 @@ import linked_hardware  # noqa: E402
 
 disk = linked_hardware.install()
 os.umount("/")
-padding = bytearray(FAKES_BYTES - (used() - board_bytes) - 16)  # its header has 16 bytes
+# The header of the bytearray takes 16 bytes.
+padding = bytearray(FAKES_BYTES - (used() - board_bytes) - 16)
 os.mount(os.VfsLfs2(disk), "/")
 
 from raftnow.firmware.board import start, supervisor  # noqa: E402

@@ -10,24 +10,26 @@ from raftnow.firmware.apps.run import STACK_BYTES
 from raftnow.firmware.apps.trial_and_rollback import AppManager
 
 
-def stack_use():
+def stack_use() -> int:
     return micropython.stack_use()
 
 
-def sleep_deeply(ms):
+def sleep_deeply(ms: int) -> None:
     own_bytes = micropython.stack_use()
     call_bytes = stack_use() - own_bytes
-    if own_bytes + 2 * call_bytes + 64 <= STACK_BYTES:  # a bound method takes a little more
+    # The 64 bytes allow for a bound method, whose call takes a little more stack.
+    if own_bytes + 2 * call_bytes + 64 <= STACK_BYTES:
         sleep_deeply(ms)
     else:
         time.sleep_ms(ms)
 
 
-async def main(cluster):
+async def main(cluster: object) -> None:
     while not await cluster.get("pause", 0, stale=True):
         sleep_deeply(200)
         await asyncio.sleep(0.05)
-    assert "raftnow.firmware.apps.deploy" not in sys.modules  # the push imports it in a step
+    # The push must be the first to import this module, so that the import happens during the sleep.
+    assert "raftnow.firmware.apps.deploy" not in sys.modules
     assert cluster._replica.find(AppManager)._deployment is None  # noqa: SLF001
     print("sleeps until it is replaced")
     sleep_deeply(3_600_000)

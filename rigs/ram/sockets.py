@@ -9,12 +9,12 @@ put_modules(b"", None, None, None)
 from raftnow.firmware.board.board_runner import app_socket  # noqa: E402
 
 
-def used():
+def used() -> int:
     gc.collect()
     return gc.mem_alloc()
 
 
-def main():
+def main() -> None:
     before = used()
     assert app_socket.socket
     with_sockets = used()

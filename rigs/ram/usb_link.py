@@ -18,7 +18,8 @@ from rigs.costs.workload import CHIP, Script, Workload, peers
 from rigs.ram.board import EmulatedBoard
 from rigs.ram.life import IDLE_APP
 
-_SAMPLES = 7  # garbage collections
+# The free heap is the median after this many garbage collections.
+_SAMPLES = 7
 _SETTLE_MS = 1000
 _WRITE_MS = 200
 _WRITES = 25
@@ -29,7 +30,7 @@ class UsbViewer(Viewer):
 
     Attributes:
         line: The host's end of the link.
-        seen: The frames that have come through it.
+        seen: The frames that have come through the link.
     """
 
     def __init__(self, world: World, uart: Uart) -> None:
@@ -49,7 +50,8 @@ class UsbViewer(Viewer):
     def _step_collector(self) -> None:
         if not self._is_open:
             return
-        self.line.take(self._uart.exchange(self.line.outgoing(self.ticks_ms)), self.ticks_ms)
+        from_board = self._uart.exchange(self.line.outgoing(self.ticks_ms))
+        self.line.take(from_board, self.ticks_ms)
         while self.line.frames:
             _, frame = self.line.frames.popleft()
             self.seen.add(frame)
@@ -57,7 +59,7 @@ class UsbViewer(Viewer):
         super()._step_collector()
         self.collector.dropped = self.line.dropped
 
-    def send(self, view) -> bool:
+    def send(self, view: bytes | bytearray | memoryview) -> bool:
         return self.line.send(bytes(view))
 
 
@@ -66,7 +68,7 @@ class WatchedLife(Workload):
 
     Attributes:
         uart: The board's console.
-        frames: The frames that it has received or sent, including those of the host.
+        frames: The frames that the board has received or sent, including those of the host.
     """
 
     chip: EmulatedBoard
@@ -119,6 +121,7 @@ class LinkCosts(WatchedLife):
         yield from self._watch("follower")
         yield from self._lead()
         yield from self._watch("leader")
+
         term = self._peer().raft.term
         self.viewer.client.polls_in_background = False
         yield from self._measure_heap()
@@ -126,9 +129,10 @@ class LinkCosts(WatchedLife):
         self.viewer.close()
         yield from self._measure_heap()
         self.figures["open_bytes"] = self._free_bytes - open_bytes
+
         yield from self._open()
-        chunks = [write for write in self.uart.writes if write[0].startswith(usb_tap.CHUNK)]
-        self.figures["largest_write_bytes"] = max(len(data) for data, _ in chunks)
+        chunks = [data for data, _ in self.uart.writes if data.startswith(usb_tap.CHUNK)]
+        self.figures["largest_write_bytes"] = max(map(len, chunks))
         self.figures["lost_input_bytes"] = self.uart.overruns
         self._count_elections(term)
 
@@ -139,6 +143,7 @@ class LinkCosts(WatchedLife):
         for value in range(_WRITES):
             self._world.propose(self._peer().id, set_command(value % 5, value))
             yield from self._pause(_WRITE_MS)
+
         frames = [frame for frame in self.frames if frame[SRC_AT] < FIRST_CLIENT_ID]
         yield from self._pause(_WRITE_MS)  # The last frames are still on the line.
         missed = [frame for frame in frames if frame not in self.viewer.seen]

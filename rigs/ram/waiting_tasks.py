@@ -16,32 +16,35 @@ _TASKS = 8
 
 
 class Platform:
+    """What a Run needs of a board. Its heap is never full."""
+
     create_task = staticmethod(asyncio.create_task)
 
-    def free_memory(self):
+    def free_memory(self) -> int:
         return 100_000
 
-    def is_heap_full(self):
+    def is_heap_full(self) -> bool:
         return False
 
 
-def used():
+def used() -> int:
     gc.collect()
     return gc.mem_alloc()
 
 
-async def write(cluster, start):
+async def write(cluster: object, start: asyncio.Event) -> None:
     await start.wait()
     await cluster.set("sensor 001", 1000)
 
 
-async def main():
+async def main() -> None:
     store = KeyValueStore()
     members = Configuration([(node_id, 1, VOTER, node_id) for node_id in (1, 2, 3)])
     raft = Raft(1, 1, members, store, None, Settings(), lambda n: 0)
     replica = Replica(raft, store, lambda: 0)
     raft.leader = 2
-    replica.proposals._session = 1  # noqa: SLF001  as if it had been opened
+    # Pretend that a session has been opened.
+    replica.proposals._session = 1  # noqa: SLF001
     run = Run(replica, Platform())
     start = asyncio.Event()
     before = used()
@@ -51,7 +54,8 @@ async def main():
     idle = used()
     start.set()
     await asyncio.sleep(0)
-    replica.proposals.tick()  # a command that was sent has more attributes
+    # This sends the commands, because a command that was sent has more attributes.
+    replica.proposals.tick()
     assert raft.outbox.waiting
     raft.outbox.forget(FORWARD)
     waiting = used()

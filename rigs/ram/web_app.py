@@ -8,21 +8,22 @@ from microdot import Microdot
 from ssd1306 import SSD1306_I2C
 
 
-async def main(cluster):
+async def main(cluster: object) -> None:
     i2c = I2C(0)
     sensor = BME280(i2c=i2c)
     display = SSD1306_I2C(128, 64, i2c)
     server = Microdot()
 
     @server.get("/")
-    async def readings(request):
+    async def readings(request: object) -> list:
         return list(sensor.read_compensated_data())
 
     @server.post("/text")
-    async def show(request):
+    async def show(request: object) -> None:
         display.text(request.body, 0, 0)
 
-    # The call loads a server's modules. It is awaited too late, as the board has no network.
+    # This call loads the modules of a server. The board has no network, so the server is awaited
+    # only long after the measurement has ended.
     starting = asyncio.start_server(server.handle_request, "0.0.0.0", 80)
     await asyncio.sleep(3600)
     await starting
