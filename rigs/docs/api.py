@@ -46,6 +46,7 @@ def testing_parts() -> dict[str, str]:
 
 
 def _reading_order(kind: type) -> tuple:
+    """Return a sort key that puts Simulation first and the exceptions last."""
     return kind is not testing.Simulation, issubclass(kind, Exception), kind.__name__
 
 
@@ -60,7 +61,7 @@ def _class(kind: type, has_constructor: bool = False) -> str:
     if names:
         links = [f"[`{name}`](#{kind.__name__.lower()}{name})" for name in names]
         blocks += [
-            "**Methods:** {}\n".format(", ".join(links)),
+            f"**Methods:** {', '.join(links)}\n",
             _members(kind, names, kind.__name__),
         ]
     return "\n".join(blocks)
@@ -69,7 +70,10 @@ def _class(kind: type, has_constructor: bool = False) -> str:
 def _public_members(kind: type) -> dict[str, Any]:
     """Return {name: member}, first those inherited from our classes."""
     ours = [base for base in reversed(kind.__mro__) if base.__module__.startswith("raftnow")]
-    return {name: each for base in ours for name, each in vars(base).items() if name[0] != "_"}
+    members = {}
+    for base in ours:
+        members |= vars(base)
+    return {name: member for name, member in members.items() if not name.startswith("_")}
 
 
 def _members(kind: type, names: Iterable[str], prefix: str) -> str:
@@ -92,27 +96,37 @@ def _parse(function: Any) -> Any:
 def _signature(function: Any, class_name: str = "") -> str:
     """Return the signature of a function or a constructor, as it is in the source."""
     node = _parse(function)
-    head = class_name or "async " * isinstance(node, ast.AsyncFunctionDef) + "def " + node.name
+    keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
+    head = class_name or f"{keyword} {node.name}"
     tail = " -> " + _hint(node.returns) if node.returns and not class_name else ""
+
     parameters = _parameters(node.args)
-    text = "{}({}){}".format(head, ", ".join(parameters), tail)
+    text = f"{head}({', '.join(parameters)}){tail}"
     if len(text) > _LINE_MAX:
-        text = "{}(\n{}){}".format(head, "".join(f"    {each},\n" for each in parameters), tail)
+        lines = "".join(f"    {each},\n" for each in parameters)
+        text = f"{head}(\n{lines}){tail}"
     return f"```py\n{text}\n```\n"
 
 
 def _parameters(arguments: ast.arguments) -> list[str]:
     def text(argument: ast.arg, default: ast.expr | None = None) -> str:
         hinted = f"{argument.arg}: {_hint(argument.annotation)}"
-        return hinted + " = " + ast.unparse(default).replace("'", '"') if default else hinted
+        if default is None:
+            return hinted
+        value = ast.unparse(default).replace("'", '"')
+        return f"{hinted} = {value}"
 
     positional = [each for each in arguments.args if each.arg != "self"]
     defaults = [None] * (len(positional) - len(arguments.defaults)) + arguments.defaults
     found = list(map(text, positional, defaults))
-    if arguments.vararg or arguments.kwonlyargs:
-        found.append("*" + (text(arguments.vararg) if arguments.vararg else ""))
+    if arguments.vararg:
+        found.append("*" + text(arguments.vararg))
+    elif arguments.kwonlyargs:
+        found.append("*")
     found += map(text, arguments.kwonlyargs, arguments.kw_defaults)
-    return found + (["**" + text(arguments.kwarg)] if arguments.kwarg else [])
+    if arguments.kwarg:
+        found.append("**" + text(arguments.kwarg))
+    return found
 
 
 def _hint(node: ast.expr | None) -> str:
@@ -137,7 +151,8 @@ def _docstring(thing: Any, properties: Iterable[property] = ()) -> str:
             attributes = [_item(each.name, each.description) for each in section.value]
         else:
             blocks.append(_section(section.kind.value, section.value))
-    if attributes := attributes + list(map(_property, properties)):
+    attributes += map(_property, properties)
+    if attributes:
         blocks.append("**Attributes:**\n\n" + "".join(attributes))
     return linked("\n".join(blocks))
 
@@ -151,7 +166,7 @@ def _section(kind: str, value: Any) -> str:
         _item(each.annotation if kind == "raises" else each.name, each.description)
         for each in value
     ]
-    return "**{}:**\n\n{}".format(_TITLES[kind], "".join(items))
+    return f"**{_TITLES[kind]}:**\n\n{''.join(items)}"
 
 
 def _property(member: property) -> str:
@@ -160,4 +175,4 @@ def _property(member: property) -> str:
 
 
 def _item(name: str, text: str, hint: str = "") -> str:
-    return "- `{}`{}: {}\n".format(name, hint, " ".join(text.split()))
+    return f"- `{name}`{hint}: {' '.join(text.split())}\n"

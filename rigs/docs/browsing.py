@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 CHROMIUM = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
 QUIET = ("quic", "background-networking", "component-update", "sync", "gpu")
 APP = ROOT / "examples" / "lamp.py"
-WAIT_MS = 120_000  # a browser keeps real time, so only a wait that fails may reach this
+# A browser keeps real time, so this limit is long enough that only a failure reaches it.
+WAIT_MS = 120_000
 # {file name: (width, height, part of the web UI)}
 SHOTS = {
     "browser.png": (1100, 720, ""),
@@ -36,7 +37,7 @@ def chromium(log: pathlib.Path | None = None) -> Iterator["Browser"]:
     """Start headless Chromium, which writes its output to `log`. Raises UserError."""
     if CHROMIUM is None:
         raise UserError("cannot find Chromium: install it, or set CHROMIUM to its path")
-    # Imported here, because the fast tests are collected without it.
+    # Playwright is imported late, because the fast tests must be collected without it.
     from playwright.sync_api import sync_playwright
 
     with sync_playwright() as playwright:
@@ -85,7 +86,7 @@ def serving(cluster_file: pathlib.Path, port: int) -> Iterator[str]:
     with subprocess.Popen(command, cwd=ROOT, stderr=subprocess.PIPE, text=True) as process:
         assert process.stderr is not None
         try:
-            address = "http://localhost:%d" % port
+            address = f"http://localhost:{port}"
             said = process.stderr.readline()
             assert address in said, said
             yield address + "/"
@@ -115,11 +116,12 @@ def take(folder: pathlib.Path) -> None:
             first = leader(page)
             link.set(None, "lamp", True, 30)
             link.set(None, "goal", 21, 30)
-            page.get_by_role("switch", name="Power of node %d" % first).click()
+            page.get_by_role("switch", name=f"Power of node {first}").click()
             leader(page, first)
             for name, (width, height, part) in SHOTS.items():
                 page.set_viewport_size({"width": width, "height": height})
                 page.goto(address + part)
                 leader(page)
-                page.wait_for_timeout(2000)  # until the animations have ended
+                # The animations need this long to end.
+                page.wait_for_timeout(2000)
                 page.screenshot(path=folder / name)

@@ -15,7 +15,7 @@ _HEADS = "parameter", "meaning"
 def parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/commands.md."""
     root: Any = typer.main.get_command(cli.app)
-    # Most commands have this option, so it is described only once.
+    # Most commands have the option --cluster, so it is described only once.
     cluster = next(row for row in _rows(root.get_command(None, "get")) if "--cluster" in row[0])
     blocks = []
     exceptions = []
@@ -28,8 +28,9 @@ def parts() -> dict[str, str]:
             elif cluster[0] not in dict(rows):
                 exceptions.append(f"`{name}`")
             blocks += _describe(name, command, rows)
+
     *others, last = exceptions
-    common = "Every command except {} and {} takes this option:\n".format(", ".join(others), last)
+    common = f"Every command except {', '.join(others)} and {last} takes this option:\n"
     return {"commands": "\n".join([common, table(_HEADS, [cluster]), *blocks])}
 
 
@@ -44,7 +45,7 @@ def _runnable(commands: dict[str, Any], prefix: str = "") -> Iterator[tuple[str,
 def _describe(name: str, command: Any, rows: list[tuple[str, str]]) -> list[str]:
     """Return the Markdown blocks for `command`. The heading shows how to call it."""
     arguments = [_label(each) for each in command.params if each.param_type_name == "argument"]
-    blocks = ["### raftnow {}\n".format(" ".join([name, *arguments]))]
+    blocks = [f"### raftnow {' '.join([name, *arguments])}\n"]
     blocks += [_paragraph(text) for text in command.help.strip().split("\n\n")]
     return [*blocks, table(_HEADS, rows)] if rows else blocks
 

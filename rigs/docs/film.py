@@ -7,11 +7,12 @@ import pathlib
 from PIL import Image, ImageDraw, ImageFont, ImageQt
 
 from raftnow.host_ui.viewer import qt, theme
+from raftnow.host_ui.viewer.window import Window
 from rigs.docs.screenshots import STEP_MS, pause, wait_until_calm, window_of
 
 NAME = "lamp.gif"
-SIZE = 1280, 640  # of the viewer, pixels
-HEIGHT = 52  # of the caption, pixels
+SIZE = 1280, 640  # the viewer's size in pixels
+HEIGHT = 52  # the caption's height in pixels
 
 
 def shoot(path: pathlib.Path) -> None:
@@ -24,7 +25,8 @@ def shoot(path: pathlib.Path) -> None:
                 pause(STEP_MS)
                 frame = _frame(window, caption)
                 is_still = frames and frame == frames[-1]
-                frames.append(frames[-1] if is_still else frame)  # which saves much memory
+                # Equal frames share one image, which saves much memory.
+                frames.append(frames[-1] if is_still else frame)
 
         def distance_to_leader(node: int) -> float:
             boxes = window.topology.boxes
@@ -37,9 +39,11 @@ def shoot(path: pathlib.Path) -> None:
             window.topology.touched.emit(node, 0, 0)
             return node
 
-        qt.not_null(window.demo).setMaximumHeight(0)  # the captions replace the banner
+        # The captions replace the demo's banner.
+        qt.not_null(window.demo).setMaximumHeight(0)
         wait_until_calm(window)
         leader = qt.not_null(window.model.leader())
+
         record(1500, f"Five nodes share the state of a lamp. Node {leader} leads.")
         record(3300, f"A button is pressed on node {press_a_button()}. All nodes log the write.")
         window.faults.switch(leader, False)
@@ -47,7 +51,9 @@ def shoot(path: pathlib.Path) -> None:
         record(3300, f"A button is pressed on node {press_a_button()}. Four nodes carry on.")
         window.faults.switch(leader, True)
         record(3600, f"Node {leader} returns, and catches up.")
-    colours = _palette(frames[::10])  # with one palette, the file holds only what changes
+
+    # If all frames share one palette, the file needs to hold only what changes between them.
+    colours = _palette(frames[::10])
     first, *others = [frame.quantize(palette=colours, dither=Image.Dither.NONE) for frame in frames]
     first.save(path, save_all=True, append_images=others, duration=STEP_MS, loop=0)
 
@@ -61,7 +67,7 @@ def _palette(frames: list[Image.Image]) -> Image.Image:
     return sheet.quantize(255, Image.Quantize.FASTOCTREE)
 
 
-def _frame(window, caption: str) -> Image.Image:
+def _frame(window: Window, caption: str) -> Image.Image:
     """Return one frame of the animation: the `window`, above the `caption`."""
     width, height = SIZE
     frame = Image.new("RGB", (width, height + HEIGHT), theme.DARK.panel)

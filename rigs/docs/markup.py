@@ -4,7 +4,6 @@ import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-_BEGIN = "<!-- made from the code: %s -->\n"
 _END = "<!-- end -->\n"
 
 
@@ -28,7 +27,7 @@ def with_parts(path: Path, text: str, parts: Mapping[str, str]) -> str:
         ValueError: The document has no marker for one of the parts.
     """
     for name, part in parts.items():
-        begin = _BEGIN % name
+        begin = f"<!-- made from the code: {name} -->\n"
         head, found, rest = text.partition(begin)
         if not found:
             raise ValueError(f"{path.name} has no part '{name}': add its two comments")

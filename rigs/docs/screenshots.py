@@ -4,6 +4,7 @@ import contextlib
 import functools
 import pathlib
 import time
+from collections.abc import Callable, Iterator
 
 from PyQt6.QtCore import Qt
 from PyQt6.QtTest import QTest
@@ -21,11 +22,11 @@ from raftnow.tools.sim.scenario.scenario import run_scenario
 from rigs.demo_clock import demos_in_simulated_time
 
 FOLDER = ROOT / "docs" / "screenshots"
-SIZE = 1366, 768  # of a small laptop
+SIZE = 1366, 768  # the screen of a small laptop
 HOUSE = ROOT / "examples" / "house.py"
 LESSON = "one_write"
 WAIT_MS = 20000
-STEP_MS = 30  # of simulated time between two repaints
+STEP_MS = 30  # the simulated time between two repaints
 
 
 def take(folder: pathlib.Path) -> None:
@@ -35,12 +36,14 @@ def take(folder: pathlib.Path) -> None:
         press(window)
         wait_until_calm(window)
         press(window)
-        pause(round(1.3 * HOP_MS))  # the entry is now on its way to the followers
+        # After this pause, the entry is on its way to the followers.
+        pause(round(1.3 * HOP_MS))
         save(window, folder / "demo.png")
         a_leader_dies(window)
         photograph(window, folder / "leader-died.png")
         the_radio_is_cut(window)
         photograph(window, folder / "split.png")
+
     with window_of(app={HOUSE.stem: HOUSE.read_bytes()}) as (_, window):
         window.docks.show("plot")
         window.docks.docks["logs"].hide()
@@ -49,11 +52,13 @@ def take(folder: pathlib.Path) -> None:
         wait(lambda: shown(window, "room 3") == ["23"] * 5, "the coldest room")
         window.panels.plot.choose("room 3")
         photograph(window, folder / "map.png")
+
     take_lesson(folder / "lesson.png")
 
 
-@functools.cache  # which keeps the application alive
+@functools.cache
 def _start_qt() -> QApplication:
+    """Return the Qt application. The cache keeps it from being garbage-collected."""
     application = qt.application() if QApplication.instance() else QApplication(["raftnow demo"])
     application.setStyle("Fusion")
     return application
@@ -67,23 +72,34 @@ def take_lesson(path: pathlib.Path) -> None:
     window.resize(*SIZE)
     window.show()
     while "result is in flight" not in lesson.text[1]:
-        lesson.guess("Yes") if lesson.asks else lesson.resume()
+        if lesson.asks:
+            lesson.guess("Yes")
+        else:
+            lesson.resume()
         wait(lambda: not window.player.playing, "the next step")
     photograph(window, path)
     window.close()
 
 
 @contextlib.contextmanager
-def window_of(look=theme.DARK, size=SIZE, app=None):
-    """Run the demo, with `app` or its first example, and a viewer window for a `with` block, which
-    starts once there is a leader. Time is simulated, and passes only in `pause` and `wait`.
+def window_of(
+    look: theme.Theme = theme.DARK,
+    size: tuple[int, int] = SIZE,
+    app: dict[str, bytes] | None = None,
+) -> Iterator[tuple[Demo, Window]]:
+    """Run the demo and a viewer window for a `with` block, which starts once there is a leader.
+
+    The nodes run `app`, or else the demo's first example. Time is simulated, and passes only in
+    `pause` and `wait`.
     """
     _start_qt()
     with demos_in_simulated_time():
         yield from _open_window(look, size, app)
 
 
-def _open_window(look, size, app):
+def _open_window(
+    look: theme.Theme, size: tuple[int, int], app: dict[str, bytes] | None
+) -> Iterator[tuple[Demo, Window]]:
     demo = Demo(app=app, file=DATA / "screenshots" / "cluster.toml", awaits_client=True)
     if app is None:
         demo.live.run_example(FIRST)
@@ -99,15 +115,17 @@ def _open_window(look, size, app):
         window.close()
 
 
-def photograph(window, path):
+def photograph(window: Window, path: pathlib.Path) -> None:
     """Save a screenshot of the viewer once it has painted the latest state."""
-    painted = window.topology.painted  # labels appear a few frames later
+    # The labels appear only after a few more frames.
+    painted = window.topology.painted
     wait(lambda: window.topology.painted > painted + 15, "the newest state")
-    pause(4 * HOP_MS)  # the marks of the last write arrive
+    # The marks of the last write need this long to arrive.
+    pause(4 * HOP_MS)
     save(window, path)
 
 
-def save(window, path):
+def save(window: Window, path: pathlib.Path) -> None:
     """Save a screenshot of the viewer as it is now."""
     if not window.grab().save(str(path)):
         raise UserError(f"could not save {path}")
@@ -121,13 +139,13 @@ def pause(ms: int) -> None:
         QTest.qWait(FRAME_MS + 5)  # pyright: ignore[reportCallIssue]
 
 
-def wait_until_calm(window) -> None:
+def wait_until_calm(window: Window) -> None:
     """Let the viewer run until all marks have arrived."""
     pause(HOP_MS)
     wait(lambda: not any(window.topology.marks_in_flight()), "the last mark")
 
 
-def wait(condition, what):
+def wait(condition: Callable[[], object], what: str) -> None:
     """Let the viewer run until `condition()`."""
     for _ in range(WAIT_MS // STEP_MS):
         if condition():
@@ -136,42 +154,46 @@ def wait(condition, what):
     raise UserError(f"the demo took too long: waited for {what}. Try again")
 
 
-def press(window):
+def press(window: Window) -> None:
     """Press the button of a follower, and wait until the store of the leader has changed."""
     model = window.model
-    leader = model.nodes[model.leader()]
-    before = leader.store.values
-    window.topology.touched.emit(node := max(set(model.followers()) - {leader.node_id}), 0, 1)
+    leader = model.nodes[qt.not_null(model.leader())]
+    before = qt.not_null(leader.store).values
+    node = max(set(model.followers()) - {leader.node_id})
+    window.topology.touched.emit(node, 0, 1)
     window.topology.touched.emit(node, 0, 0)
-    wait(lambda: leader.store.values != before, "the lamps")
+    wait(lambda: qt.not_null(leader.store).values != before, "the lamps")
 
 
-def write(window, key, value):
+def write(window: Window, key: str, value: object) -> None:
     """Submit a write through a follower with the form, and wait until all nodes show it."""
-    form = window.panels.form
+    form = qt.not_null(window.panels.form)
     model = window.model
     window.commands.by_name["write"].trigger()
     reachable = [
         node for node in model.node_ids() if not window.topology.is_gone(model.nodes[node])
     ]
     follower = next(node for node in reachable if node != model.leader())
+
     for field, text in ((form.node, follower), (form.key, key), (form.value, value)):
         QTest.mouseClick(field, Qt.MouseButton.LeftButton)  # pyright: ignore[reportCallIssue]
         field.clear()
         QTest.keyClicks(field, str(text))  # pyright: ignore[reportCallIssue]
     QTest.keyClick(form.value, Qt.Key.Key_Return)  # pyright: ignore[reportCallIssue]
-    wait(lambda: form.command.finished, "the result")
+
+    wait(lambda: qt.not_null(form.command).finished, "the result")
     if form.again.isVisible():
         form.again.click()
-        wait(lambda: form.command.finished, "the second result")
-    if form.command.state != "committed":
-        raise UserError(form.command.text)
+        wait(lambda: qt.not_null(form.command).finished, "the second result")
+    if qt.not_null(form.command).state != "committed":
+        raise UserError(qt.not_null(form.command).text)
+
     columns = [model.node_ids().index(node) for node in reachable]
     wait(lambda: {shown(window, key)[at] for at in columns} == {str(value)}, "all columns")
     pause(1200)
 
 
-def a_leader_dies(window):
+def a_leader_dies(window: Window) -> None:
     """Switch off the leader, wait for the next one, and write again."""
     leader = window.model.leader()
     window.faults.inject(f"kill {leader}")
@@ -180,8 +202,8 @@ def a_leader_dies(window):
     press(window)
 
 
-def the_radio_is_cut(window):
-    """Restart the node, then partition the cluster with the leader in the minority."""
+def the_radio_is_cut(window: Window) -> None:
+    """Restart the dead node, then partition the cluster with the leader in the minority."""
     model = window.model
     dead = next(node_id for node_id, node in model.nodes.items() if window.topology.is_gone(node))
     window.faults.inject(f"start {dead}")
@@ -191,12 +213,13 @@ def the_radio_is_cut(window):
     window.faults.inject(f"partition {leader} {first} / {' '.join(others)}")
     wait(lambda: model.leader() not in (None, leader), "the next leader")
     pause(1000)
-    press(window)  # only the majority's lamps switch
+    # Only the lamps of the majority follow this press.
+    press(window)
 
 
-def shown(window, key):
+def shown(window: Window, key: str) -> list[str | None]:
     """Return the table cells of one key, for each node."""
     keys = window.model.keys()
     row = keys.index(str(key)) if str(key) in keys else -1
     items = [window.panels.store.item(row, column) for column in range(len(window.model.nodes))]
-    return [item and item.text() for item in items]
+    return [item.text() if item else None for item in items]

@@ -29,6 +29,7 @@ def parts() -> dict[str, str]:
     core = {name: each.default for name, each in inspect.signature(Settings).parameters.items()}
     # The default of `button` depends on the chip, so the schema describes it.
     defaults = core | _checked_defaults(node) | {"button": None}
+
     return {
         "top": _table(schema.TOP, collector | node, _defaults(ClusterConfig)),
         "settings": _table(schema.SETTINGS, node, defaults),
@@ -42,13 +43,17 @@ def parts() -> dict[str, str]:
 def _table(section: schema.Section, checks: _Checks, defaults: dict[str, object]) -> str:
     rows = []
     for name, (kind, meaning) in section.settings.items():
-        values = checks[name][0] if name in checks and kind is not bool else _TYPE_NAMES[kind]
+        if name in checks and kind is not bool:
+            values, _ = checks[name]
+        else:
+            values = _TYPE_NAMES[kind]
+
         default = defaults.get(name, "")
         if default is not None and default != "":
             meaning += f" Default: `{json.dumps(default)}`."
-        rows.append(
-            (f"`{name}`", values, meaning + (" Required." if name in section.required else ""))
-        )
+        if name in section.required:
+            meaning += " Required."
+        rows.append((f"`{name}`", values, meaning))
     return table(("setting", "values", "meaning"), rows)
 
 
@@ -65,15 +70,17 @@ def _checks(validate: Callable[[], object]) -> _Checks:
     """Call `validate`, and record the limits with which the firmware checks each setting."""
     checks: _Checks = {}
 
-    def pop_int(values, name, least, most, default=None):
-        checks[name] = "%d to %d" % (least, most), default
+    def pop_int(values: dict, name: str, least: int, most: int, default: int | None = None) -> int:
+        checks[name] = f"{least} to {most}", default
         return config_values.pop_int(values, name, least, most, default)
 
-    def pop_string(values, name, least, most, default=None):
-        checks[name] = "string of %d to %d bytes" % (least, most), default
+    def pop_string(
+        values: dict, name: str, least: int, most: int, default: str | None = None
+    ) -> str:
+        checks[name] = f"string of {least} to {most} bytes", default
         return config_values.pop_string(values, name, least, most, default)
 
-    def pop_choice(values, name, choices):
+    def pop_choice(values: dict, name: str, choices: tuple) -> object:
         checks[name] = ", ".join(f"`{json.dumps(each)}`" for each in choices), choices[0]
         return config_values.pop_choice(values, name, choices)
 

@@ -3,6 +3,8 @@
 import json
 import os
 import tomllib
+from collections.abc import Sequence
+from pathlib import Path
 
 from raftnow.firmware.board import led, usb_tap
 from raftnow.firmware.store.kvstore import BYTES_MAX
@@ -31,47 +33,61 @@ ANSWERS = _DOCS / "how-to" / "lesson-answers.md"
 APP_ENVIRONMENT = _DOCS / "reference" / "app-environment.md"
 
 
-def readme_parts():
+def readme_parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of README.md."""
     app = (ROOT / "examples" / "lamp.py").read_text()
-    sizes = "**Memory is tight.** An app ordinarily gets [%d KB on an ESP32](%s), %d KB beside\n"
-    sizes += "the MQTT gateway, and %d KB on an S3 (at worst %d, %d and %d).\n"
-    sizes += "The store holds %s bytes, for at most %d nodes.\n"
-    esp32 = chips.MODELS[chips.ESP32]
-    s3 = chips.MODELS["ESP32-S3"]
-    ordinary, worst = zip(esp32.app_kb(), esp32.app_kb(True), s3.app_kb(), strict=True)
-    heap = ordinary[0], "docs/reference/app-environment.md#size", *ordinary[1:], *worst
-    return {
-        "lamp": f"```python\n{app}```\n",
-        "sizes": sizes % (*heap, format(BYTES_MAX, ","), NODES_MAX),
-    }
+    esp32 = chips.MODELS[chips.ESP32].app_kb()
+    gateway = chips.MODELS[chips.ESP32].app_kb(may_be_gateway=True)
+    s3 = chips.MODELS["ESP32-S3"].app_kb()
+    sizes = (
+        "**Memory is tight.** In a small cluster, an app gets"
+        f" [{esp32.ordinary} KB on an ESP32](docs/reference/app-environment.md#size)"
+        f" and {s3.ordinary} KB on an ESP32-S3.\n"
+        "In a busy cluster with a full store, the app gets only"
+        f" {esp32.worst} KB on an ESP32 and {s3.worst} KB on an S3.\n"
+        f"An ESP32 that also runs the MQTT gateway leaves its app {gateway.ordinary} KB,"
+        f" or {gateway.worst} KB in the busy cluster.\n"
+        f"The store holds {BYTES_MAX:,} bytes, and a cluster has at most {NODES_MAX} nodes.\n"
+    )
+    return {"lamp": f"```python\n{app}```\n", "sizes": sizes}
 
 
-def contents_parts():
+def contents_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/README.md: the sections of the website's navigation."""
     sections = []
     for entry in tomllib.loads((ROOT / "zensical.toml").read_text())["project"]["nav"]:
         for title, pages in entry.items():
-            if isinstance(pages, list) and title != "Tutorial":  # the page begins with that
-                sections.append(f"## {title}\n\n{_links([ROOT / p for p in pages], _DOCS)}")
+            # The page already lists the tutorial at its top.
+            if isinstance(pages, list) and title != "Tutorial":
+                links = _links([ROOT / page for page in pages], _DOCS)
+                sections.append(f"## {title}\n\n{links}")
     return {"contents": "\n".join(sections)}
 
 
-def _links(pages, folder):
+def _links(pages: list[Path], folder: Path) -> str:
     """Return a list of links from `folder` to `pages`, with their titles."""
-    titles = [page.read_text().partition("\n")[0].removeprefix("# ") for page in pages]
-    paths = [os.path.relpath(page, folder) for page in pages]
-    return "".join("- [{}]({})\n".format(*link) for link in zip(titles, paths, strict=True))
+    items = []
+    for page in pages:
+        heading, _, _ = page.read_text().partition("\n")
+        title = heading.removeprefix("# ")
+        items.append(f"- [{title}]({os.path.relpath(page, folder)})\n")
+    return "".join(items)
 
 
-def first_boards_tables():
+def _heap_cell(heap: chips.Heap) -> str:
+    return f"{heap.ordinary} KB (worst case: {heap.worst} KB)"
+
+
+def first_boards_tables() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/tutorial/first-boards.md."""
     rows = []
     for state, pattern in led.PATTERNS:
         steps = [led.is_on(pattern, n * led.STEP_MS) for n in range(led.STEPS)]
-        rows.append((state, "`{}`".format("".join("#" if on else "." for on in steps))))
+        picture = "".join("#" if is_on else "." for is_on in steps)
+        rows.append((state, f"`{picture}`"))
+
     memory = [
-        (name, "%d KB (%d)" % model.app_kb(), "%d KB (%d)" % model.app_kb(may_be_gateway=True))
+        (name, _heap_cell(model.app_kb()), _heap_cell(model.app_kb(may_be_gateway=True)))
         for name, model in _usable_chips().items()
     ]
     offsets = [(kind.name, f"`0x{kind.offset:x}`") for kind in images.KINDS.values()]
@@ -82,7 +98,7 @@ def first_boards_tables():
     }
 
 
-def specification_parts():
+def specification_parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/design/specification.md."""
     heads = ("bounds", "states", "CPU seconds", "result")
     return {
@@ -93,7 +109,7 @@ def specification_parts():
     }
 
 
-def answers_tables():
+def answers_tables() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/how-to/lesson-answers.md."""
     lessons = [Scenario(found(name)) for name in LESSONS]
     rows = [(lesson.question, f"**{lesson.answer}.** {lesson.moral}") for lesson in lessons]
@@ -105,58 +121,73 @@ def _usable_chips() -> dict[str, chips.Model]:
     return models | {"a board whose image uses its PSRAM": chips.PSRAM}
 
 
-def app_environment_parts():
+def app_environment_parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/reference/app-environment.md."""
     rows = [
         (
             name,
-            "%d (%d)" % model.app_kb(),
-            "%d (%d)" % model.app_kb(app_wifi=True),
-            "%d (%d)" % model.app_kb(True),
+            _heap_cell(model.app_kb()),
+            _heap_cell(model.app_kb(app_wifi=True)),
+            _heap_cell(model.app_kb(may_be_gateway=True)),
             "yes" if model.has_tls else "no",
         )
         for name, model in _usable_chips().items()
     ]
     head = (
         "chip",
-        "heap for an app, KB",
+        "heap for an app",
         "with `app_wifi`",
         "on a node that may be the gateway",
         "memory for TLS",
     )
-    fewer_kb = chips.APP_KB.worst - chips.LARGE_APP_KB
-    tasks = "A task takes %d bytes, or %d while it waits in `set`. A gateway's worst case has"
-    tasks += " %d writing tasks instead of eight.\nWith 15 nodes, the worst case is %d KB lower.\n"
-    tasks += (
-        f"An open [USB link](../how-to/manage-a-cluster.md#the-usb-link) borrows up to"
-        f" {usb_tap.TAP_BYTES / 1024:g} KB, which still count as free.\n"
-        f"It opens only on a node with {usb_tap.NEEDS_BYTES // 1024} KB free.\n"
-    )
-    sockets = _ram_results()["sockets"]
-    tasks += (
-        f"[Sockets](#sockets) take {sockets['code_bytes'] / 1024:.1f} KB if an app uses them,"
-        f" and its first lookup of a name another {sockets['resolver_bytes'] / 1024:.1f} KB.\n"
-    )
-    task_bytes = [_ram_results()["basics"][name] for name in ("task_bytes", "waiting_task_bytes")]
+    bundle_kb = packing.SIZE_MAX // 1024
     return {
         "size": table(head, rows),
-        "tasks": tasks % (*task_bytes, chips.GATEWAY_TASKS, fewer_kb),
-        "bundle": "An app has at most %d KB of compiled code and files, libraries included.\n"
-        % (packing.SIZE_MAX // 1024),
+        "tasks": _heap_details(),
+        "bundle": (
+            f"An app has at most {bundle_kb} KB of compiled code and files, libraries included.\n"
+        ),
     }
 
 
-def differences_parts():
+def _heap_details() -> str:
+    """Return a Markdown list of what else affects the heap of an app."""
+    results = _ram_results()
+    task_bytes = results["basics"]["task_bytes"]
+    waiting_bytes = results["basics"]["waiting_task_bytes"]
+    sockets_kb = results["sockets"]["code_bytes"] / 1024
+    resolver_kb = results["sockets"]["resolver_bytes"] / 1024
+    fewer_kb = chips.APP_KB.worst - chips.LARGE_APP_KB
+    return (
+        f"- A task takes {task_bytes} bytes, or {waiting_bytes} bytes while it waits in `set`.\n"
+        f"- On a gateway, the worst case is measured with {chips.GATEWAY_TASKS} writing tasks"
+        " instead of eight.\n"
+        f"- In a cluster of 15 nodes, the worst case leaves the app {fewer_kb} KB less.\n"
+        "- An open [USB link](../how-to/manage-a-cluster.md#the-usb-link) borrows up to"
+        f" {usb_tap.TAP_BYTES / 1024:g} KB, which the node still reports as free."
+        f" The link opens only on a node with {usb_tap.NEEDS_BYTES // 1024} KB free.\n"
+        f"- [Sockets](#sockets) take {sockets_kb:.1f} KB if an app uses them."
+        f" The app's first lookup of a host name takes another {resolver_kb:.1f} KB.\n"
+    )
+
+
+def differences_parts() -> dict[str, str]:
     """Return {name: Markdown} for the known differences in docs/reference/app-environment.md."""
-    rows = [(what, *(f"`{code}`" for code in rest)) for what, *rest in snippets.DIFFERENCES]
+    rows = [
+        (what, f"`{expression}`", f"`{board}`", f"`{simulated}`")
+        for what, expression, board, simulated in snippets.DIFFERENCES
+    ]
     count = sum(map(len, snippets.load().values()))
-    text = "A test runs %d snippets on the official image. Each has the same outcome on a simulated"
-    text += " node, or is rejected beforehand.\nThese differences are known and remain:\n\n"
+    text = (
+        f"A test runs {count} snippets of Python on the official MicroPython image."
+        " Each snippet either behaves the same on a simulated node, or is rejected before it runs."
+        "\nThe following differences are known and remain:\n\n"
+    )
     heads = "on a board", "example", "board", "simulated node"
-    return {"differences": text % count + table(heads, rows)}
+    return {"differences": text + table(heads, rows)}
 
 
-def fuzz_tables():
+def fuzz_tables() -> dict[str, str]:
     """Return {name: Markdown} for the section on the simulator in docs/design/internals.md."""
     block = sum(profile.share for profile in PROFILES.values())
     rows = []
@@ -170,73 +201,82 @@ def fuzz_tables():
 def _ram_results() -> dict:
     results = json.loads((ROOT / "rigs" / "ram" / "results.json").read_text())
     if not results["ok"]:
-        raise UserError(
-            "'make ram' must pass first, but it has missed {}".format(results["missed"])
-        )
+        raise UserError(f"'make ram' must pass first, but it has missed {results['missed']}")
     return results
 
 
-def internals_tables():
+def internals_tables() -> dict[str, str]:
     """Return {name: Markdown} for docs/design/internals.md, from the last `make ram`."""
     results = _ram_results()
 
     def row(case: str, text: str) -> tuple:
         found = results[case]
-        held = "%d KB" % (found["app_bytes"] // 1024) if found["app_bytes"] else "its own"
-        heap = "%.0f KB" % (found["heap_bytes"] / 1000)
-        block = "%.1f KB" % (found["largest_block_bytes"] / 1024)
-        allocation = "%d bytes" % found["largest_allocation_bytes"]
-        return f"`{case}`", text, heap, held, "%d KB" % found["spare_kb"], block, allocation
+        held = (
+            f"{found['app_bytes'] // 1024} KB" if found["app_bytes"] else "only its code and data"
+        )
+        heap = f"{found['heap_bytes'] / 1000:.0f} KB"
+        block = f"{found['largest_block_bytes'] / 1024:.1f} KB"
+        allocation = f"{found['largest_allocation_bytes']} bytes"
+        return f"`{case}`", text, heap, held, f"{found['spare_kb']} KB", block, allocation
 
     heap = [
-        row("ordinary", "one of three, with few keys and one task"),
+        row("ordinary", "one of three nodes, with few keys and one task"),
         row("ordinary_wifi", "the same with `app_wifi`"),
-        row("ordinary_gateway", "the same as the active gateway"),
+        row("ordinary_gateway", "the same, while it is the active gateway"),
         row("node", "a node that uses no router"),
-        row("wifi", "with `app_wifi`"),
-        row("gateway", "the active gateway, with five entities and %d tasks" % chips.GATEWAY_TASKS),
+        row("wifi", "a node with `app_wifi`"),
+        row("gateway", f"the active gateway, with five entities and {chips.GATEWAY_TASKS} tasks"),
         row("large", "one of 15 nodes, whose tasks pause"),
         row("weather", "the weather station, on an ordinary cluster's gateway"),
         row("web", "the station's two drivers and microdot, with `app_wifi`"),
     ]
     head = "case", "node", "heap", "held by the app", "lowest free memory reported"
-    times = [
-        (text, results["basics"][name + "_ms"])
-        for name, text in (
-            ("get", "`get`"),
-            ("items", "`items`, before its pairs are decoded"),
-            ("records", "a frame of keys for a host"),
-            ("set", "`set`"),
-            ("add", "`add`"),
-            ("delete", "`delete`"),
-            ("update", "`update` of five keys"),
-            ("pack", "packing a snapshot"),
-            ("restore", "restoring it"),
-        )
-    ]
+
+    operations = {
+        "get": "`get`",
+        "items": "`items`, before its pairs are decoded",
+        "records": "filling one frame with keys for a host",
+        "set": "`set`",
+        "add": "`add`",
+        "delete": "`delete`",
+        "update": "`update` of five keys",
+        "pack": "packing a snapshot",
+        "restore": "restoring a snapshot",
+    }
+    times = [(text, results["basics"][f"{name}_ms"]) for name, text in operations.items()]
     return {
         "heap": table((*head, "largest block", "largest allocation"), heap),
         "store times": table(("with a full store", "ms"), times),
     }
 
 
-def home_assistant_parts():
+def home_assistant_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/how-to/home-assistant.md."""
-    costs = ", ".join("`%s` %d" % item for item in _ram_results()["entities"].items())
-    text = "The %s for an app beside the gateway allow for five entries, which take these bytes"
-    text += " of heap:\n%s. Each further one takes about as much from the app.\n"
+    sizes = _ram_results()["entities"]
+    each_size = ", ".join(f"`{name}` takes {size} bytes" for name, size in sizes.items())
+    costs = (
+        f"On an ESP32 that runs the gateway, an app gets {chips.GATEWAY_APP_KB}.\n"
+        f"These figures allow for five entries: {each_size}.\n"
+        "Each further entry takes a similar amount of heap from the app.\n"
+    )
+
     rows = [
-        (f"`{name}`", ", ".join(f"`{option}`" for option in component.options.split()))
+        (f"`{name}`", _as_code(component.options))
         for name, component in entities.COMPONENTS.items()
     ]
-    common = ", ".join(f"`{option}`" for option in entities.COMMON_OPTIONS.split())
+    common = _as_code(entities.COMMON_OPTIONS)
     return {
-        "costs": text % (chips.GATEWAY_APP_KB, costs),
+        "costs": costs,
         "options": table(("`component`", "options"), [("all", common), *rows]),
     }
 
 
-def hardware_parts():
+def _as_code(words: str) -> str:
+    """Format each of the `words` as code, with commas between them."""
+    return ", ".join(f"`{word}`" for word in words.split())
+
+
+def hardware_parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated parts of docs/how-to/simulate-hardware.md."""
     rows = []
     for name, model in SIMULATED_CHIPS.items():
@@ -245,23 +285,26 @@ def hardware_parts():
     wakes = ("`wake_on_ext0`", "`wake_on_ext1`", "`wake_on_gpio`")
     example = (ROOT / "examples" / "host" / "weather_hardware.py").read_text()
     return {
-        "bme280": f"```py\n{example}```\n",  # tests/examples/test_weather.py runs it
+        # tests/examples/test_weather.py runs this example.
+        "bme280": f"```py\n{example}```\n",
         "chips": table(("chip", "pins", "input only", "`ADC`", *wakes, "timers"), rows),
     }
 
 
-def raft_core_parts():
+def raft_core_parts() -> dict[str, str]:
     """Return {name: Markdown} for the generated part of docs/how-to/raft-core.md."""
     example = (ROOT / "examples" / "host" / "five_integers.py").read_text()
-    return {"example": f"```py\n{example}```\n"}  # tests/firmware/test_raw_node.py runs it
+    # tests/firmware/test_raw_node.py runs this example.
+    return {"example": f"```py\n{example}```\n"}
 
 
-def _spans(numbers):
+def _spans(numbers: Sequence[int]) -> str:
     """Return ascending `numbers` as a string like "0–3, 7"."""
     firsts = [number for number in numbers if number - 1 not in numbers]
     lasts = [number for number in numbers if number + 1 not in numbers]
     spans = zip(firsts, lasts, strict=True)
-    return ", ".join(str(a) if a == b else "%d–%d" % (a, b) for a, b in spans) or "none"
+    texts = [str(first) if first == last else f"{first}–{last}" for first, last in spans]
+    return ", ".join(texts) if texts else "none"
 
 
 # {document: the function that generates its parts}
@@ -285,7 +328,7 @@ DOCUMENTS = {
 }
 
 
-def rewritten(path, text):
+def rewritten(path: Path, text: str) -> str:
     """Return `text`, the document at `path`, with its parts regenerated. Raises ValueError if a
     marker is missing.
     """

@@ -1,5 +1,6 @@
 """The generated parts of the wire protocol's reference, including its test vector."""
 
+from collections.abc import Iterable
 from types import ModuleType
 
 from raftnow.collector import protocol
@@ -23,7 +24,11 @@ def parts() -> dict[str, str]:
     texts = admin_names.ADMIN_TEXTS
     arguments = admin_names.ADMIN_ARGUMENTS
     operations = [(code, text, arguments[code]) for code, text in texts.items()]
-    reserved = encoding.RESERVED + encoding.TTL_OF + encoding.LOCK + encoding.OWNER_OF
+    session_constants = f"\nWINDOW is {sessions.WINDOW}, and FENCED is result code {FENCED}.\n"
+    key_prefixes = (
+        f"\n`RESERVED` is 0x{ord(encoding.RESERVED):X}, `TTL_OF` is 0x{ord(encoding.TTL_OF):X},"
+        f" `LOCK` is 0x{ord(encoding.LOCK):X}, and `OWNER_OF` is 0x{ord(encoding.OWNER_OF):X}.\n"
+    )
     return made | {
         "operations": table(("operation", "request", "argument"), operations),
         "parts": table(("part", "content"), admin_names.PART_TEXTS.items()),
@@ -31,12 +36,8 @@ def parts() -> dict[str, str]:
         "rejections": table(("reason", "text"), sorted(protocol.REJECTION_TEXTS.items())),
         "datagram kinds": _datagram_kinds(),
         "datagrams": _specification(protocol),
-        "sessions": _specification(sessions)
-        + "\nWINDOW is %d, and FENCED is result code %d.\n" % (sessions.WINDOW, FENCED),
-        "values": _specification(encoding)
-        + "\n`RESERVED` is 0x{:X}, `TTL_OF` is 0x{:X}, `LOCK` is 0x{:X}, and `OWNER_OF` is 0x{:X}.\n".format(
-            *reserved
-        ),
+        "sessions": _specification(sessions) + session_constants,
+        "values": _specification(encoding) + key_prefixes,
         "commands": _specification(kvstore),
     }
 
@@ -46,7 +47,7 @@ def _specification(module: ModuleType) -> str:
     return "\n" + (module.__doc__ or "").partition("\n\n")[2]
 
 
-def _fields(fields) -> str:
+def _fields(fields: Iterable[tuple[str, str, str]]) -> str:
     rows = [(name, wire.FORMATS[code][1], text) for name, code, text in fields]
     return table(("field", "bytes", "meaning"), rows)
 
@@ -67,9 +68,11 @@ def _types() -> str:
 
 def _datagram_kinds() -> str:
     kinds = "SUBSCRIBE WELCOME FRAMES SEND REJECTED FIND PROVE".split()
-    numbers = ", ".join("%d %s" % (getattr(protocol, name), name) for name in kinds)
-    text = "The version is %d, and the default UDP port is %d. The kinds are: %s.\n"
-    return text % (protocol.VERSION, protocol.PORT, numbers)
+    numbers = ", ".join(f"{getattr(protocol, name)} {name}" for name in kinds)
+    return (
+        f"The version is {protocol.VERSION}, and the default UDP port is {protocol.PORT}."
+        f" The kinds are: {numbers}.\n"
+    )
 
 
 def _example() -> dict[str, str]:
@@ -88,23 +91,32 @@ def _example() -> dict[str, str]:
     message.ack_mask = 0b10
     message.time_ms = 60_000
     message.entries = [(message.term, SESSION_COMMAND, entry)]
+
     secrets = auth.SecretRing(_SECRET)
     codec = wire.Codec(auth.cluster_hash(_NETWORK_NAME), secrets, src=1, incarnation=1, epoch=5)
     codec.now_ms = 1000
     buffer = bytearray(wire.FRAME_MAX)
     frame = bytes(buffer[: codec.encode(message, buffer)])
     plaintext = bytes(secrets.open(frame, len(frame) - wire.TAG_SIZE, 0) or b"")
+    return {
+        "example": _explained(plaintext, entry, command),
+        "test vector": _test_vector(plaintext, frame),
+    }
 
+
+def _explained(plaintext: bytes, entry: bytes, command: bytes) -> str:
+    """Return a table of the fields in `plaintext`, a frame whose one `entry` holds `command`."""
     rows = []
     at = 0
     for name, code, _ in (*wire.HEADER_FIELDS, *wire.FIELDS[APPEND]):
         field = plaintext[at : at + wire.FORMATS[code][1]]
-        rows.append((at, field, "%s = %d" % (name, int.from_bytes(field, "little"))))
+        value = int.from_bytes(field, "little")
+        rows.append((at, field, f"{name} = {value}"))
         at += len(field)
     for size, meaning in (
-        (2, "an entry of kind %d, with %d bytes of data" % (SESSION_COMMAND, len(entry))),
+        (2, f"an entry of kind {SESSION_COMMAND}, with {len(entry)} bytes of data"),
         (sessions.HEAD_SIZE, "session = 3, sequence = 1, waiting = 0"),
-        (1, "a command of %d bytes" % len(command)),
+        (1, f"a command of {len(command)} bytes"),
         (len(command), "SET, a key of 4 bytes, `lamp`, True"),
         (plaintext[-1], "padding"),
     ):
@@ -112,6 +124,12 @@ def _example() -> dict[str, str]:
         at += size
     assert at == len(plaintext)
 
+    cells = [(at, f"`{data.hex(' ')}`", meaning) for at, data, meaning in rows]
+    return table(("offset", "bytes", "meaning"), cells)
+
+
+def _test_vector(plaintext: bytes, frame: bytes) -> str:
+    """Return a hex dump of the keys, and of a frame before and after its encryption."""
     aes_keys = auth.derive(_SECRET, b"secrecy")
     vector = {
         "secret": _SECRET,
@@ -121,12 +139,9 @@ def _example() -> dict[str, str]:
         "plaintext": plaintext,
         "frame": frame,
     }
-    lines = ["%-16s%s" % ("network name", _NETWORK_NAME)]
+    lines = ["network name".ljust(16) + _NETWORK_NAME]
     for name, data in vector.items():
         for at in range(0, len(data), 16):
-            lines.append("%-16s%s" % ("" if at else name, data[at : at + 16].hex(" ")))
-    cells = [(at, "`{}`".format(data.hex(" ")), meaning) for at, data, meaning in rows]
-    return {
-        "example": table(("offset", "bytes", "meaning"), cells),
-        "test vector": "```text\n{}\n```\n".format("\n".join(lines)),
-    }
+            label = name if at == 0 else ""
+            lines.append(label.ljust(16) + data[at : at + 16].hex(" "))
+    return "```text\n" + "\n".join(lines) + "\n```\n"
