@@ -7,6 +7,7 @@ tools.sim.medium.air.Air.
 import contextlib
 import random
 import socket
+from typing import Any
 
 from raftnow.tools.sim.medium.air import Air
 from rigs.clock import NEVER, Clock
@@ -25,7 +26,7 @@ class VirtualAir:
         port: The UDP port to which boards send.
     """
 
-    def __init__(self, clock: Clock, macs: dict[str, bytes], seed: int | None = None):
+    def __init__(self, clock: Clock, macs: dict[str, bytes], seed: int | None = None) -> None:
         self._clock = clock
         self._macs = macs
         self._air = Air(random.Random(seed))
@@ -41,11 +42,12 @@ class VirtualAir:
         self._clock.remove(self)
         self._socket.close()
 
-    def call(self, name: str, *args):
+    def call(self, name: str, *args: object) -> Any:
         """Call the method `name` of this class or of the simulator's `Air`, at the current time."""
         with self._clock.lock:
             self.run()
-            return (getattr(self, name, None) or getattr(self._air, name))(*args)
+            owner = self if hasattr(self, name) else self._air
+            return getattr(owner, name)(*args)
 
     def partition(self, groups: list[list[str]]) -> None:
         """Deliver frames only within each group. A board may be in several groups, or in none."""
@@ -57,7 +59,7 @@ class VirtualAir:
         with self._clock.lock:
             self._air.heal()
 
-    # --- for `call` ---
+    # --- methods to use through `call` ---
 
     def switch_off(self, mac: bytes) -> None:
         if mac in self._addresses:
@@ -78,6 +80,7 @@ class VirtualAir:
         with contextlib.suppress(BlockingIOError):
             while True:
                 self._handle(*self._socket.recvfrom(65536))
+
         for at_us, sent, receivers, done in self._air.advance(self._clock.now_us):
             address, serial, payload = sent.token
             for receiver, rssi in receivers:

@@ -20,10 +20,10 @@ SENT = 3
 FRAME = 4
 WAKE = 5
 
-# Flags. The bits above RADIO hold the ESP-NOW rate constant; 0 is the default rate.
+# In the flags, the bits above RADIO hold the ESP-NOW rate constant; 0 is the default rate.
 RADIO = 1
 RATE_SHIFT = 1
-RATES = {11: 6, 41: 0.25}
+RATES = {11: 6, 41: 0.25}  # {rate constant: Mbit/s}
 
 MAX_PAYLOAD = 1470
 SEND_HEADER = 9
@@ -35,37 +35,37 @@ _SENT = "<BH"
 _FRAME = "<BQbH6s"
 
 
-def pack_state(mac, channel, flags):
+def pack_state(mac: bytes, channel: int, flags: int) -> bytes:
     return struct.pack(_STATE, STATE, mac, channel, flags)
 
 
-def unpack_state(datagram):
+def unpack_state(datagram: bytes) -> tuple:
     """Return (mac, channel, flags)."""
     return struct.unpack(_STATE, datagram)[1:]
 
 
-def pack_send(src, serial, payload):
+def pack_send(src: bytes, serial: int, payload: bytes) -> bytes:
     return struct.pack(_SEND, SEND, src, serial) + payload
 
 
-def unpack_send(datagram):
+def unpack_send(datagram: bytes) -> tuple:
     """Return (src, serial). The payload is datagram[SEND_HEADER:]."""
     return struct.unpack_from(_SEND, datagram, 0)[1:]
 
 
-def pack_sent(serial):
+def pack_sent(serial: int) -> bytes:
     return struct.pack(_SENT, SENT, serial)
 
 
-def unpack_sent(datagram):
+def unpack_sent(datagram: bytes) -> int:
     """Return the serial number."""
     return struct.unpack(_SENT, datagram)[1]
 
 
-def pack_frame(arrive_us, rssi, src, payload):
+def pack_frame(arrive_us: int, rssi: int, src: bytes, payload: bytes) -> bytes:
     return struct.pack(_FRAME, FRAME, arrive_us, rssi, len(payload), src) + payload
 
 
-def unpack_frame(datagram):
+def unpack_frame(datagram: bytes) -> tuple:
     """Return (arrive_us, rssi, length, src). The payload is datagram[FRAME_HEADER:]."""
     return struct.unpack_from(_FRAME, datagram, 0)[1:]

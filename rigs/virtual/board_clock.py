@@ -4,9 +4,9 @@ MicroPython's calls that tell the time or wait are redirected to this module, so
 its asyncio stay unmodified. To wait, the board sends a WAIT to its supervisor (process.py), which
 answers with a WAKE when it is the board's turn again.
 
-Computing takes no simulated time, with two exceptions, so that a busy loop meets the stopper and
-the watchdog: a board is charged for each slice of CPU time that it uses without waiting, and for
-reading the clock many times in a row.
+Computing usually takes no simulated time. But a busy loop must still trigger the firmware's timers
+and the watchdog. So a board is charged time for each slice of CPU time that it uses without
+waiting, and for reading the clock many times in a row.
 """
 
 import _random
@@ -21,13 +21,18 @@ import struct
 from collections.abc import Callable
 from ctypes import POINTER, c_int, c_long, c_short, c_size_t, c_ssize_t, c_uint, c_void_p
 
-# The deadline in us, and whether the board is being charged for computing.
+# A WAIT holds the deadline in us, and whether the board is being charged for computing.
 WAIT = struct.Struct("d?")
-# The time in us; the address of a function to schedule, or 0; its argument; whether to interrupt.
+# A WAKE holds the time in us, the address of a function to schedule (or 0), that function's
+# argument, and whether to raise KeyboardInterrupt.
 WAKE = struct.Struct("qQq?")
+_STDIN = 0
 _READS_PER_MS = 200
-_LOOP_MS = 20  # after this long without a sleep, the reads are charged ten times as much
-_DT_PLTRELSZ, _DT_PLTGOT = 2, 3  # ELF: tags in the dynamic section
+# After this long without a sleep, reading the clock is charged ten times as much.
+_LOOP_MS = 20
+# These two tags belong to the dynamic section of an ELF file.
+_DT_PLTRELSZ = 2
+_DT_PLTGOT = 3
 _RELOCATION_BYTES = 24
 _RESERVED_SLOTS = 3
 _RTLD_DI_LINKMAP = 2
@@ -45,22 +50,26 @@ class BoardClock:
     Args:
         library: The loaded interpreter.
         channel: A socket to the supervisor.
-        epoll: An epoll object that the supervisor shares. It wakes the board when that is ready.
+        epoll: An epoll object. The supervisor shares it, and wakes the board when a file is ready.
         seed: Replaces the hardware's randomness, for `os.urandom` and `random`.
         slice_us: The CPU time for which a board is charged at once, or 0 for no such charges.
     """
 
-    def __init__(self, library: ctypes.CDLL, channel: int, epoll: int, seed: int, slice_us: int):
+    def __init__(
+        self, library: ctypes.CDLL, channel: int, epoll: int, seed: int, slice_us: int
+    ) -> None:
         self._library = library
         self._channel = channel
         self._epoll = select.epoll.fromfd(epoll)
         self._slice_us = slice_us
         self._random = _random.Random(seed)
         self._now_us = 0
-        self._reads = 0  # of the clock, since the last WAKE
+        self._reads = 0  # how often the clock was read since the last WAKE
         self._is_signalled = False  # MicroPython may have a callback or Ctrl-C to handle
         self._waiting = _thread.allocate_lock()  # held from a WAIT until its WAKE
-        self._replacements = []  # keeps them alive
+        # This list keeps the C callbacks from being garbage-collected.
+        self._replacements = []
+
         self._replace(library.mp_hal_ticks_us, self._ticks_us, c_size_t)
         self._replace(library.mp_hal_ticks_ms, lambda: self._ticks_us() // 1000, c_size_t)
         self._replace(_libc.usleep, self._usleep, c_int, c_uint)
@@ -68,13 +77,20 @@ class BoardClock:
         self._replace(_libc.poll, self._poll, c_int, POINTER(_PollFd), c_size_t, c_int)
         self._replace(_libc.read, self._read, c_ssize_t, c_int, c_void_p, c_size_t)
         self._replace(_libc.getrandom, self._getrandom, c_ssize_t, c_void_p, c_size_t, c_uint)
+
         self._wake()
-        self._slept_us = self._now_us  # when its last sleep ended
+        self._slept_us = self._now_us  # when the board's last sleep ended
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPROF])
         _thread.start_new_thread(self._charge, ())
         self._begin_slice()
 
-    def _replace(self, function, replacement: Callable, result: type, *arguments: type) -> None:
+    def _replace(
+        self,
+        function: "ctypes._NamedFuncPointer",
+        replacement: Callable,
+        result: type,
+        *arguments: type,
+    ) -> None:
         """Redirect the interpreter's calls of the C `function`, in its global offset table."""
         function.restype = result
         function.argtypes = arguments
@@ -98,14 +114,23 @@ class BoardClock:
         self._sleep(self._now_us + us)
         return 0
 
-    def _select(self, count: int, readers, writers, errors, timeout) -> int:
+    def _select(
+        self,
+        count: int,
+        readers: int | None,
+        writers: int | None,
+        errors: int | None,
+        timeout: "ctypes._Pointer[c_long]",
+    ) -> int:
         """Sleep for `timeout`, (s, us), and update it. Only time.sleep calls this function."""
         due_us = self._now_us + 1_000_000 * timeout[0] + timeout[1]
         self._sleep(due_us)
         timeout[0], timeout[1] = divmod(max(0, due_us - self._now_us), 1_000_000)
         return _interrupted() if self._now_us < due_us else 0
 
-    def _poll(self, files, count: int, timeout_ms: int) -> int:
+    def _poll(
+        self, files: "ctypes._Pointer[_PollFd] | ctypes.Array[_PollFd]", count: int, timeout_ms: int
+    ) -> int:
         """Poll `files`. This may return 0 before the timeout: MicroPython then calls it again."""
         ready = _libc.poll(files, count, 0)
         if ready or not timeout_ms:
@@ -115,8 +140,10 @@ class BoardClock:
         return _libc.poll(files, count, 0)
 
     def _read(self, file: int, buffer: int, size: int) -> int:
-        if file == 0 and self._poll((_PollFd * 1)((0, select.POLLIN)), 1, -1) <= 0:
-            return _interrupted()
+        if file == _STDIN:
+            stdin = (_PollFd * 1)((_STDIN, select.POLLIN))
+            if self._poll(stdin, 1, timeout_ms=-1) <= 0:
+                return _interrupted()
         return _libc.read(file, buffer, size)
 
     def _getrandom(self, buffer: int, size: int, flags: int) -> int:
@@ -149,7 +176,9 @@ class BoardClock:
         while True:
             signal.sigwait([signal.SIGPROF])
             with self._waiting:
-                if not signal.getitimer(signal.ITIMER_PROF)[0]:  # else it has slept since
+                # If the timer runs again, the board has slept since the signal, and owes nothing.
+                left_s, _ = signal.getitimer(signal.ITIMER_PROF)
+                if not left_s:
                     self._wait(self._now_us + self._slice_us, is_computing=True)
                     self._begin_slice()
 
@@ -157,7 +186,7 @@ class BoardClock:
         try:
             os.write(self._channel, WAIT.pack(due_us, is_computing))
         except OSError:
-            os._exit(0)  # the supervisor is gone
+            os._exit(0)  # The supervisor is gone.
         self._wake()
 
     def _wake(self) -> None:
@@ -167,13 +196,15 @@ class BoardClock:
                 os.read(self._channel, WAKE.size)
             )
         except (OSError, struct.error):
-            os._exit(0)  # the supervisor is gone
+            os._exit(0)  # The supervisor is gone.
         self._reads = 0
         if function:
-            small_int = argument << 1 | 1  # py/obj.h
+            # MicroPython encodes a small integer like this (py/obj.h).
+            small_int = argument << 1 | 1
             self._library.mp_sched_schedule(c_void_p(function), c_void_p(small_int))
         if ctrl_c:
-            # Unlike SIGINT, this raises it between two bytecodes, not in the garbage collector.
+            # Unlike SIGINT, this call interrupts between two bytecodes, and never inside the
+            # garbage collector.
             self._library.mp_sched_keyboard_interrupt()
         if function or ctrl_c:
             self._is_signalled = True
@@ -187,7 +218,8 @@ def _interrupted() -> int:
 
 def _offset_table(library: ctypes.CDLL) -> ctypes.Array:
     """Return the addresses through which `library`, loaded with RTLD_NOW, calls functions."""
-    link_map = POINTER(c_size_t)()  # base address, name, dynamic section, ...
+    # A link map begins with the base address, the name and the dynamic section.
+    link_map = POINTER(c_size_t)()
     _libc.dlinfo(c_void_p(library._handle), _RTLD_DI_LINKMAP, ctypes.byref(link_map))
     dynamic = {}
     position = 0

@@ -3,6 +3,7 @@
 import shutil
 import socket
 from pathlib import Path
+from typing import Any, Self
 
 from raftnow.host_ui.client.cluster_config import BoardEntry, ClusterConfig
 from raftnow.tools.build import DATA, ROOT, modules, start_files
@@ -54,13 +55,14 @@ class VirtualCluster:
         voters: int | None = None,
         groups: list[list[str]] | None = None,
         app_files: dict | None = None,
-        **options,
-    ):
+        **options: Any,
+    ) -> None:
         directory = BUILD / name
         if is_running(directory / "cluster.toml"):
             raise VirtualBoardError(f"the cluster {name} is running already: stop it first")
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
+
         self.cluster = ClusterConfig.create(
             name, range(1, nodes + 1), port=free_port(), faults=True, gateway=gateway or {}
         )
@@ -68,6 +70,7 @@ class VirtualCluster:
             self.cluster.settings["planned_voters"] = voters
         self.cluster.save(directory / "cluster.toml")
         self._mark = mark_running(directory / "cluster.toml")
+
         self.boards = VirtualBoards(directory, seed=seed, real_time=bool(gateway))
         if gateway:
             router = {"ssid": gateway["wifi"], "key": gateway["wifi_password"], "channel": 1}
@@ -98,7 +101,7 @@ class VirtualCluster:
     @staticmethod
     def board(node: int) -> str:
         """Return the board name of `node`."""
-        return "node%d" % node
+        return f"node{node}"
 
     def console(self, node: int) -> str:
         """Return all that the board of `node` has printed."""
@@ -108,16 +111,16 @@ class VirtualCluster:
         """Return how often the board of each node has booted."""
         return [self.boards.boots(self.board(node)) for node in self.cluster.nodes]
 
-    def kill(self, node: int):
+    def kill(self, node: int) -> None:
         """Cut the power of `node` until start() is called."""
         self.boards.kill(self.board(node))
 
-    def start(self, node: int):
+    def start(self, node: int) -> None:
         self.boards.start(self.board(node))
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.boards.close()
         self._mark.close()

@@ -25,7 +25,8 @@ LAYOUTS = {"raft": partitions.RAFTNOW, "stock": partitions.STOCK}
 ENVIRONMENT = {
     "MICROPYPATH": f"{HERE}:.frozen",
     "TZ": "UTC0",
-    "HOME": os.devnull,  # keeps the REPL from saving its history
+    # Without a home, the REPL cannot save its history.
+    "HOME": os.devnull,
 }
 
 
@@ -48,19 +49,20 @@ def freeze(directory: Path, modules: dict[str, bytes]) -> Path:
     return path
 
 
-def _add(writer, files):
+def _add(writer: VfsRomWriter, files: list[tuple[list[str], bytes]]) -> None:
     """Add `files` to the open folder: a sorted list of ([folder, folder, name], bytes)."""
     for name, inside in itertools.groupby(files, lambda file: file[0][0]):
         group = list(inside)
-        if len(group[0][0]) == 1:
-            writer.mkfile(name.replace(".py", ".mpy"), group[0][1])
+        first_path, first_data = group[0]
+        if first_path == [name]:
+            writer.mkfile(name.replace(".py", ".mpy"), first_data)
             continue
         writer.opendir(name)
         _add(writer, [(path[1:], data) for path, data in group])
         writer.closedir()
 
 
-def create(path: Path, files: dict | None = None, layout: str = "raft"):
+def create(path: Path, files: dict | None = None, layout: str = "raft") -> None:
     """Create an image with the partition table LAYOUTS[layout], and `files` as for update().
 
     Without files, the board formats its file system on its first boot.
@@ -87,7 +89,7 @@ def read_partitions(path: Path) -> list[PartitionEntry]:
         return partitions.with_file_system(partitions.unpack(image.read(partitions.TABLE_BYTES)))
 
 
-def update(path: Path, files: dict, remove: Iterable[str] = ()):
+def update(path: Path, files: dict, remove: Iterable[str] = ()) -> None:
     """Edit the file system of an existing image.
 
     Args:
@@ -99,7 +101,9 @@ def update(path: Path, files: dict, remove: Iterable[str] = ()):
     for target, content in files.items():
         if isinstance(content, os.PathLike):
             content = Path(content).read_bytes()
-        put[target] = b64encode(content.encode() if isinstance(content, str) else content).decode()
+        if isinstance(content, str):
+            content = content.encode()
+        put[target] = b64encode(content).decode()
     _run(path, put, list(remove))
 
 
@@ -108,10 +112,17 @@ def read(path: Path, target: str) -> bytes:
     return b64decode(_run(path, get=target))
 
 
-def _run(path, put=(), remove=(), get=""):
+def _run(
+    path: Path, put: dict[str, str] | None = None, remove: Sequence[str] = (), get: str = ""
+) -> str:
     """Run installer.py on the image, and return the last line of its output."""
-    request = {"image": str(path), "put": dict(put), "remove": remove, "get": get}
-    request["partitions"] = read_partitions(path)
+    request = {
+        "image": str(path),
+        "put": put or {},
+        "remove": remove,
+        "get": get,
+        "partitions": read_partitions(path),
+    }
     done = subprocess.run(
         installed_micropython("-X", "heapsize=4M", HERE / "installer.py", HERE / "fakes"),
         input=json.dumps(request),

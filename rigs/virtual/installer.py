@@ -12,33 +12,34 @@ import sys
 request = json.load(sys.stdin)
 sys.path.append(sys.argv[1])
 
-import _chip  # noqa: E402  needs the path above
+import _chip  # noqa: E402  These imports need the path above.
 import esp32  # noqa: E402
 import nor  # noqa: E402
 import startup  # noqa: E402
 
 
-def remove(path):
+def remove(path: str) -> None:
     try:
         os.remove(path)
     except OSError:
-        pass  # it does not exist
+        pass  # The file does not exist.
 
 
-def make_folders(path):
+def make_folders(path: str) -> None:
     folder = path.rpartition("/")[0]
     if folder:
         make_folders(folder)
         try:
             os.mkdir(folder)
         except OSError:
-            pass  # it exists
+            pass  # The folder exists already.
 
 
 _chip.flash = nor.NorFlash(request["image"])
 _chip.partitions = request["partitions"]
 startup.mount(esp32)
-for path in request["remove"] + list(request["put"]):  # delete first, as the flash may be full
+# Old files are deleted first, because the flash may be full.
+for path in request["remove"] + list(request["put"]):
     remove(path)
 for path, text in request["put"].items():
     make_folders(path)

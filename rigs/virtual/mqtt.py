@@ -4,6 +4,7 @@ import shutil
 import socket
 import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from raftnow.firmware.board.stream import Stream
@@ -13,6 +14,7 @@ from rigs.virtual.cluster import free_port
 from rigs.virtual.image import VirtualBoardError
 
 WAIT_S = 60
+_PUBLISH_QOS_1 = 0x32  # the first byte of such a packet
 _CONFIG = """
 listener %d 127.0.0.1
 allow_anonymous true
@@ -22,8 +24,8 @@ allow_anonymous true
 class Mosquitto:
     """A mosquitto process that can be killed. It has no persistence."""
 
-    def __init__(self, folder: Path):
-        # Debian installs it in /usr/sbin, which is only on root's PATH.
+    def __init__(self, folder: Path) -> None:
+        # Debian installs mosquitto in /usr/sbin, which is only on root's PATH.
         program = shutil.which("mosquitto") or shutil.which("mosquitto", path="/usr/sbin")
         if program is None:
             raise VirtualBoardError("mosquitto is missing: run 'apt install mosquitto'")
@@ -34,7 +36,7 @@ class Mosquitto:
         self._command = [program, "-c", config]
         self.start()
 
-    def start(self):
+    def start(self) -> None:
         self._process = subprocess.Popen(self._command, stderr=subprocess.DEVNULL)
         until(self._is_listening)
 
@@ -42,11 +44,11 @@ class Mosquitto:
         with socket.socket() as probe:
             return not probe.connect_ex(("127.0.0.1", self.port))
 
-    def kill(self):
+    def kill(self) -> None:
         self._process.kill()
         self._process.wait()
 
-    def settings(self, **entities) -> dict:
+    def settings(self, **entities: dict) -> dict:
         """Return the [gateway] settings for a cluster that uses this broker."""
         return gateway_settings("127.0.0.1", self.port) | {"entities": entities}
 
@@ -58,7 +60,7 @@ class MqttUser(MqttClient):
         told: {topic: all payloads received}. Topics lack the prefix "raftnow/CLUSTER/".
     """
 
-    def __init__(self, broker: Mosquitto, cluster_name: str):
+    def __init__(self, broker: Mosquitto, cluster_name: str) -> None:
         stream = Stream("127.0.0.1", broker.port)
         until(stream.is_open)
         will = "somebody", "has gone"
@@ -70,35 +72,41 @@ class MqttUser(MqttClient):
         self.subscribe({self._base + "#": STATE_OPTIONS, "homeassistant/#": STATE_OPTIONS})
 
     @staticmethod
-    def _now_ms():
+    def _now_ms() -> int:
         return int(time.monotonic() * 1000)
 
     def last(self, topic: str) -> str | None:
-        return self.told.get(topic, [None])[-1]
+        """Return the latest payload of `topic`, or None if there has been none."""
+        payloads = self.told.get(topic)
+        return payloads[-1] if payloads else None
 
-    def want(self, key: str, text: str):
+    def want(self, key: str, text: str) -> None:
         """Publish a write to `key` with QoS 1 (at least once), as Home Assistant does."""
         self._number += 1
         topic = (self._base + f"store/{key}/set").encode()
         body = len(topic).to_bytes(2, "big") + topic + self._number.to_bytes(2, "big")
-        self._enqueue(0x32, body + b"\0" + text.encode())
+        self._enqueue(_PUBLISH_QOS_1, body + b"\0" + text.encode())
 
-    def process(self):
+    def process(self) -> None:
         """Take the messages that the broker has sent."""
         while (received := self.poll(self._now_ms())) is not None:
             topic, data, _ = received
             self.told.setdefault(topic.removeprefix(self._base), []).append(data.decode())
 
-    def until(self, is_done, seconds=WAIT_S) -> float:
+    def until(self, is_done: Callable[[], object], seconds: float = WAIT_S) -> float:
         """Receive until `is_done()`, and return the seconds that took, or raise TimeoutError."""
         return until(is_done, seconds, self.process)
 
 
-def until(is_done, seconds=WAIT_S, meanwhile=lambda: time.sleep(0.01)) -> float:
+def until(
+    is_done: Callable[[], object],
+    seconds: float = WAIT_S,
+    meanwhile: Callable[[], object] = lambda: time.sleep(0.01),
+) -> float:
     """Poll until `is_done()`, and return the seconds that took, or raise TimeoutError."""
     began = time.monotonic()
     while not is_done():
         if time.monotonic() - began > seconds:
-            raise TimeoutError("the condition was not met within %d s" % seconds)
+            raise TimeoutError(f"the condition was not met within {seconds:g} s")
         meanwhile()
     return time.monotonic() - began

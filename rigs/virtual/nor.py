@@ -6,12 +6,12 @@ unbuffered, so a killed process loses exactly what it has not written yet. A tim
 """
 
 try:
-    # On an ESP32, time.sleep rounds down to milliseconds.
-    from time import sleep_us  # pyright: ignore[reportAttributeAccessIssue]  # only MicroPython
+    # Only MicroPython has sleep_us. On an ESP32, time.sleep would round down to milliseconds.
+    from time import sleep_us  # pyright: ignore[reportAttributeAccessIssue]
 except ImportError:
     from time import sleep
 
-    def sleep_us(us):
+    def sleep_us(us: int) -> None:
         sleep(us / 1e6)
 
 
@@ -29,22 +29,23 @@ class NorFlash:
         erase_us: The time to erase a sector; about 45000 to 80000 on a chip.
     """
 
-    def __init__(self, path, program_us=0, erase_us=0):
+    def __init__(self, path: str, program_us: int = 0, erase_us: int = 0) -> None:
         try:
             self._file = open(path, "r+b", 0)
         except TypeError:
-            self._file = open(path, "r+b")  # MicroPython never buffers, and has no argument for it
+            # MicroPython never buffers a file, and has no argument for buffering.
+            self._file = open(path, "r+b")
         self.program_us = program_us
         self.erase_us = erase_us
 
-    def close(self):
+    def close(self) -> None:
         self._file.close()
 
-    def read(self, address, buffer):
+    def read(self, address: int, buffer: bytearray) -> None:
         self._file.seek(address)
         self._file.readinto(buffer)
 
-    def program(self, address, data):
+    def program(self, address: int, data: bytes | memoryview) -> None:
         """Write `data`. This can only clear bits: the result is old AND new."""
         data = memoryview(data)
         for at in range(0, len(data), PAGE):
@@ -59,12 +60,12 @@ class NorFlash:
             self._file.seek(address + at)
             self._file.write(page)
 
-    def replace(self, address, data):
+    def replace(self, address: int, data: bytes | memoryview) -> None:
         """Overwrite the bytes at `address` atomically, for data that ESP-IDF makes power-safe."""
         self._file.seek(address)
         self._file.write(data)
 
-    def erase(self, address):
+    def erase(self, address: int) -> None:
         """Set the sector at `address`, a multiple of SECTOR, to 0xFF."""
         if not self.erase_us:
             self._file.seek(address)

@@ -4,6 +4,7 @@ import os
 import pty
 import select
 import tty
+from pathlib import Path
 
 # The output buffer size in bytes. On overflow, the oldest bytes are lost, as on a real board.
 _UNREAD_MAX = 1 << 16
@@ -19,11 +20,12 @@ class SerialPort:
         path: The device to open.
     """
 
-    def __init__(self, link):
+    def __init__(self, link: Path) -> None:
         self._master, slave = pty.openpty()
         tty.setraw(slave)
         self.path = os.ttyname(slave)
-        os.close(slave)  # so the kernel can tell whether a program has opened it
+        # With our copy closed, the kernel can tell whether another program has the port open.
+        os.close(slave)
         os.set_blocking(self._master, False)
         self._poll = select.poll()
         self._poll.register(self._master, select.POLLIN)
@@ -32,35 +34,36 @@ class SerialPort:
         link.unlink(missing_ok=True)
         link.symlink_to(self.path)
 
-    def fileno(self):
+    def fileno(self) -> int:
         return self._master
 
-    def close(self):
+    def close(self) -> None:
         self._link.unlink(missing_ok=True)  # Another terminal may get the same device next.
         os.close(self._master)
 
-    def is_open(self):
+    def is_open(self) -> bool:
         return not self._events() & select.POLLHUP
 
-    def may_have_input(self):
+    def may_have_input(self) -> bool:
         """Return True if a program has the port open, or has left input behind."""
         return self._events() != select.POLLHUP
 
-    def has_output(self):
+    def has_output(self) -> bool:
         """Return True if output is waiting for a slow reader."""
         return bool(self._unread)
 
-    def _events(self):
+    def _events(self) -> int:
         return sum(events for _, events in self._poll.poll(0))
 
-    def read(self):
+    def read(self) -> bytes:
         """Return the pending input, or b"" if there is none."""
         try:
             return os.read(self._master, 4096)
-        except OSError:  # nothing was typed, or the port is not open
+        except OSError:
+            # Nothing was typed, or the port is not open.
             return b""
 
-    def write(self, data):
+    def write(self, data: bytes) -> None:
         """Send the board's output. Passing b"" only tries to flush the buffer."""
         if not self.is_open():
             self._unread = b""
@@ -68,11 +71,14 @@ class SerialPort:
         data = data.replace(b"\r", b"").replace(b"\n", b"\r\n")
         self._unread = (self._unread + data)[-_UNREAD_MAX:]
         try:
-            self._unread = self._unread[os.write(self._master, self._unread) :]
+            written = os.write(self._master, self._unread)
+            self._unread = self._unread[written:]
         except OSError:
-            return  # full: the reader is slow
-        # The kernel passes the data on in the background, unless a reader polls. Do that now, so
-        # that it has arrived before simulated time advances.
+            # The terminal is full, because its reader is slow.
+            return
+
+        # The kernel passes the data on in the background, unless a reader polls. Poll now, so that
+        # the data has arrived before simulated time advances.
         reader = os.open(self.path, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)
         arrival = select.poll()
         arrival.register(reader, select.POLLIN)

@@ -11,23 +11,29 @@ import sys
 import termios
 import tty
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple
 
 from raftnow.host_ui.client.node_settings import json_for_board
-from rigs.clock import NEVER
+from rigs.clock import NEVER, Clock
 from rigs.interpreter import library
 from rigs.virtual import image
+from rigs.virtual.air import VirtualAir
 from rigs.virtual.board_clock import WAIT, WAKE
 from rigs.virtual.port import SerialPort
 
 # machine.reset_cause() for each kind of reset.
 CAUSES = {"power": 1, "hard": 2, "panic": 2, "wdt": 3, "deepsleep": 4, "soft": 5}
 
-SLICE_US = 20_000  # see board_clock.py: far more than a step of the firmware takes on a host
+# A board is charged for computing in slices of this length (board_clock.py). A step of the firmware
+# takes far less on a host.
+SLICE_US = 20_000
 _REBOOT_US = 200_000  # the minimum time between two boots; a real board takes longer
-_RETRY_US = 1000  # for input and output that could not be delivered yet
-_HEAP = "heapsize=1M"  # for the heap of a chip, and for the fake modules
-# This leaves the REPL with the globals of boot.py and main.py, and no others.
+# Input and output that could not be delivered are tried again after this time.
+_RETRY_US = 1000
+# This heap has room for both the heap of a chip and the fake modules.
+_HEAP = "heapsize=1M"
+# This command leaves the REPL with the globals of boot.py and main.py, and no others.
 _START = "__import__('startup').main(globals())"
 # MicroPython's prompt in raw mode, and in normal mode.
 _IS_RAW = b"raw REPL"
@@ -35,12 +41,15 @@ PROMPT = b">>> "
 # The fakes are written in Python, so an interrupt could tear a call that is atomic on a chip. That
 # cannot happen during a sleep, so Ctrl-C is deferred until the board sleeps, for at most this long.
 _INTERRUPT_US = 300_000
-# The same limit for an interrupt requested by a scheduled callback, which has returned by then.
+# An interrupt that a scheduled callback requests is deferred for at most this long, by which time
+# the callback has returned.
 _SCHEDULED_US = 40_000
 _NO_KEY = bytes([os.pathconf("/", "PC_VDISABLE")])
 _CTRL_A = b"\x01"
 _CTRL_C = b"\x03"
-_CONTROLS = bytes(set(range(32)) - set(b"\t\n\x1b"))  # of raw mode
+# The raw REPL prints these control characters, which are left out of the log.
+_CONTROLS = bytes(set(range(32)) - set(b"\t\n\x1b"))
+_RTC_BYTES = 2050
 
 
 class _Timer(NamedTuple):
@@ -61,7 +70,15 @@ class VirtualBoard:
         on_reset: Called with the cause whenever the board resets itself.
     """
 
-    def __init__(self, directory, mac, options, clock, air, router):
+    def __init__(
+        self,
+        directory: Path,
+        mac: bytes,
+        options: dict,
+        clock: Clock,
+        air: VirtualAir,
+        router: Path,
+    ) -> None:
         self.image = directory / "flash.bin"
         self.log = directory / "console.log"  # all console output
         self.mac = mac
@@ -80,14 +97,14 @@ class VirtualBoard:
         self._terminal = -1  # file descriptor of the terminal that its MicroPython uses
         self._channel = -1  # file descriptor of the socket to its clock (board_clock.py)
         self._typed = b""  # input that has not reached the terminal yet
-        self._is_booting = False  # until boot.py begins
-        self._is_computing = False  # as opposed to sleeping
+        self._is_booting = False  # whether boot.py has yet to begin
+        self._is_computing = False  # whether the board's current wait is a charge for computing
         self._timers: dict[int, _Timer] = {}
         self._can_interrupt = False  # whether Ctrl-C interrupts the running code
         self._is_raw = False  # whether the REPL is in raw mode; survives a soft reset
         self._wlan = None  # the Wi-Fi state; survives a soft reset
         self._cause = "power"
-        self._watchdog_us = NEVER  # its timeout
+        self._watchdog_us = NEVER  # the watchdog's timeout
         self._watchdog_due = NEVER  # when the watchdog resets the board
         self._reboots_at = NEVER  # when the board starts again after a reset
         self._wakes_at = NEVER  # when it is the process's turn
@@ -97,22 +114,20 @@ class VirtualBoard:
         self.on_reset = lambda cause: None
         self.plug()
 
-    def plug(self):
+    def plug(self) -> None:
         """Connect a new serial port."""
         self.port = SerialPort(self._directory / "port")
 
-    def start(self, cause="power"):
+    def start(self, cause: str = "power") -> None:
+        """Start the board's process. `cause` is the kind of reset, one of CAUSES."""
         rtc = self._directory / "rtc.bin"
         if cause == "power" or not rtc.exists():
-            rtc.write_bytes(bytes(2050))
+            rtc.write_bytes(bytes(_RTC_BYTES))
         self.log.touch()
+
         self._messages, supervisor = os.pipe()
-        self._terminal, terminal = pty.openpty()
-        tty.setraw(terminal)
-        modes = termios.tcgetattr(terminal)
-        modes[3] |= termios.ISIG  # the REPL clears this while it reads: see _runs()
-        modes[6][termios.VINTR] = modes[6][termios.VQUIT] = modes[6][termios.VSUSP] = _NO_KEY
-        termios.tcsetattr(terminal, termios.TCSANOW, modes)
+        self._terminal, terminal = _open_terminal()
+
         settings = {
             "image": str(self.image),
             "partitions": image.read_partitions(self.image),
@@ -131,8 +146,10 @@ class VirtualBoard:
                 os.write(self._terminal, _CTRL_A)
         path = self._directory / "settings.json"
         path.write_bytes(json_for_board(settings))
+
         self._channel, channel = (end.detach() for end in socket.socketpair())
-        self._polled = select.epoll()  # the process registers the files that it waits for
+        # The process registers the files that it waits for in this epoll object.
+        self._polled = select.epoll()
         shared = channel, self._polled.fileno()
         clock = *shared, secrets.randbits(64), SLICE_US
         launcher = image.HERE / "run_board.py", library(), *clock, self.modules
@@ -148,25 +165,32 @@ class VirtualBoard:
         )
         for end in (supervisor, terminal, channel):
             os.close(end)
+
         self._output = select.poll()
         # The channel comes first, so a poll that reports a WAIT also reports all output before it.
         for end in (self._channel, self._terminal, self._messages):
             os.set_blocking(end, False)
             self._output.register(end, select.POLLIN)
+
         self.state = "on"
         self.boots += 1
         self._unread = b""
         self._can_interrupt = False
         self._is_booting = True
-        self._started_at = self._wakes_at = self._clock.now_us
-        if cause != "soft":  # a soft reset does not stop the watchdog
+        self._started_at = self._clock.now_us
+        self._wakes_at = self._clock.now_us
+        # A soft reset does not stop the watchdog.
+        if cause != "soft":
             self._watchdog_us = NEVER
         self._feed()
 
-    def end(self, state="off"):
+    def end(self, state: str = "off") -> None:
         """Kill the process, and switch off its radio."""
         self.state = state
-        self._watchdog_due = self._reboots_at = self._wakes_at = self._interrupts_at = NEVER
+        self._watchdog_due = NEVER
+        self._reboots_at = NEVER
+        self._wakes_at = NEVER
+        self._interrupts_at = NEVER
         self._timers = {}
         self._typed = b""
         if state == "off":
@@ -183,27 +207,29 @@ class VirtualBoard:
         self._polled.close()
         self._air.call("switch_off", self.mac)
 
-    def type(self, text):
+    def type(self, text: bytes) -> None:
         """Send input to the board at its next turn. Ctrl-C interrupts running code."""
         if self.process is not None:
             self._typed += text
             self._wakes_at = self._clock.now_us
 
-    def stall(self, time_us):
+    def stall(self, time_us: int) -> None:
         """Give the board no turn for this long, as if it waited in a driver."""
         self._stalled_until = self._clock.now_us + time_us
 
-    def waits_for(self):
+    def waits_for(self) -> tuple[float, list]:
         """See rigs.clock.Task."""
         if self._clock.now_us < self._stalled_until:
             return self._stalled_until, []
         due_us = min(self._wakes_at, self._watchdog_due, self._reboots_at)
         if self.port.has_output():
             due_us = min(due_us, self._clock.now_us + _RETRY_US)
-        files = [self.port] if self.port.may_have_input() else []
-        return due_us, files if self.process is None else [*files, self._channel, self._polled]
+        files: list = [self.port] if self.port.may_have_input() else []
+        if self.process is not None:
+            files += [self._channel, self._polled]
+        return due_us, files
 
-    def run(self):
+    def run(self) -> None:
         """Check the watchdog, reboot after a reset, and give the process a turn."""
         if self._watchdog_due <= self._clock.now_us:
             with open(self.log, "a") as log:
@@ -221,11 +247,13 @@ class VirtualBoard:
         while self.process is not None and self._is_booting and self._is_computing:
             self._take_turn()
 
-    def _take_turn(self):
+    def _take_turn(self) -> None:
         """Let the process run until it waits again, or ends."""
         is_interrupted = self._forward_input()
-        with suppress(OSError):  # it has exited, which is noticed below
+        # If the process has exited, the write fails, and the loop below notices the exit.
+        with suppress(OSError):
             os.write(self._channel, WAKE.pack(self._clock.now_us, *self._ring(), is_interrupted))
+
         request = None
         while request is None:
             ready = dict(self._output.poll())
@@ -240,15 +268,20 @@ class VirtualBoard:
         if not request:
             self.end("dead")
             return
+
         due_us, self._is_computing = WAIT.unpack(request)
         self._wakes_at = min([due_us, *(timer.due_us for timer in self._timers.values())])
-        if (self._typed or self._interrupts_at != NEVER) and not self._is_computing:
+        if self._has_pending_input() and not self._is_computing:
             self._wakes_at = min(self._wakes_at, self._clock.now_us + _RETRY_US)
 
-    def _forward_input(self):
+    def _has_pending_input(self) -> bool:
+        return bool(self._typed) or self._interrupts_at != NEVER
+
+    def _forward_input(self) -> bool:
         """Write typed input to the terminal. Return True if Ctrl-C is to be raised now."""
-        if self._is_booting or (not self._typed and self._interrupts_at == NEVER):
+        if self._is_booting or not self._has_pending_input():
             return False
+
         now_us = self._clock.now_us
         if not (self._can_interrupt and self._runs()):
             self._interrupts_at = NEVER
@@ -260,15 +293,18 @@ class VirtualBoard:
                 return False
             self._interrupts_at = NEVER
             self._typed = self._typed.replace(_CTRL_C, b"")
-        with suppress(OSError):  # the terminal is full
-            self._typed = self._typed[os.write(self._terminal, self._typed) :]
+
+        # If the terminal is full, the input waits for a later turn.
+        with suppress(OSError):
+            written = os.write(self._terminal, self._typed)
+            self._typed = self._typed[written:]
         return is_interrupted
 
-    def _runs(self):
+    def _runs(self) -> bool:
         """Return whether code is running, as opposed to the REPL waiting for input."""
-        return termios.tcgetattr(self._terminal)[3] & termios.ISIG
+        return bool(termios.tcgetattr(self._terminal)[tty.LFLAG] & termios.ISIG)
 
-    def _ring(self):
+    def _ring(self) -> tuple[int, int]:
         """Return the call of one timer that has expired, or (0, 0)."""
         for number, timer in self._timers.items():
             if timer.due_us <= self._clock.now_us:
@@ -276,7 +312,7 @@ class VirtualBoard:
                 return timer.call
         return 0, 0
 
-    def _listen(self):
+    def _listen(self) -> None:
         """Copy the board's output to its log and its serial port."""
         while text := _read(self._terminal):
             with open(self.log, "ab") as log:
@@ -285,7 +321,7 @@ class VirtualBoard:
             if _IS_RAW in text or PROMPT in text:
                 self._is_raw = _IS_RAW in text
 
-    def _receive(self):
+    def _receive(self) -> None:
         """Handle the messages of the fake chip."""
         chunk = _read(self._messages)
         if chunk is None:
@@ -320,10 +356,10 @@ class VirtualBoard:
                 self._reset(message["reset"], message.get("asleep_ms", 0))
                 return
 
-    def _feed(self):
+    def _feed(self) -> None:
         self._watchdog_due = self._clock.now_us + self._watchdog_us
 
-    def _reset(self, cause, asleep_ms=0):
+    def _reset(self, cause: str, asleep_ms: int = 0) -> None:
         """Kill the process, and schedule a reboot after the deep sleep or _REBOOT_US."""
         self.end("on")
         if cause == "deepsleep":
@@ -334,11 +370,25 @@ class VirtualBoard:
         self.on_reset(cause)
 
 
-def _read(end):
+def _open_terminal() -> tuple[int, int]:
+    """Open a raw pseudo-terminal, and return the supervisor's end and the board's end."""
+    ours, theirs = pty.openpty()
+    tty.setraw(theirs)
+    modes = termios.tcgetattr(theirs)
+    # The REPL clears ISIG while it reads, which VirtualBoard._runs detects.
+    modes[tty.LFLAG] |= termios.ISIG
+    for key in (termios.VINTR, termios.VQUIT, termios.VSUSP):
+        modes[tty.CC][key] = _NO_KEY
+    termios.tcsetattr(theirs, termios.TCSANOW, modes)
+    return ours, theirs
+
+
+def _read(end: int) -> bytes | None:
     """Read without blocking. Return None if there is no data, and b"" at end of file."""
     try:
         return os.read(end, 65536)
     except BlockingIOError:
         return None
-    except OSError:  # a terminal whose other end is closed
+    except OSError:
+        # A terminal reports an error once its other end is closed.
         return b""

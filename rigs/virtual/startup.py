@@ -7,7 +7,8 @@ The fakes are put into sys.modules, which imports check first. The firmware ther
 under their real names, and cannot reach any file on the host.
 """
 
-import asyncio  # before the fake `time`: asyncio keeps the clock of the host
+# asyncio is imported before `time` is replaced by a fake, so that it keeps the host's clock.
+import asyncio
 import asyncio.event
 import asyncio.funcs
 import asyncio.lock
@@ -21,11 +22,14 @@ import uctypes
 import utime
 import vfs
 
+_CTRL_C = 3
 _BLOCK = 4096
-# A call takes 400 bytes of stack, as on an ESP32. But the same `main` began this much deeper here.
+# A call takes 400 bytes of stack both here and on an ESP32. But an app's `main` was measured to
+# begin this much deeper in the stack here.
 _HOST_STACK = 5808 - 3536
 _BALLAST_PIECE = 1024
-_NAMES = 5120  # they open a pool that has room for over 4,000 more; a node has about 1,900
+# Interning this many names opens a pool with room for over 4,000 more. A node has about 1,900.
+_NAMES = 5120
 _BOOT = """\
 # This file is executed on every boot (including wake-boot from deepsleep)
 #import esp
@@ -34,17 +38,18 @@ _BOOT = """\
 #webrepl.start()
 """
 _HERE = __file__[: -len("/startup.py")]
-_PARTS = ("neopixel", "dht", "onewire", "ds18x20", "_buses")  # built into MicroPython on a chip
+# On a chip, MicroPython has these drivers built in.
+_PARTS = ("neopixel", "dht", "onewire", "ds18x20", "_buses")
 
 
 class ScaledGc:
     """A proxy for the `gc` module, whose mem_free() and mem_alloc() count in a chip's bytes."""
 
-    def __init__(self, chip):
+    def __init__(self, chip: object) -> None:
         self.mem_free = chip.heap_free
         self.mem_alloc = chip.heap_in_use
 
-    def __getattr__(self, name):
+    def __getattr__(self, name: str) -> object:
         return getattr(gc, name)
 
 
@@ -54,29 +59,30 @@ class Interruptible:
     Its stack_use() is that of an ESP32, except that an import takes far more here.
     """
 
-    def __init__(self, chip):
+    def __init__(self, chip: object) -> None:
         self._chip = chip
 
-    def __getattr__(self, name):
+    def __getattr__(self, name: str) -> object:
         return getattr(micropython, name)
 
-    def stack_use(self):
+    def stack_use(self) -> int:
         return micropython.stack_use() - _HOST_STACK
 
-    def kbd_intr(self, character):
-        self._chip.tell({"interrupts": character == 3})
+    def kbd_intr(self, character: int) -> None:
+        self._chip.tell({"interrupts": character == _CTRL_C})
 
 
-def soft_reboot():
+def soft_reboot() -> None:
     """Restart the interpreter, as a chip does after a SystemExit that nothing has caught."""
     print("MPY: soft reboot")
     sys.modules["machine"]._chip.end("soft")
 
 
-def install(settings):
+def install(settings: dict) -> object:
     """Initialize _chip and load the fakes. Return the fake `esp32` module."""
     sys.path[:0] = [_HERE + "/fakes", _HERE + "/../../tools/sim/board/fakes"]
-    sys.path.append(_HERE + "/../../tools/sim/medium")  # for wifi_driver
+    # This folder has wifi_driver.py.
+    sys.path.append(_HERE + "/../../tools/sim/medium")
     import _chip
     import nor
 
@@ -109,11 +115,14 @@ def install(settings):
     wlan = settings.get("wlan")
     if wlan:
         network.restore(*wlan)
+
     sys.modules["micropython"] = Interruptible(_chip)
     sys.modules["gc"] = ScaledGc(_chip)
     for name in ("startup", "_chip", "nor", "airlink", "wifi_driver"):
         del sys.modules[name]
-    sys.atexit(soft_reboot)  # as Ctrl-D and sys.exit() do at a chip's prompt
+    # Ctrl-D and sys.exit() cause a soft reboot at a chip's prompt.
+    sys.atexit(soft_reboot)
+
     reserve_names()
     gc.collect()
     # Small pieces fill the gaps that loading the fakes has left, so that the rest is contiguous.
@@ -124,19 +133,20 @@ def install(settings):
     return esp32
 
 
-def reserve_names():
+def reserve_names() -> None:
     """Intern names until MicroPython allocates a pool that has room for all of the firmware's.
 
-    A chip keeps those in flash. Here each pool is twice as large as the last, so one more name in a
-    fake could otherwise cost the app 9 KB.
+    A chip keeps the firmware's names in flash. Here they are on the heap, and each pool is twice as
+    large as the last. So one more name in a fake could otherwise cost the app 9 KB.
     """
     for number in range(_NAMES):
         if number % 500 == 0:
-            gc.collect()  # or the pools would be spread over the heap
+            # Without collections in between, the pools would be spread over the heap.
+            gc.collect()
         hasattr(gc, "_%d" % number)
 
 
-def freeze(address=0, size=0):
+def freeze(address: int = 0, size: int = 0) -> list:
     """Mount the ROMFS image at `address` in place of frozen modules, and return the sys.path.
 
     The mount point is `/.frozen`, because MicroPython uses `.frozen` for its own modules.
@@ -147,7 +157,7 @@ def freeze(address=0, size=0):
     return ["", "/.frozen", ".frozen", "/lib"]
 
 
-def mount(esp32):
+def mount(esp32: object) -> bool:
     """Mount `vfs` at /, formatting it if blank, as _boot.py does. Return False if it is corrupt."""
     vfs.umount("/")
     block_device = esp32.Partition.find(esp32.Partition.TYPE_DATA, label="vfs")[0]
@@ -156,10 +166,12 @@ def mount(esp32):
         return True
     except OSError:
         pass
+
     first = bytearray(_BLOCK)
     block_device.readblocks(0, first)
     if first != b"\xff" * _BLOCK:
         return False
+
     print("Performing initial setup")
     vfs.VfsLfs2.mkfs(block_device)
     vfs.mount(vfs.VfsLfs2(block_device), "/")
@@ -168,10 +180,10 @@ def mount(esp32):
     return True
 
 
-def log_commands(log):
+def log_commands(log: object) -> None:
     """Write a line to `log` before each command is applied to the store.
 
-    It has the host's monotonic time in us, the log index, the position in the entry, and the
+    A line has the host's monotonic time in us, the log index, the position in the entry, and the
     command in hexadecimal.
     """
     from raftnow.firmware.store.kvstore import KeyValueStore
@@ -179,22 +191,26 @@ def log_commands(log):
 
     apply_entry = Sessions.apply
     apply_command = KeyValueStore.apply
-    place = [0, 0]
+    log_index = 0
+    position = 0
 
-    def on_entry(self, index, *entry):
-        place[:] = [index, 0]
+    def on_entry(self: Sessions, index: int, *entry: object) -> object:
+        nonlocal log_index, position
+        log_index = index
+        position = 0
         return apply_entry(self, index, *entry)
 
-    def on_command(self, command):
-        place[1] += 1
-        log.write("%d %d %d %s\n" % (utime.ticks_us(), place[0], place[1], bytes(command).hex()))
+    def on_command(self: KeyValueStore, command: bytes) -> object:
+        nonlocal position
+        position += 1
+        log.write("%d %d %d %s\n" % (utime.ticks_us(), log_index, position, bytes(command).hex()))
         return apply_command(self, command)
 
     setattr(Sessions, "apply", on_entry)  # noqa: B010
     setattr(KeyValueStore, "apply", on_command)  # noqa: B010
 
 
-def run(name, namespace):
+def run(name: str, namespace: dict) -> bool:
     """Run a file as a chip does. Return True if it finished without an error, or is missing."""
     try:
         with open(name) as source:
@@ -204,6 +220,7 @@ def run(name, namespace):
     except Exception as error:
         sys.print_exception(error)
         return False
+
     try:
         exec(code, namespace)
         return True
@@ -214,7 +231,7 @@ def run(name, namespace):
     return False
 
 
-def main(namespace):
+def main(namespace: dict) -> None:
     with open(sys.argv[1]) as file:
         settings = json.load(file)
     modules = map(int, sys.argv[2:])
@@ -224,13 +241,14 @@ def main(namespace):
         while True:
             print("The filesystem appears to be corrupted.")
             utime.sleep(3)
+
     sys.path[:] = freeze(*modules)
     if applied_log:
         log_commands(applied_log)
     sys.argv[:] = []
     gc.collect()
-    sys.modules["micropython"].kbd_intr(3)
+    sys.modules["micropython"].kbd_intr(_CTRL_C)
     # main.py does not run after an exception in boot.py, nor if a host has switched on raw mode.
     if run("boot.py", namespace) and not settings.get("raw"):
         run("main.py", namespace)
-    sys.modules["micropython"].kbd_intr(3)
+    sys.modules["micropython"].kbd_intr(_CTRL_C)

@@ -27,24 +27,26 @@ settings = {}
 flash = None
 partitions = []  # (type, subtype, address, bytes, label)
 rtc = None
-rtc_time = {}  # "offset_us", once the RTC has been set. Unlike on a chip, a reset loses it
+# This dict has the key "offset_us" once the RTC has been set. Unlike on a chip, a reset loses it.
+rtc_time = {}
 supervisor = None
 router = None  # a file with the router's channel, if it has moved
 link = None
 heap_of_fakes = 0  # bytes in use before the firmware starts
-ballast = None  # fills the part of the heap that a chip does not have
+ballast = None  # objects that fill the part of the heap that a chip does not have
 in_frames = 0  # bytes of ESP-IDF memory held by frames in the transmit queue
 ticks_us = utime.ticks_us
 _timers = {}  # the number of a running timer -> (its activation, its callback, the machine.Timer)
-_starts = 0  # of all timers
+_starts = 0  # how often any timer has been started
 i2c = {}  # address -> a further I2C device
 pads = {}  # pin -> (the level that the chip drives or None, the level of its pull)
-wake_sources = {}  # only the timer ends a virtual board's deep sleep
+# The wake sources are ignored: only the timer ends a virtual board's deep sleep.
+wake_sources = {}
 _most_in_use = 0  # the limit of the heap's present step
 words = {}  # address -> an object with read() and write(word), for machine.mem32
 
 
-def tell(message):
+def tell(message: dict) -> None:
     """Send a line of JSON to the supervisor.
 
     Errors are ignored: they mean that the supervisor has exited, and this board is about to be
@@ -56,9 +58,10 @@ def tell(message):
         pass
 
 
-def end(reason, **details):
+def end(reason: str, **details: object) -> None:
     """Reset the chip. This never returns, and no except or finally block runs."""
-    if reason == "soft":  # Wi-Fi stays on
+    # Wi-Fi stays on through a soft reset.
+    if reason == "soft":
         import network
 
         details["wlan"] = network.survivors()
@@ -67,52 +70,58 @@ def end(reason, **details):
         utime.sleep(1)
 
 
-def read_input(pin, kind, usual):
+def read_input(pin: int, kind: str, usual: object) -> object:
     """Return the input at `pin`: 1 if its button is held down, otherwise `usual`."""
     return 1 if kind == "button" and pin in settings.get("held", ()) else usual
 
 
-def set_pad(pin, output, pull):
+def set_pad(pin: int, output: float | None, pull: int) -> None:
     pads[pin] = output, pull
 
 
-def read_pin(pin):
+def read_pin(pin: int) -> int:
     """Return the level at `pin`. A held button pulls it away from its resistor."""
-    output, pull = pads.get(pin, (1 if pin in settings.get("high_pins", ()) else None, 0))
-    return pull ^ read_input(pin, "button", 0) if output is None else int(output > 0)
+    output_at_boot = 1 if pin in settings.get("high_pins", ()) else None
+    output, pull = pads.get(pin, (output_at_boot, 0))
+    if output is None:
+        return pull ^ read_input(pin, "button", 0)
+    return 1 if output > 0 else 0
 
 
-def watch(pin, on_edge):
+def watch(pin: int, on_edge: object) -> None:
     """Register `on_edge` for button presses. Buttons never change while a virtual board runs."""
 
 
-def explain(text, advice):
+def explain(text: str, advice: str) -> str:
     """Return the `text` of an error as a chip words it."""
     return text
 
 
-def start_timer(number, period_ms, is_periodic, callback, timer):
+def start_timer(
+    number: int, period_ms: int, is_periodic: bool, callback: object, timer: object
+) -> None:
     """Have the supervisor schedule `callback(timer)` whenever the timer `number` expires."""
     global _starts
     _starts += 1
+    # An activation identifies both the timer and this start of it, in one integer.
     activation = _starts * _TIMERS + number
     _timers[number] = activation, callback, timer
     call = id(_ring), activation
     tell({"timer": number, "ms": period_ms, "is_periodic": is_periodic, "call": call})
 
 
-def stop_timer(number):
+def stop_timer(number: int) -> None:
     _timers.pop(number, None)
 
 
-def _ring(activation):
+def _ring(activation: int) -> None:
     """Run a timer's callback, unless that timer has since been stopped or restarted."""
     latest, callback, timer = _timers.get(activation % _TIMERS, (None, None, None))
     if latest == activation:
         callback(timer)
 
 
-def memory_left():
+def memory_left() -> int:
     """Return the bytes that MicroPython's heap leaves for ESP-IDF, and so for Wi-Fi.
 
     As on a chip, the heap collects its garbage before it takes a further step. Collecting at every
@@ -130,21 +139,22 @@ def memory_left():
     return _LEFT_AT_LAST
 
 
-def heap_free():
-    """Return a chip's gc.mem_free() on a node: that of both areas, and what a third could have."""
+def heap_free() -> int:
+    """Return a chip's gc.mem_free(): the free bytes of two heap areas, plus a possible third."""
     most, spare = _GROWTH_STEPS[-1]
     third_area = max(0, memory_left() - in_frames)
-    if heap_in_use() > most:  # the heap has taken that area
+    if heap_in_use() > most:
+        # The heap has already taken the third area.
         most += spare - _LEFT_AT_LAST
     return max(0, most - heap_in_use()) + third_area
 
 
-def heap_in_use():
+def heap_in_use() -> int:
     """Return the heap usage in bytes, scaled to that of a chip."""
     return (gc.mem_alloc() - heap_of_fakes) // _HEAP_RATIO
 
 
-def panic():
+def panic() -> None:
     """Crash, as a chip does if Wi-Fi is used before a WLAN object exists (measured)."""
     print("Guru Meditation Error: Core  1 panic'ed (LoadProhibited). Exception was unhandled.")
     end("panic")
@@ -153,7 +163,7 @@ def panic():
 class AirLink:
     """The socket to the air (airlink.py)."""
 
-    def __init__(self, port, mac):
+    def __init__(self, port: int, mac: bytes) -> None:
         self.mac = mac
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.connect(socket.getaddrinfo("127.0.0.1", port)[0][-1])
@@ -166,11 +176,11 @@ class AirLink:
         self.send = self._socket.send
         self.fileno = self._socket.fileno
 
-    def wait(self, ms):
+    def wait(self, ms: int) -> None:
         """Wait up to `ms` for a datagram."""
         self._poll.poll(ms)
 
-    def receive(self):
+    def receive(self) -> bytes | None:
         """Return the next datagram, or None. Returning None does not allocate."""
         for _ in self._poll.ipoll(0):
             return self._socket.recv(self._longest)

@@ -11,142 +11,163 @@ import nor
 
 HEAP_DATA = 4
 _NVS_BYTES = 500
+_NAME_MAX = 15  # the longest namespace or key in NVS
+_ANY_SUBTYPE = 0xFF
+
+# The operations of a block device (extmod/vfs.h).
+_INIT = 1
+_DEINIT = 2
+_SYNC = 3
+_BLOCK_COUNT = 4
+_BLOCK_SIZE = 5
+_BLOCK_ERASE = 6
 
 _ERRORS = {
-    -258: "ESP_ERR_INVALID_ARG",
-    -260: "ESP_ERR_INVALID_SIZE",
-    -4354: "ESP_ERR_NVS_NOT_FOUND",
-    -4357: "ESP_ERR_NVS_NOT_ENOUGH_SPACE",
-    -4361: "ESP_ERR_NVS_KEY_TOO_LONG",
+    "INVALID_ARG": -258,
+    "INVALID_SIZE": -260,
+    "NVS_NOT_FOUND": -4354,
+    "NVS_NOT_ENOUGH_SPACE": -4357,
+    "NVS_KEY_TOO_LONG": -4361,
 }
 
 
-def _error(number):
-    return OSError(number, _ERRORS[number])
+def _error(name: str) -> OSError:
+    return OSError(_ERRORS[name], "ESP_ERR_" + name)
 
 
-def idf_heap_info(capabilities):
+def idf_heap_info(capabilities: int) -> list:
     """Return [(total, free, largest free block, minimum free)] for the heap that Wi-Fi uses."""
     left = max(0, _chip.memory_left() - _chip.in_frames)
     return [(113840, left, left, left)]
 
 
 class Partition:
+    """A partition of the flash image, as a block device."""
+
     TYPE_APP = 0
     TYPE_DATA = 1
     BOOT = 0
     RUNNING = 1
 
-    def __init__(self, which, block_size=4096):
+    def __init__(self, which: int | str, block_size: int = 4096) -> None:
         if block_size != nor.SECTOR:
             raise ValueError("a virtual board has blocks of 4096 bytes only")
         if which == Partition.RUNNING:
             which = "factory"
         for entry in _chip.partitions:
-            if entry[4] == which:
+            _, _, address, size, label = entry
+            if label == which:
                 self._entry = entry
                 break
         else:
             raise OSError(errno.ENOENT)
-        self._address = self._entry[2]
-        self._size = self._entry[3]
+        self._address = address
+        self._size = size
 
     @staticmethod
-    def find(type=TYPE_APP, subtype=0xFF, label=None, block_size=4096):
+    def find(
+        type: int = TYPE_APP,
+        subtype: int = _ANY_SUBTYPE,
+        label: str | None = None,
+        block_size: int = 4096,
+    ) -> list:
         return [
-            Partition(entry[4], block_size)
-            for entry in _chip.partitions
-            if entry[0] == type
-            and (subtype == 0xFF or entry[1] == subtype)
-            and (label is None or entry[4] == label)
+            Partition(its_label, block_size)
+            for its_type, its_subtype, _, _, its_label in _chip.partitions
+            if its_type == type
+            and subtype in (_ANY_SUBTYPE, its_subtype)
+            and label in (None, its_label)
         ]
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "<Partition type=%d, subtype=%d, address=%d, size=%d, label=%s, encrypted=0>" % (
             self._entry
         )
 
-    def info(self):
+    def info(self) -> tuple:
         return self._entry + (False,)
 
-    def _at(self, block, offset, size):
+    def _at(self, block: int, offset: int, size: int) -> int:
         """Check a range against the partition's bounds, and return its flash address."""
         at = block * nor.SECTOR + offset
         if at < 0:
-            raise _error(-258)
+            raise _error("INVALID_ARG")
         if at + size > self._size or at >= self._size:
-            raise _error(-260)
+            raise _error("INVALID_SIZE")
         return self._address + at
 
-    def readblocks(self, block, buffer, offset=0):
+    def readblocks(self, block: int, buffer: bytearray, offset: int = 0) -> None:
         if not len(buffer):
-            raise _error(-258)
+            raise _error("INVALID_ARG")
         _chip.flash.read(self._at(block, offset, len(buffer)), buffer)
 
-    def writeblocks(self, block, buffer, offset=None):
+    def writeblocks(self, block: int, buffer: bytearray, offset: int | None = None) -> None:
         """Write `buffer`. Without an offset, erase the range first, in whole sectors."""
         if offset is None:
             at = self._at(block, 0, len(buffer))
             if len(buffer) % nor.SECTOR:
-                raise _error(-260)
+                raise _error("INVALID_SIZE")
             for sector in range(at, at + len(buffer), nor.SECTOR):
                 _chip.flash.erase(sector)
         else:
             at = self._at(block, offset, len(buffer))
         _chip.flash.program(at, buffer)
 
-    def ioctl(self, op, arg=0):
-        if op == 4:
+    def ioctl(self, op: int, arg: int = 0) -> int | None:
+        if op == _BLOCK_COUNT:
             return self._size // nor.SECTOR
-        if op == 5:
+        if op == _BLOCK_SIZE:
             return nor.SECTOR
-        if op == 6:
+        if op == _BLOCK_ERASE:
             _chip.flash.erase(self._at(arg, 0, nor.SECTOR))
             return 0
-        if op in (1, 2, 3):
+        if op in (_INIT, _DEINIT, _SYNC):
             return 0
 
 
 class _Storage:
     """All NVS values, stored as the JSON {"namespace/key": integer} in the `nvs` partition."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         data = bytearray(_NVS_BYTES)
         self._address = Partition("nvs").info()[2]
         _chip.flash.read(self._address, data)
         self.numbers = {} if data[0] == 0xFF else json.loads(data)
 
-    def set(self, name, value):
+    def set(self, name: str, value: int) -> None:
         # NVS writes a new value before it erases the old one, so updates fail when it is full.
         if len(json.dumps(self.numbers) + json.dumps({name: value})) > _NVS_BYTES:
-            raise _error(-4357)
+            raise _error("NVS_NOT_ENOUGH_SPACE")
         self.numbers[name] = value
         self._save()
 
-    def erase(self, name):
+    def erase(self, name: str) -> None:
         del self.numbers[name]
         self._save()
 
-    def _save(self):
+    def _save(self) -> None:
         text = json.dumps(self.numbers)
         _chip.flash.replace(self._address, text + " " * (_NVS_BYTES - len(text)))
 
 
 class NVS:
+    """A namespace of the non-volatile storage. All namespaces share one _Storage."""
+
     _storage = None
 
-    def __init__(self, namespace):
-        NVS._storage = NVS._storage or _Storage()
-        self._namespace = namespace[:15]
+    def __init__(self, namespace: str) -> None:
+        if NVS._storage is None:
+            NVS._storage = _Storage()
+        self._namespace = namespace[:_NAME_MAX]
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "<NVS namespace>"
 
-    def _name(self, key):
+    def _name(self, key: str) -> str:
         # Reading and erasing silently truncate long keys (measured).
-        return self._namespace + "/" + key[:15]
+        return self._namespace + "/" + key[:_NAME_MAX]
 
-    def set_i32(self, key, value):
+    def set_i32(self, key: str, value: int) -> None:
         if not isinstance(value, int):
             raise TypeError("can't convert %s to int" % type(value).__name__)
         if not -(2**31) < value < 2**31:
@@ -154,18 +175,18 @@ class NVS:
         name = self._name(key)
         if self._storage.numbers.get(name) == value:
             return
-        if len(key) > 15:
-            raise _error(-4361)
+        if len(key) > _NAME_MAX:
+            raise _error("NVS_KEY_TOO_LONG")
         self._storage.set(name, value)
 
-    def get_i32(self, key):
+    def get_i32(self, key: str) -> int:
         if self._name(key) not in self._storage.numbers:
-            raise _error(-4354)
+            raise _error("NVS_NOT_FOUND")
         return self._storage.numbers[self._name(key)]
 
-    def erase_key(self, key):
+    def erase_key(self, key: str) -> None:
         self.get_i32(key)
         self._storage.erase(self._name(key))
 
-    def commit(self):
+    def commit(self) -> None:
         """Do nothing: each value is written when it is set."""

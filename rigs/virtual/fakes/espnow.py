@@ -61,10 +61,17 @@ _QUEUE_TIMEOUT_MS = const(2000)
 _QUEUE_MAX = const(32)
 _SENDING = const(186)  # bytes of memory overhead per queued frame
 _FOR_EVER_MS = const(300_000)  # effectively unlimited
-_LOOK_MS = const(100)  # measuring the heap is slow, so the result is cached for this long
+# Measuring the heap is slow, so the result is cached for this long.
+_LOOK_MS = const(100)
 _LEAK_AFTER = _chip.settings.get("leak_after", 0)
 _TORN_EVERY = _chip.settings.get("torn_every", 700)
 _WAKE = bytes((airlink.WAKE,))
+# The requests of a stream (py/stream.h).
+_POLL = const(3)
+_GET_FILENO = const(10)
+# The fields in the second word of a dict (py/obj.h).
+_READ_ONLY = const(2)
+_LENGTH_SHIFT = const(3)
 
 _ERRORS = {
     "NOT_INIT": -12389,
@@ -77,11 +84,11 @@ _ERRORS = {
 _HAS_ONE_RATE = bool(_chip.settings.get("has_eui64"))
 
 
-def _error(name):
+def _error(name: str) -> OSError:
     return OSError(_ERRORS[name], "ESP_ERR_ESPNOW_" + name)
 
 
-def _address(value):
+def _address(value: bytes) -> bytes:
     data = memoryview(value)
     if len(data) != ADDR_LEN:
         raise ValueError("invalid buffer length")
@@ -91,23 +98,26 @@ def _address(value):
 class _PeersTable(dict):
     """{MAC: [RSSI, ticks_ms of arrival]} of every station ever received from.
 
-    The dict is read-only. Its second word (py/obj.h) holds 8 times the length, plus 2 while it is
-    read-only.
+    The dict is read-only until the firmware clears a flag in the dict's second word. `read` and
+    `write` provide that word to machine.mem32.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self._is_locked = True
         _chip.words[id(self) + 4] = self
 
-    def read(self):
-        return 8 * len(self) + 2 * self._is_locked
+    def read(self) -> int:
+        word = len(self) << _LENGTH_SHIFT
+        if self._is_locked:
+            word |= _READ_ONLY
+        return word
 
-    def write(self, word):
-        if word >> 3 != len(self):
+    def write(self, word: int) -> None:
+        if word >> _LENGTH_SHIFT != len(self):
             _chip.panic()
-        self._is_locked = bool(word & 2)
+        self._is_locked = bool(word & _READ_ONLY)
 
-    def note(self, mac, rssi, ms):
+    def note(self, mac: bytes, rssi: int, ms: int) -> bytes:
         """Update an entry, and return the MAC object that is the table's key."""
         for known in self:
             if known == mac:
@@ -117,17 +127,19 @@ class _PeersTable(dict):
         self._is_locked = True
         return mac
 
-    def __setitem__(self, key, value):
+    def __setitem__(self, key: bytes, value: list) -> None:
         raise TypeError("")
 
-    def clear(self):
+    def clear(self) -> None:
         if self._is_locked:
             raise TypeError("")
         super().clear()
 
 
 class _ESPNow(io.IOBase):
-    def __init__(self):
+    """The ESP-NOW driver. `_sent - _answered` frames are waiting in its transmit queue."""
+
+    def __init__(self) -> None:
         self.peers_table = _PeersTable()
         self._buffer = None  # received bytes; None while inactive
         self._buffer_bytes = 0
@@ -145,22 +157,26 @@ class _ESPNow(io.IOBase):
         self._looked_ms = None
         self._broadcasts = 0
         self._serial = 0
-        self._answered_serial = 0  # only completions after this serial are counted
+        # Only the completions of frames after this serial number are counted.
+        self._answered_serial = 0
         self._is_polled = False
         self._is_woken = False
-        # Buffers that were truncated to a short message. The next call restores their length.
+        # These buffers were truncated to a short message. The next call restores their length.
         self._shortened = deque((), 8)
-        self._items = [None, bytearray(MAX_DATA_LEN)]  # irecv() and recv() reuse it
+        # irecv() and recv() reuse this list.
+        self._items = [None, bytearray(MAX_DATA_LEN)]
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "<ESPNow object>"
 
-    def active(self, on=None):
+    def active(self, on: bool | None = None) -> bool:
         if on:
             self._check_driver()
-        if on is not None and bool(on) != (self._buffer is not None):
+        is_active = self._buffer is not None
+        if on is not None and bool(on) != is_active:
             self._reserved = bytearray(self._rxbuf) if on else None  # the memory of the real buffer
-            self._drain()  # discard earlier frames
+            # Frames that arrived before this change are discarded.
+            self._drain()
             if on:
                 self._buffer = bytearray()
                 self._buffer_bytes = self._rxbuf
@@ -172,10 +188,13 @@ class _ESPNow(io.IOBase):
                 self._answered_serial = self._serial
         return self._buffer is not None
 
-    def config(self, name=None, *, rxbuf=None, rate=None):
+    def config(
+        self, name: str | None = None, *, rxbuf: int | None = None, rate: int | None = None
+    ) -> int | None:
         if name == "rxbuf":
             return self._rxbuf
-        self._rxbuf = rxbuf or self._rxbuf
+        if rxbuf:
+            self._rxbuf = rxbuf
         if rate is not None:
             if not any(map(network.driver.is_active, (network.STA_IF, network.AP_IF))):
                 raise OSError(errno.ENOENT)
@@ -184,21 +203,21 @@ class _ESPNow(io.IOBase):
             network.driver.rate = rate
             network.driver.publish()
 
-    def stats(self):
+    def stats(self) -> tuple:
         self._drain()
         return self._sent, self._answered, 0, self._rx_packets, self._dropped
 
-    def _check_driver(self):
+    def _check_driver(self) -> None:
         if not network.driver.interfaces:
             _chip.panic()
 
-    def _check_active(self):
+    def _check_active(self) -> None:
         if self._buffer is None:
             raise _error("NOT_INIT")
 
     # --- peers ---
 
-    def add_peer(self, mac):
+    def add_peer(self, mac: bytes) -> None:
         self._check_driver()
         mac = _address(mac)
         self._check_active()
@@ -208,20 +227,20 @@ class _ESPNow(io.IOBase):
 
     # --- receiving ---
 
-    def any(self):
+    def any(self) -> bool:
         self._check_active()
         self._drain()
         self._stay_readable()
         return len(self._buffer) > 0
 
-    def irecv(self, timeout_ms=_FOR_EVER_MS):
+    def irecv(self, timeout_ms: int = _FOR_EVER_MS) -> list | tuple:
         return self._items if self.recvinto(self._items, timeout_ms) else (None, None)
 
-    def recv(self, timeout_ms=_FOR_EVER_MS):
+    def recv(self, timeout_ms: int = _FOR_EVER_MS) -> list | tuple:
         mac, message = self.irecv(timeout_ms)
         return (None, None) if mac is None else [mac, bytes(message)]
 
-    def recvinto(self, items, timeout_ms=_FOR_EVER_MS):
+    def recvinto(self, items: list, timeout_ms: int = _FOR_EVER_MS) -> int:
         self._check_active()
         if not isinstance(items, list) or len(items) < 2:
             raise ValueError("ESPNow.recvinto(): Invalid argument")
@@ -232,17 +251,20 @@ class _ESPNow(io.IOBase):
             raise ValueError("invalid buffer length")
         if not self._wait(timeout_ms):
             return 0
+
         magic, length, ms, rssi = struct.unpack(_LAYOUT, self._take(_HEADER))
         mac = None
         body = None
         if magic == _MAGIC and length <= len(memoryview(message)):
             mac = self._take(ADDR_LEN)
-            body = mac and self._take(length)
+            if mac is not None:
+                body = self._take(length)
         if body is None:
             if _V2:
                 self._buffer = bytearray()
             self._stay_readable()
             raise ValueError("ESPNow.recv(): buffer error")
+
         message[:length] = body
         items[0] = self.peers_table.note(mac, rssi, ms)
         if len(items) >= 4:
@@ -254,7 +276,7 @@ class _ESPNow(io.IOBase):
         self._stay_readable()
         return length
 
-    def _take(self, count):
+    def _take(self, count: int) -> bytes | None:
         """Consume `count` bytes from the buffer. If it has fewer, consume none and return None."""
         if len(self._buffer) < count:
             return None
@@ -262,7 +284,7 @@ class _ESPNow(io.IOBase):
         self._buffer[:count] = b""
         return data
 
-    def _wait(self, timeout_ms):
+    def _wait(self, timeout_ms: int) -> bool:
         """Receive until the buffer holds a header. Return False after `timeout_ms`."""
         start = utime.ticks_ms()
         while True:
@@ -270,15 +292,17 @@ class _ESPNow(io.IOBase):
             if len(self._buffer) >= _HEADER:
                 return True
             left_ms = timeout_ms - utime.ticks_diff(utime.ticks_ms(), start)
+            # A negative timeout never expires.
             if left_ms <= 0 <= timeout_ms:
                 return False
             _chip.link.wait(min(left_ms, 100) if timeout_ms >= 0 else 100)
 
-    def _drain(self):
+    def _drain(self) -> None:
         """Put all frames that have arrived into the buffer, as the Wi-Fi task does."""
         if self._partial_frame is not None:
             self._finish(*self._partial_frame)
-        while self._partial_frame is None:  # otherwise the other core is still writing a frame
+        # While a frame is partial, the other core is still writing it, and later frames must wait.
+        while self._partial_frame is None:
             datagram = _chip.link.receive()
             if not datagram:
                 return
@@ -289,13 +313,14 @@ class _ESPNow(io.IOBase):
             elif self._buffer is not None:
                 self._store(datagram)
 
-    def _store(self, frame):
+    def _store(self, frame: bytes) -> None:
         arrive_us, rssi, length, _ = airlink.unpack_frame(frame)
         if _PACKET + length >= self._buffer_bytes - 1 - len(self._buffer):
             self._dropped += 1
             return
         ms = time._host_to_ms(arrive_us) & 0xFFFFFFFF
-        missing = airlink.FRAME_HEADER + length - len(frame)  # long frames arrive truncated
+        # Long frames arrive truncated, and `_finish` pads them to their full length.
+        missing = airlink.FRAME_HEADER + length - len(frame)
         # The v1 length field has 8 bits, so a longer v2 frame corrupts the buffer.
         length &= 0xFFFF if _V2 else 0xFF
         self._buffer.extend(struct.pack(_LAYOUT, _MAGIC, length, ms, rssi))
@@ -306,7 +331,7 @@ class _ESPNow(io.IOBase):
         else:
             self._finish(*partial_frame)
 
-    def _finish(self, data, missing):
+    def _finish(self, data: bytes, missing: int) -> None:
         self._partial_frame = None
         self._buffer.extend(data)
         self._buffer.extend(bytes(max(0, missing)))
@@ -314,20 +339,23 @@ class _ESPNow(io.IOBase):
 
     # --- polling ---
 
-    def ioctl(self, request, flags):
+    def ioctl(self, request: int, flags: int) -> int:
         """Implement the stream ioctls for poll(), which waits on the socket. Always writable."""
         self._is_polled = True
-        if request == 10:
+        if request == _GET_FILENO:
             self._stay_readable()
             return _chip.link.fileno()
-        if request != 3:
+        if request != _POLL:
             return -errno.EINVAL
         if self._buffer is None:
             return 0
         self._drain()
-        return (select.POLLOUT | (select.POLLIN if self._buffer else 0)) & flags
+        events = select.POLLOUT
+        if self._buffer:
+            events |= select.POLLIN
+        return events & flags
 
-    def _stay_readable(self):
+    def _stay_readable(self) -> None:
         """Send ourselves a datagram, so that poll() keeps reporting buffered data."""
         if self._is_polled and not self._is_woken and self._buffer:
             self._is_woken = True
@@ -335,7 +363,7 @@ class _ESPNow(io.IOBase):
 
     # --- sending ---
 
-    def send(self, mac, message, sync=True):
+    def send(self, mac: bytes, message: bytes, sync: bool = True) -> bool:
         """Broadcast `message`, whichever peer `mac` names. With `sync`, wait until it is sent."""
         self._check_active()
         message = memoryview(message)
@@ -351,7 +379,7 @@ class _ESPNow(io.IOBase):
             self._settle()
         return True
 
-    def _transmit(self, message):
+    def _transmit(self, message: bytes) -> None:
         if not network.driver.is_active(network.STA_IF):
             raise _error("IF")
         self._broadcasts += 1
@@ -360,17 +388,18 @@ class _ESPNow(io.IOBase):
         free_slots = 0 if leaked else min(_QUEUE_MAX, self._memory_left() // size)
         if not self._wait_for_answers(free_slots - 1, _QUEUE_TIMEOUT_MS):
             raise _error("NO_MEM")
+
         self._serial = (self._serial + 1) & 0xFFFF
         _chip.link.send(airlink.pack_send(_chip.link.mac, self._serial, message))
         self._sent += 1
         self._sizes.append(size)
         _chip.in_frames += size
 
-    def _settle(self):
+    def _settle(self) -> None:
         if not self._wait_for_answers(0, _RESPONSE_TIMEOUT_MS):
             raise OSError(errno.ETIMEDOUT)
 
-    def _wait_for_answers(self, most, timeout_ms):
+    def _wait_for_answers(self, most: int, timeout_ms: int) -> bool:
         """Wait until at most `most` frames are queued. Return False after `timeout_ms`."""
         self._drain()
         start = utime.ticks_ms()
@@ -378,19 +407,22 @@ class _ESPNow(io.IOBase):
             left_ms = timeout_ms - utime.ticks_diff(utime.ticks_ms(), start)
             if left_ms <= 0:
                 return False
-            _chip.link.wait(min(left_ms, 10))  # scheduled functions run meanwhile
+            # The waits are short, so that scheduled functions can run between them.
+            _chip.link.wait(min(left_ms, 10))
             self._drain()
         return True
 
-    def _answer(self, serial):
+    def _answer(self, serial: int) -> None:
         """Handle a transmit completion."""
         if self._sizes:
             _chip.in_frames -= self._sizes.popleft()
-        if (self._answered_serial - serial) & 0xFFFF >= 0x8000:
+        # Serial numbers wrap at 16 bits.
+        is_newer = (self._answered_serial - serial) & 0xFFFF >= 0x8000
+        if is_newer:
             self._answered_serial = serial
             self._answered += 1
 
-    def _memory_left(self):
+    def _memory_left(self) -> int:
         now_ms = utime.ticks_ms()
         if self._looked_ms is None or utime.ticks_diff(now_ms, self._looked_ms) >= _LOOK_MS:
             self._looked_ms = now_ms
@@ -401,6 +433,6 @@ class _ESPNow(io.IOBase):
 _radio = _ESPNow()
 
 
-def ESPNow():
+def ESPNow() -> _ESPNow:
     """Return the singleton, because all ESPNow objects share one driver."""
     return _radio

@@ -23,11 +23,13 @@ _CLOSE = 4
 _GET_FILENO = 10
 
 
-def __getattr__(name):
+def __getattr__(name: str) -> object:
     return getattr(_host, name)
 
 
-def getaddrinfo(host, port, family=0, kind=0, protocol=0, flags=0):
+def getaddrinfo(
+    host: str, port: int, family: int = 0, kind: int = 0, protocol: int = 0, flags: int = 0
+) -> list:
     host = host or "0.0.0.0"
     if all(part.isdigit() and int(part) < 256 for part in host.split(".")):
         return [(_host.AF_INET, kind or _host.SOCK_STREAM, protocol, host, (host, port))]
@@ -38,7 +40,7 @@ def getaddrinfo(host, port, family=0, kind=0, protocol=0, flags=0):
     raise OSError(_EAI_FAIL)
 
 
-def _on_loopback(address):
+def _on_loopback(address: tuple) -> bytes:
     host, port = getaddrinfo(*address)[0][-1]
     if (host, port) in _NAME_SERVERS:
         port = _chip.settings["dns_port"]
@@ -48,13 +50,15 @@ def _on_loopback(address):
 
 
 class socket(io.IOBase):
-    def __init__(self, *arguments):
+    """A socket of the host that takes an ESP32's addresses, and reaches only the loopback."""
+
+    def __init__(self, *arguments: int) -> None:
         self._socket = _host.socket(*arguments)
 
-    def __getattr__(self, name):
+    def __getattr__(self, name: str) -> object:
         return getattr(self._socket, name)
 
-    def ioctl(self, request, argument):
+    def ioctl(self, request: int, argument: int) -> int:
         if request == _POLL:
             poller = select.poll()
             poller.register(self._socket, argument)
@@ -64,11 +68,11 @@ class socket(io.IOBase):
             return 0
         return self._socket.fileno() if request == _GET_FILENO else -errno.EINVAL
 
-    def bind(self, address):
+    def bind(self, address: tuple) -> None:
         self._socket.bind(_on_loopback(address))
 
-    def connect(self, address):
+    def connect(self, address: tuple) -> None:
         self._socket.connect(_on_loopback(address))
 
-    def sendto(self, data, address):
+    def sendto(self, data: bytes, address: tuple) -> int:
         return self._socket.sendto(data, _on_loopback(address))

@@ -33,7 +33,7 @@ _NOWHERE = ("0.0.0.0", "0.0.0.0", "0.0.0.0", "0.0.0.0")
 class _Driver:
     """The Wi-Fi driver: one radio and one channel for both interfaces."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.interfaces = {}
         self.station = WifiDriver(
             clock=lambda: utime.ticks_diff(utime.ticks_ms(), _BOOT_MS),
@@ -44,24 +44,24 @@ class _Driver:
         self.rate = 0  # the transmit rate, set by espnow.py
 
     @property
-    def channel(self):
+    def channel(self) -> int:
         return self.station.channel
 
-    def publish(self):
+    def publish(self) -> None:
         flags = 0
         if any(map(self.is_active, (STA_IF, AP_IF))):
             flags = airlink.RADIO | self.rate << airlink.RATE_SHIFT
         _chip.link.send(airlink.pack_state(_chip.link.mac, self.channel, flags))
 
-    def has_long_range(self):
+    def has_long_range(self) -> bool:
         return bool(self.interfaces[STA_IF]._values["protocol"] & WLAN.PROTOCOL_LR)
 
-    def is_active(self, number):
+    def is_active(self, number: int) -> bool:
         interface = self.interfaces.get(number)
         return interface is not None and interface._active
 
 
-def _access_points():
+def _access_points() -> list:
     """Return the router as it is now, if there is one in range."""
     router = _chip.settings.get("wifi")
     if router is None:
@@ -75,6 +75,8 @@ driver = _Driver()
 
 
 class WLAN:
+    """A Wi-Fi interface. As on a chip, there is only one object for each interface."""
+
     IF_STA = 0
     IF_AP = 1
     PM_NONE = 0
@@ -83,12 +85,13 @@ class WLAN:
     PROTOCOL_DEFAULT = 7
     PROTOCOL_LR = 8
 
-    def __new__(cls, interface=STA_IF):
+    def __new__(cls, interface: int = STA_IF) -> "WLAN":
         if interface not in (STA_IF, AP_IF):
             raise ValueError("invalid WLAN interface identifier")
         self = driver.interfaces.get(interface)
         if self is None:
-            self = driver.interfaces[interface] = object.__new__(cls)
+            self = object.__new__(cls)
+            driver.interfaces[interface] = self
             self._number = interface
             self._active = False
             self._values = {
@@ -102,13 +105,14 @@ class WLAN:
             }
         return self
 
-    def __init__(self, interface=STA_IF):
-        pass  # a second call returns the same object, and must not reset it
+    def __init__(self, interface: int = STA_IF) -> None:
+        # A second call of WLAN() returns the same object, and must not reset it.
+        pass
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return "<WLAN>"
 
-    def active(self, on=None):
+    def active(self, on: bool | None = None) -> bool:
         if on is not None and bool(on) != self._active:
             self._active = bool(on)
             if not on and self._number == STA_IF:
@@ -116,7 +120,7 @@ class WLAN:
             driver.publish()
         return self._active
 
-    def config(self, *names, **values):
+    def config(self, *names: str, **values: object) -> object:
         if names and values:
             raise TypeError("either pos or kw args are allowed")
         if names:
@@ -124,7 +128,7 @@ class WLAN:
         for name, value in values.items():
             self._set(name, value)
 
-    def _get(self, name):
+    def _get(self, name: str) -> object:
         if name == "mac":
             mac = _chip.link.mac
             return mac[:5] + bytes([(mac[5] + self._number) & 0xFF])
@@ -138,18 +142,19 @@ class WLAN:
             raise OSError("Wifi Not Started")
         return 0 if name == "pm" and not self._active else self._values[name]
 
-    def _set(self, name, value):
+    def _set(self, name: str, value: object) -> None:
         if name != "channel" and name not in self._values:
             raise ValueError("unknown config param")
-        if not self._active and (
-            name == "txpower" or (name == "channel" and self._number == STA_IF)
-        ):
-            raise OSError("Wifi Not Started")
-        if not self._active and (name == "pm" or (name == "ssid" and driver.is_active(STA_IF))):
-            raise OSError("Wifi Invalid Mode")
+        if not self._active:
+            if name == "txpower" or (name == "channel" and self._number == STA_IF):
+                raise OSError("Wifi Not Started")
+            if name == "pm" or (name == "ssid" and driver.is_active(STA_IF)):
+                raise OSError("Wifi Invalid Mode")
+
         if name == "channel":
             # On the official image, an access point exists only on the channels 1 to 11.
-            if not 1 <= value <= (11 if driver.is_active(AP_IF) else 14):
+            last_channel = 11 if driver.is_active(AP_IF) else 14
+            if not 1 <= value <= last_channel:
                 raise RuntimeError("Wifi Unknown Error 0x0102")
             if self._number == STA_IF or value != driver.channel:
                 driver.station.config(channel=value)
@@ -161,23 +166,23 @@ class WLAN:
                 driver.station.config(**{name: value})
             self._values[name] = value
 
-    def connect(self, ssid=None, key=None):
+    def connect(self, ssid: str | None = None, key: str | None = None) -> None:
         if not self._active:
             raise OSError("Wifi Invalid Mode")
         driver.station.connect(ssid, key)
 
-    def disconnect(self):
+    def disconnect(self) -> None:
         if not self._active:
             raise OSError("Wifi Not Started")
         driver.station.disconnect()
 
-    def isconnected(self):
+    def isconnected(self) -> bool:
         return self.status() == STAT_GOT_IP
 
-    def status(self, *name):
+    def status(self, *name: str) -> int | None:
         return driver.station.status(*name) if self._number == STA_IF else None
 
-    def ifconfig(self):
+    def ifconfig(self) -> tuple:
         if self._number == AP_IF and self._active:
             return ("192.168.4.1", "255.255.255.0", "192.168.4.1", "0.0.0.0")
         if self.isconnected():
@@ -185,7 +190,7 @@ class WLAN:
         return _NOWHERE
 
 
-def restore(channel, active_interfaces):
+def restore(channel: int, active_interfaces: list) -> None:
     """Restore the interfaces after a soft reset."""
     driver.station.channel = channel
     for number in active_interfaces:
@@ -193,7 +198,7 @@ def restore(channel, active_interfaces):
     driver.publish()
 
 
-def survivors():
+def survivors() -> tuple | None:
     """Return the (channel, active interfaces) that survive a soft reset, or None without a WLAN."""
     if not driver.interfaces:
         return None

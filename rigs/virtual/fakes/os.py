@@ -27,24 +27,24 @@ from uos import (  # noqa: F401
 _Uname = namedtuple("", ("sysname", "nodename", "release", "version", "machine"))
 
 
-def ilistdir(*path):
+def ilistdir(*path: str) -> object:
     """List a folder, hiding the frozen modules, which are not files on a chip."""
     return (entry for entry in _host.ilistdir(*path) if entry[0] != ".frozen")
 
 
-def listdir(*path):
+def listdir(*path: str) -> list:
     return [entry[0] for entry in ilistdir(*path)]
 
 
-def urandom(n):
+def urandom(n: int) -> bytes:
     return _host.urandom(n) if n else b""
 
 
-def sync():
+def sync() -> None:
     """Do nothing, as on a chip with littlefs: only flush() or close() makes a file durable."""
 
 
-def uname():
+def uname() -> tuple:
     return _Uname(
         "esp32",
         "esp32",
@@ -58,13 +58,14 @@ _second = None  # a second console
 
 
 class _BothConsoles(io.IOBase):
-    def write(self, data):
+    def write(self, data: bytes) -> int:
         sys.stdout.write(data)
         if _second is not None:
             try:
                 _second.write(data.replace(b"\n", b"\r\n"))
             except MemoryError:
-                pass  # on a chip, `print` needs no heap
+                # On a chip, `print` needs no heap, so it must not fail here either.
+                pass
         return len(data)
 
 
@@ -73,7 +74,7 @@ _both = _BothConsoles()
 builtins.print = lambda *values, file=_both, **options: _print(*values, file=file, **options)
 
 
-def dupterm(stream=None, index=0):
+def dupterm(stream: io.IOBase | None = None, index: int = 0) -> io.IOBase | None:
     """Set the second console. It gets what `print` writes; dupterm_notify() reads its input."""
     global _second
     previous = _second
@@ -81,7 +82,7 @@ def dupterm(stream=None, index=0):
     return previous
 
 
-def dupterm_notify(stream):
+def dupterm_notify(stream: io.IOBase | None) -> None:
     """Read the second console. Only Ctrl-C has an effect: the supervisor sends an interrupt."""
     typed = bytearray(1)
     if _second is not None and _second.readinto(typed) and typed == b"\x03":

@@ -5,11 +5,19 @@ the main loop polls `step`.
 """
 
 import time
+from collections.abc import Sequence
 from pathlib import Path
+from random import Random
 
-from raftnow.host_ui.client.link import clock_ms
+from raftnow.host_ui.client.link import Link, clock_ms
 from raftnow.host_ui.client.reads import REACHABLE_MS
-from raftnow.host_ui.client.requests import DONE, STATE_INDETERMINATE, STATE_REJECTED, Reading
+from raftnow.host_ui.client.requests import (
+    DONE,
+    STATE_INDETERMINATE,
+    STATE_REJECTED,
+    Command,
+    Reading,
+)
 from raftnow.raft.message import COMMITTED, INDETERMINATE, LEASE, LINEARIZABLE, REJECTED, STALE
 from raftnow.tools.sim.checks.linearizability import Applied, OperationHistory, Read, Write
 
@@ -17,6 +25,7 @@ KEYS = "012345abcdef"
 THINK_S = 0.15  # mean think time between a response and the next request
 TRIES = 5  # maximum attempts for a write with an indeterminate result
 RETRY_PROBABILITY = 0.8  # the probability of each retry
+_ANY_NODE_PROBABILITY = 0.03  # the share of requests that may go to an unreachable node
 # New values are this far apart, so that additions do not turn one into another.
 _APART = 1 << 10
 _DELTA_MAX = 100
@@ -30,17 +39,17 @@ def now_us() -> int:
 class Notes:
     """The operation history, and the state that all clients share."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.history = OperationHistory()
         self.seen = {}  # key -> the last value that any client has read
         self._value = 0
 
-    def new_value(self):
+    def new_value(self) -> int:
         """Return a value that has never been written."""
         self._value += _APART
         return self._value
 
-    def changed(self, client, called_us, command):
+    def changed(self, client: str, called_us: int, command: Command) -> None:
         """Record a write, with the result that `command` has now."""
         code = COMMITTED if command.state == DONE else INDETERMINATE
         if command.state == STATE_REJECTED:
@@ -56,17 +65,21 @@ class Notes:
         )
         self.history.writes.append(write)
 
-    def read(self, client, called_us, reading):
+    def read(self, client: str, called_us: int, reading: Reading) -> None:
         """Record a read of the store by `client`."""
-        if reading.values is None:
-            return  # no node answered, so there is nothing to check
+        values = reading.values_as(dict)
+        if values is None:
+            # No node has answered, so there is nothing to check.
+            return
+        assert reading.boot is not None
+
         if reading.level != STALE:
-            self.seen.update(reading.values)
+            self.seen.update(values)
         read = Read(
             client=client,
             called_us=called_us,
             returned_us=now_us(),
-            values=reading.values,
+            values=values,
             level=reading.level,
             boot=(reading.node, *reading.boot),
         )
@@ -85,7 +98,9 @@ class Notes:
 class SoakClient:
     """A client that sends random requests to `nodes` over `link`. `name` must be one word."""
 
-    def __init__(self, name, link, nodes, random, notes):
+    def __init__(
+        self, name: str, link: Link, nodes: Sequence[int], random: Random, notes: Notes
+    ) -> None:
         self.name = name
         self.is_active = True
         self._link = link
@@ -99,10 +114,10 @@ class SoakClient:
         self._next_s = time.monotonic() + random.uniform(0, THINK_S)
 
     @property
-    def idle(self):
+    def idle(self) -> bool:
         return self._asked is None
 
-    def step(self):
+    def step(self) -> None:
         """Send a request if one is due, or record a response. Call this repeatedly."""
         if self._asked is None:
             if self.is_active and time.monotonic() >= self._next_s:
@@ -111,16 +126,17 @@ class SoakClient:
             self.end()
             self._next_s = time.monotonic() + self._random.expovariate(1 / THINK_S)
 
-    def end(self):
+    def end(self) -> None:
         """Record the pending request with its current result, even if it has not finished."""
         if isinstance(self._asked, Reading):
             self._notes.read(self.name, self._called_us, self._asked)
         elif self._asked is not None:
             self._notes.changed(self.name, self._called_us, self._asked)
-            self.commits += self._asked.state == DONE
+            if self._asked.state == DONE:
+                self.commits += 1
         self._asked = None
 
-    def _node(self):
+    def _node(self) -> int:
         """Pick a node that was recently reachable or, occasionally, any node."""
         nodes = self._link.client.nodes
         reachable = [
@@ -128,20 +144,21 @@ class SoakClient:
             for node in self._nodes
             if node in nodes and clock_ms() - nodes[node].last_seen_ms < REACHABLE_MS
         ]
-        if not reachable or self._random.random() < 0.03:
+        if not reachable or self._random.random() < _ANY_NODE_PROBABILITY:
             reachable = self._nodes
         return self._random.choice(reachable)
 
-    def _ask(self):
+    def _ask(self) -> None:
         random = self._random
         client = self._link.client
-        kind = random.choices(("set", "add", "cas", "read"), (30, 15, 20, 35))[0]
+        kind = random.choices(("set", "add", "cas", "read"), weights=(30, 15, 20, 35))[0]
         self._called_us = now_us()
         self._tries = 1
         if kind == "read":
-            level = random.choices((LINEARIZABLE, LEASE, STALE), (40, 30, 30))[0]
+            level = random.choices((LINEARIZABLE, LEASE, STALE), weights=(40, 30, 30))[0]
             self._asked = client.read(self._node(), clock_ms(), level)
             return
+
         key = random.choice(KEYS)
         if kind == "set":
             arguments = (self._notes.new_value(),)
@@ -151,9 +168,9 @@ class SoakClient:
             arguments = (self._notes.seen.get(key), self._notes.new_value())
         self._asked = client.ask(kind, self._node(), key, arguments, clock_ms())
 
-    def _retry(self):
+    def _retry(self) -> bool:
         """Maybe retry an indeterminate write with the same sequence number. Return True if so."""
-        if self._asked is None or self._asked.state != STATE_INDETERMINATE:
+        if not isinstance(self._asked, Command) or self._asked.state != STATE_INDETERMINATE:
             return False
         if self._tries == TRIES or self._random.random() > RETRY_PROBABILITY:
             return False
@@ -161,5 +178,6 @@ class SoakClient:
         try:
             self._link.client.retry(self._asked, self._node(), clock_ms())
         except ValueError:
-            return False  # the session already has newer writes
+            # The write cannot be retried, because its session already has newer writes.
+            return False
         return True

@@ -4,31 +4,48 @@ Up to three faults overlap for a few seconds. Then everything is healed, and a p
 """
 
 from collections import Counter
+from collections.abc import Callable
 from random import Random
 
 from raftnow.host_ui.client.faults import LASTING, Fault, FaultError, FaultInjector
-from raftnow.host_ui.client.link import clock_ms
+from raftnow.host_ui.client.link import Link, clock_ms
+from rigs.virtual.cluster import VirtualCluster
 
 _FIRST_S = 1.5
 _FAULT_PHASE_S = 5
 _REST_S = 4
-FAULTS = ("kill", "kill", "blackout", "pause", "pause", "partition", "partition", "cut", "mute")
-FAULTS += ("deafen", "step-down", "time-out", "transfer", "remove", "add")
+# A fault that is listed twice is twice as likely.
+FAULTS = (
+    "kill",
+    "kill",
+    "blackout",
+    "pause",
+    "pause",
+    "partition",
+    "partition",
+    "cut",
+    "mute",
+    "deafen",
+    "step-down",
+    "time-out",
+    "transfer",
+    "remove",
+    "add",
+)
 
 
 def schedule(seed: int, seconds: float) -> list[tuple[float, str]]:
     """Return the fault schedule as a sorted list of (time in s, one of FAULTS or "heal")."""
-    random = Random("%d/schedule" % seed)
+    random = Random(f"{seed}/schedule")
     events = []
     begin_s = _FIRST_S
     while begin_s < seconds:
         for _ in range(random.randint(1, 3)):
-            events.append(
-                (random.uniform(begin_s, begin_s + _FAULT_PHASE_S / 2), random.choice(FAULTS))
-            )
+            at_s = random.uniform(begin_s, begin_s + _FAULT_PHASE_S / 2)
+            events.append((at_s, random.choice(FAULTS)))
         events.append((begin_s + _FAULT_PHASE_S, "heal"))
         begin_s += _FAULT_PHASE_S + random.uniform(1, _REST_S)
-    return sorted(event for event in events if event[0] < seconds)
+    return sorted((at_s, kind) for at_s, kind in events if at_s < seconds)
 
 
 class Nemesis:
@@ -42,7 +59,14 @@ class Nemesis:
         on_progress: Called with a message for each fault.
     """
 
-    def __init__(self, demo, link, events, random, on_progress):
+    def __init__(
+        self,
+        demo: VirtualCluster,
+        link: Link,
+        events: list[tuple[float, str]],
+        random: Random,
+        on_progress: Callable[[str], object],
+    ) -> None:
         self.done = Counter()  # injected faults, by kind
         self.is_healed = True
         self._events = list(reversed(events))
@@ -59,7 +83,7 @@ class Nemesis:
         """The time of the next event in the schedule, or None if there is none."""
         return self._events[-1][0] if self._events else None
 
-    def step(self):
+    def step(self) -> None:
         """Execute the next event of the schedule."""
         at_s, kind = self._events.pop()
         if kind == "heal":
@@ -70,11 +94,12 @@ class Nemesis:
         try:
             self._injector.do(fault, clock_ms())
         except FaultError:
-            return  # this fault needs a leader, and there is none
+            # This fault needs a leader, and there is none.
+            return
         self.done[kind] += 1
         self._on_progress(f"{at_s:6.1f} s  {fault}")
 
-    def _fault(self, kind):
+    def _fault(self, kind: str) -> Fault:
         """Pick a fault of this kind. Half of them target the leader, which does the most harm."""
         random = self._random
         nodes = list(self._nodes)
@@ -83,7 +108,9 @@ class Nemesis:
         random.shuffle(nodes)
         leader = self._link.leader()
         if leader is not None and random.random() < 0.5:
+            # This sort moves the leader to the front.
             nodes.sort(key=leader.__ne__)
+
         count = random.randint(1, max(1, len(nodes) // 2))
         some = tuple(nodes[:count])
         others = tuple(nodes[count:])
@@ -91,17 +118,18 @@ class Nemesis:
         groups = (some, others) if kind in ("partition", "cut") else (some,)
         return Fault(kind, groups, amount, _FAULT_PHASE_S // 2 if kind in LASTING else None)
 
-    def heal(self):
+    def heal(self) -> None:
         """Switch all boards on. Removed nodes rejoin by themselves, and other faults expire."""
         self.is_healed = True
         for node in self._nodes:
-            # A board whose process exited by itself counts as a reset.
-            self._switched_on += self._demo.boards.state(self._demo.board(node)) == "off"
+            # A board whose process exited by itself is "dead", so its next boot counts as a reset.
+            if self._demo.boards.state(self._demo.board(node)) == "off":
+                self._switched_on += 1
             self._demo.start(node)
 
-    def resets(self):
+    def resets(self) -> int:
         """Return how often boards have crashed and restarted by themselves."""
         return self._boots() - self._switched_on
 
-    def _boots(self):
+    def _boots(self) -> int:
         return sum(map(self._demo.boards.boots, self._demo.boards.names))

@@ -2,11 +2,13 @@
 
 import select
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from random import Random, SystemRandom
 
 from raftnow.firmware.node.admin import MEMBERS
+from raftnow.host_ui.client.client import ReceivedFrame
 from raftnow.host_ui.client.link import Link, LinkError, clock_ms
 from raftnow.host_ui.client.requests import DONE
 from raftnow.raft.message import APPEND, COMMITTED, LEASE, LINEARIZABLE, STALE, VOTER
@@ -17,11 +19,12 @@ from rigs.virtual.soak.clients import Notes, SoakClient, now_us
 from rigs.virtual.soak.nemesis import Nemesis, schedule
 
 NODES = 5
-# The collector accepts four clients: these, and the nemesis.
+# The collector accepts four links, and the nemesis needs one of them.
 LINKS = 3
 CLIENTS_A_LINK = 3
 HISTORY = DATA / "soak" / "history.txt"
-SETTLE_S = 60  # for a leader, all voters, a write and equal stores after the last fault
+# After the last fault, the cluster has this long to recover: see `_Soak.settle`.
+SETTLE_S = 60
 DRAIN_S = 30  # time for pending requests to finish after the last fault
 STEP_S = 0.01
 # Flash operations take time, so that power cuts can interrupt them. They are faster than on a real
@@ -35,7 +38,7 @@ SETTINGS = {"promote_ms": 2000}
 def run(
     minutes: float,
     seed: int | None = None,
-    on_progress=print,
+    on_progress: Callable[[str], object] = print,
     nodes: int = NODES,
     calm: bool = False,
     history: Path = HISTORY,
@@ -62,11 +65,14 @@ def run(
     """
     if seed is None:
         seed = SystemRandom().randrange(1_000_000)
-    on_progress("seed %d" % seed)
+    on_progress(f"seed {seed}")
     history.parent.mkdir(parents=True, exist_ok=True)
     applied_log = history.resolve().with_name("applied.txt")
     applied_log.write_text("")
-    options: dict = {"applied_log": str(applied_log), **({} if calm else FLASH)}
+    options: dict = {"applied_log": str(applied_log)}
+    if not calm:
+        options |= FLASH
+
     with (
         VirtualCluster("soak", nodes, root=root, seed=seed, settings=SETTINGS, **options) as demo,
         ExitStack() as links,
@@ -80,13 +86,15 @@ def run(
             # Save the history even if the run was interrupted.
             soak.notes.load_applied(applied_log)
             history.write_text(str(soak.notes.history))
+
     changes = len(soak.leaders) - 1
     if calm and changes:
-        wrong.append("the leader changed %d times, though there were no faults" % changes)
+        wrong.append(f"the leader changed {changes} times, though there were no faults")
     writes = soak.notes.history.writes
     operations = len(writes) + len(soak.notes.history.reads)
-    for line in [*wrong, "checking %d operations" % operations]:
+    for line in [*wrong, f"checking {operations} operations"]:
         on_progress(line)
+
     try:
         check(soak.notes.history)
         is_linearizable = True
@@ -99,7 +107,7 @@ def run(
         "operations": operations,
         "minutes": minutes,
         "seed": seed,
-        "changes_committed": sum(write.code == COMMITTED for write in writes),
+        "changes_committed": len([write for write in writes if write.code == COMMITTED]),
         "wrong": wrong,
         "leader_changes": changes,
         "faults": dict(sorted(soak.nemesis.done.items())),
@@ -108,7 +116,16 @@ def run(
 
 
 class _Soak:
-    def __init__(self, demo, events, seed, on_progress, links):
+    """The clients and the nemesis of one soak test. `links` closes the links that it opens."""
+
+    def __init__(
+        self,
+        demo: VirtualCluster,
+        events: list[tuple[float, str]],
+        seed: int,
+        on_progress: Callable[[str], object],
+        links: ExitStack,
+    ) -> None:
         self.notes = Notes()
         self.leaders = {}  # term -> nodes that sent Append in that term
         self._nodes = demo.cluster.nodes
@@ -116,17 +133,15 @@ class _Soak:
         self._open = lambda: links.enter_context(Link.to(demo.cluster, self._on_frame))
         self._watch = self._open()
         self._watch.wait_leader(SETTLE_S)
-        rng = Random("%d/nemesis" % seed)
+        rng = Random(f"{seed}/nemesis")
         self.nemesis = Nemesis(demo, self._watch, events, rng, on_progress)
         self._links = [self._open() for _ in range(LINKS)]
         self._clients = []
         for number, link in enumerate(self._links * CLIENTS_A_LINK, 1):
-            rng = Random("%d/%d" % (seed, number))
-            self._clients.append(
-                SoakClient("client%d" % number, link, self._nodes, rng, self.notes)
-            )
+            rng = Random(f"{seed}/{number}")
+            self._clients.append(SoakClient(f"client{number}", link, self._nodes, rng, self.notes))
 
-    def run(self, seconds):
+    def run(self, seconds: float) -> None:
         """Inject faults and send requests for `seconds`, then drain the pending requests."""
         begin_s = time.monotonic()
         while (next_s := self.nemesis.next_s) is not None:
@@ -136,10 +151,12 @@ class _Soak:
                 begin_s = time.monotonic() - next_s
             self.nemesis.step()
         self._step_until(begin_s + seconds)
+
         self.nemesis.heal()
         before = [(client, client.commits) for client in self._clients]
         end_s = time.monotonic() + SETTLE_S
         self._step_until(end_s, lambda: all(client.commits > count for client, count in before))
+
         for client in self._clients:
             client.is_active = False
         self._step_until(time.monotonic() + DRAIN_S, lambda: all(c.idle for c in self._clients))
@@ -148,7 +165,7 @@ class _Soak:
         for link in [self._watch, *self._links]:
             link.close()
 
-    def _count_series(self):
+    def _count_series(self) -> None:
         """Commit a write that nothing overwrites, so that every later read shows if it is lost."""
         end_s = time.monotonic() + SETTLE_S
         while time.monotonic() < end_s:
@@ -160,11 +177,11 @@ class _Soak:
             if command.state == DONE:
                 return
 
-    def _step_until(self, end_s, is_over=lambda: False):
+    def _step_until(self, end_s: float, is_over: Callable[[], bool] = lambda: False) -> None:
         while time.monotonic() < end_s and not is_over():
             self._step()
 
-    def _step(self):
+    def _step(self) -> None:
         links = [self._watch, *self._links]
         select.select(links, [], [], STEP_S)
         for link in links:
@@ -173,21 +190,22 @@ class _Soak:
         for client in self._clients:
             client.step()
 
-    def _on_frame(self, received):
+    def _on_frame(self, received: ReceivedFrame) -> None:
         message = received.message
         if message is not None and message.type == APPEND and not received.ours:
             self.leaders.setdefault(message.term, set()).add(message.src)
 
-    def settle(self):
+    def settle(self) -> list[str]:
         """Check that the healed cluster recovers, and return a message for each failure.
 
         All voters must be back, a write must commit, and all stores must be equal.
         """
         wrong = [
-            "nodes %s all led in term %d" % (sorted(leaders), term)
+            f"nodes {sorted(leaders)} all led in term {term}"
             for term, leaders in self.leaders.items()
             if len(leaders) > 1
         ]
+
         # A new link has no state from before the cluster was healed.
         self._watch = self._open()
         end_s = time.monotonic() + SETTLE_S
@@ -201,27 +219,29 @@ class _Soak:
                     if time.monotonic() > end_s:
                         raise LinkError(failure)
             except LinkError as error:
-                wrong.append("%d s after the last fault: %s" % (SETTLE_S, error))
+                wrong.append(f"{SETTLE_S} s after the last fault: {error}")
                 break
+
         resets = self.nemesis.resets()
         if resets:
-            text = "nodes have crashed and restarted %d times: read crash.log and console.log"
-            wrong.append(text % resets)
+            wrong.append(
+                f"nodes have crashed and restarted {resets} times: read crash.log and console.log"
+            )
         return wrong
 
-    def _all_vote(self):
+    def _all_vote(self) -> bool:
         reading = self._watch.read(self._watch.wait_leader(SETTLE_S), 5, part=MEMBERS)
-        voters = sum(role == VOTER for _, _, role, _ in reading.values or ())
-        return voters == self._voters
+        roles = [role for _, _, role, _ in reading.values_as(tuple) or ()]
+        return roles.count(VOTER) == self._voters
 
-    def _write(self):
+    def _write(self) -> bool:
         called_us = now_us()
         value = self.notes.new_value()
         command = self._watch.set(None, 0, value, 15)
         self.notes.changed("final", called_us, command)
         return command.state == DONE
 
-    def _equal(self):
+    def _equal(self) -> bool:
         """Return whether the reads of every level through every node all agree."""
         stores = []
         for node in self._nodes:
