@@ -18,7 +18,7 @@ memory_broker.py     an in-memory Wi-Fi router and MQTT broker; it runs on Micro
 rng.py               random numbers that are identical on CPython and MicroPython
 workers.py           worker processes for campaigns
 clock.py             simulated time, shared by the host's code, virtual boards and the demo
-demo_clock.py        puts the demo's threads on that time
+demo_clock.py        runs the demo's threads in simulated time
 interpreter.py       starts MicroPython's Unix port, through run_micropython.py
 libraries.py         fetches the MicroPython libraries that an example and tests use
 official_images.py   provides the official MicroPython images without micropython.org

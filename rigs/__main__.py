@@ -44,7 +44,7 @@ def sim(
         str, typer.Option(help="Only these traits and kinds of faults, like timed,replays,loss")
     ] = "",
     profile: ProfileName = "",
-):
+) -> None:
     """Run the simulator once, with random faults and all checkers.
 
     With --only replays --seconds 3600, an attacker replays old frames for an hour.
@@ -64,15 +64,15 @@ def fuzz(
     seconds: Seconds = 30,
     seed: FirstSeed = 0,
     profile: ProfileName = "",
-):
+) -> None:
     """Run the simulator with many seeds, until an invariant is violated.
 
-    With 100 runs or more, every kind of event must occur in 30 % of them.
+    With 100 runs or more, every kind of event must occur in 30 % of the runs.
     """
     from rigs.fuzz import campaign
 
     seed = seed or int(time.time())
-    progress("the first seed is %d" % seed)
+    progress(f"the first seed is {seed}")
     try:
         report(campaign.fuzz(runs, nodes, seconds, seed, profile))
     except ValueError as error:
@@ -84,7 +84,7 @@ def flaky(
     paths: Annotated[list[str] | None, typer.Argument(help="Only these files or folders.")] = None,
     runs: Annotated[int, typer.Option(min=1, help="The number of seeds.")] = 3,
     seed: FirstSeed = 0,
-):
+) -> None:
     """Run the fast tests with other seeds and in shuffled order.
 
     The report has the command that repeats each failure.
@@ -98,11 +98,11 @@ def flaky(
 @group.command()
 def shrink(
     seed: Annotated[int, typer.Argument(help="The seed of a run that failed in 'fuzz'.")],
-    nodes: Annotated[int, typer.Option(min=0, max=20, help="As in that run.")] = 0,
-    seconds: Annotated[float, typer.Option(min=1, help="As in that run.")] = 30,
+    nodes: Annotated[int, typer.Option(min=0, max=20, help="The same as in the failed run.")] = 0,
+    seconds: Annotated[float, typer.Option(min=1, help="The same as in the failed run.")] = 30,
     limit: Annotated[float, typer.Option(min=1, help="Stop trying after this many seconds.")] = 600,
     profile: ProfileName = "",
-):
+) -> None:
     """Reduce a failing fuzz run to a short scenario, and print it."""
     from rigs.fuzz import shrink as shrinker
 
@@ -116,7 +116,7 @@ def shrink(
 def explore(
     states: Annotated[int, typer.Option(min=1, help="Stop after this many states.")] = 1_500_000,
     seconds: Annotated[float, typer.Option(min=1, help="Stop after this many seconds.")] = 600,
-):
+) -> None:
     """Visit every state that three nodes can reach, up to a limit."""
     from rigs.explore.search import explore as run
 
@@ -131,7 +131,7 @@ def spec(
     ] = None,
     seed: FirstSeed = 0,
     save: Annotated[bool, typer.Option("--save", help="Keep the results for the docs.")] = False,
-):
+) -> None:
     """Model-check the TLA+ specification, and validate runs of the code against it."""
     from rigs.spec import campaign
 
@@ -142,8 +142,8 @@ def spec(
 
 @group.command()
 def mutants(
-    only: Annotated[str, typer.Option(help="Only those with this text in their name.")] = "",
-):
+    only: Annotated[str, typer.Option(help="Only the mutants with this text in their name.")] = "",
+) -> None:
     """Apply known bugs one at a time: the tests must detect each."""
     from rigs.mutants.campaign import mutants as run
 
@@ -154,7 +154,7 @@ def mutants(
 def powercuts(
     seeds: Annotated[int, typer.Option(min=1, help="The number of runs.")] = 200,
     first_seed: Annotated[int, typer.Option(min=0, help="The seed of the first run.")] = 1,
-):
+) -> None:
     """Cut the power before and during every write to flash: no data may be lost."""
     from rigs import powercuts as campaign
 
@@ -169,7 +169,7 @@ def bench(
     minutes: Annotated[
         float, typer.Option(min=0.1, help="Simulated minutes of each long run.")
     ] = 10,
-):
+) -> None:
     """Measure latency, load, airtime and recovery in the simulator.
 
     Each benchmark prints a table, and writes build/bench/NAME.json. The command fails after a
@@ -183,10 +183,10 @@ def bench(
 @group.command()
 def costs(
     mhz: Annotated[int, typer.Option(min=80, help="The frequency of the emulated chip.")] = 240,
-):
+) -> None:
     """Measure the simulator's cost table with the official MicroPython. It needs a C compiler.
 
-    It writes tools/sim/timing/costs.json.
+    The table is written to tools/sim/timing/costs.json.
     """
     from rigs.costs import table
 
@@ -199,7 +199,7 @@ def ram(
         str,
         typer.Option(help="Only this measurement, like 'gateway', 'overload' or 'basics'."),
     ] = "",
-):
+) -> None:
     """Measure how much of a board's memory is left for an app, with the official MicroPython."""
     from rigs.ram import measure
 
@@ -216,7 +216,7 @@ def soak(
     calm: Annotated[
         bool, typer.Option("--calm", help="Without faults: then the leader must not change.")
     ] = False,
-):
+) -> None:
     """Run virtual boards with random faults, and check the clients' history."""
     from rigs.virtual.soak.soak import run
 
@@ -227,13 +227,13 @@ def soak(
 def home_assistant(
     hass: Annotated[str, typer.Option(help="Home Assistant's executable.")] = "hass",
     seconds: Annotated[
-        float, typer.Option(min=0, help="Leave it running for this many seconds, to look at it.")
+        float, typer.Option(min=0, help="Keep Home Assistant running for this many seconds.")
     ] = 0,
     screenshot: Annotated[str, typer.Option(help="Save the thermostat's card in this file.")] = "",
-):
+) -> None:
     """Test virtual boards with a real Home Assistant.
 
-    CONTRIBUTING.md says how to install what it needs.
+    CONTRIBUTING.md says how to install what this test needs.
     """
     from rigs.virtual import home_assistant as home_assistant_rig
 
@@ -241,7 +241,7 @@ def home_assistant(
 
 
 @group.command()
-def regen():
+def regen() -> None:
     """Update the generated parts of docs/, the scenarios' output, subset.txt and palette.css."""
     from raftnow.host_ui.model import style
     from raftnow.tools.app import subset
@@ -255,19 +255,22 @@ def regen():
     (ROOT / "host_ui" / "web_ui" / "palette.css").write_text(style.css())
     for path in tables.DOCUMENTS:
         path.write_text(tables.rewritten(path, path.read_text()))
+
     try:
         for each in scenarios.load_all():
             each.rewrite()
     except scenario.ScenarioError as error:
         fail(str(error))
+
     try:
         report.write_documents()
-    except UserError as error:  # only a note: it is normal to have run a single benchmark
+    except UserError as error:
+        # This is no failure, because it is normal to have run only some of the benchmarks.
         progress(str(error))
 
 
 @group.command()
-def screenshots():
+def screenshots() -> None:
     """Take the screenshots in docs/, and the README's lines of the tour, from the demo."""
     if not has_screen():
         os.environ["QT_QPA_PLATFORM"] = "offscreen"

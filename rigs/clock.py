@@ -34,13 +34,19 @@ from types import SimpleNamespace
 from typing import Any, Protocol
 
 NEVER = math.inf
-_POLL_US = 10  # a poll that finds nothing takes this long, so that a loop of polls cannot stop time
+# A poll that finds nothing takes this long, so that a loop of polls cannot stop time.
+_POLL_US = 10
 _JOIN_S = 0.005
-_IDLE_US = 10_000  # in real time, tasks are asked at least this often what they wait for
-_LAG_US = 50_000  # in real time, the clock catches up with a delay of at most this
-_STARTS_US = range(1 << 40, 1 << 42)  # 13 to 51 days, in which a 30-bit count of ms wraps
-_UNIX_NS = 1_767_225_600 * 10**9  # what `time.time_ns` returns at time 0: the year 2026 begins
-_TIME = struct.Struct("d")  # between the clocks of two processes, in us
+# The real-time clock asks its tasks at least this often what they wait for.
+_IDLE_US = 10_000
+# The real-time clock makes up for a delay of at most this length.
+_LAG_US = 50_000
+# A clock starts between day 13 and day 51, a span in which a 30-bit count of ms wraps.
+_STARTS_US = range(1 << 40, 1 << 42)
+# At simulated time 0, `time.time_ns` returns the start of the year 2026.
+_UNIX_NS = 1_767_225_600 * 10**9
+# The clocks of two processes exchange times in this format, in us.
+_TIME = struct.Struct("d")
 
 _real_time = SimpleNamespace(**vars(time))
 _real_select = select.select
@@ -61,11 +67,12 @@ class Task(Protocol):
 class _Waiter:
     """A thread that waits for a deadline or for files."""
 
-    def __init__(self, due_us: float, readers: Sequence = (), writers: Sequence = ()):
+    def __init__(self, due_us: float, readers: Sequence = (), writers: Sequence = ()) -> None:
         self.due_us = due_us
         self.readers = readers
         self.writers = writers
-        self.gate = threading.Lock()  # released when it is the thread's turn
+        # The clock releases this lock when it is the thread's turn.
+        self.gate = threading.Lock()
         self.gate.acquire()
 
     def waits_for(self) -> tuple[float, Sequence]:
@@ -76,14 +83,14 @@ class Clock:
     """A discrete-event scheduler. Get one from `simulated_time` or `real_time`.
 
     Attributes:
-        now_us: The current time. It starts at a random one.
-        lock: Hold it to change a Task from a thread that is not a participant.
+        now_us: The current time. Its first value is random.
+        lock: A thread that is not a participant must hold this lock to change a Task.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.now_us = random.SystemRandom().choice(_STARTS_US)
         self.lock = threading.RLock()
-        self._thread_id = threading.get_ident()  # of the thread whose turn it is
+        self._thread_id = threading.get_ident()  # the thread whose turn it is
         self._waiting: list[Task | _Waiter] = []
         self._due: deque[Task | _Waiter] = deque()
 
@@ -102,7 +109,7 @@ class Clock:
         return self._thread_id == threading.get_ident()
 
     def wait(self, due_us: float, readers: Sequence = (), writers: Sequence = ()) -> None:
-        """Let the others run until `due_us`, or until one of the files is ready."""
+        """Let the other participants run until `due_us`, or until one of the files is ready."""
         waiter = _Waiter(due_us, readers, writers)
         self.add(waiter)
         try:
@@ -134,9 +141,11 @@ class Clock:
         writers = [
             file for task in self._waiting if isinstance(task, _Waiter) for file in task.writers
         ]
+
         readable, writable, _ = _real_select(readers, writers, (), 0)
         if not (readable or writable) and next_us > self.now_us:
             self._advance(next_us, readers, writers)
+
         for task, due_us, files in waits:
             can_read = readable and any(file in readable for file in files)
             can_write = isinstance(task, _Waiter) and any(file in writable for file in task.writers)
@@ -145,7 +154,8 @@ class Clock:
 
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
         """Let time pass until `next_us`, or until one of the files is ready."""
-        if next_us == NEVER:  # only something outside the simulation can end this wait
+        if next_us == NEVER:
+            # Only something outside the simulation can end this wait.
             _real_select(readers, writers, ())
         else:
             self.now_us = int(next_us)
@@ -157,7 +167,7 @@ class _RealTimeClock(Clock):
     If the host cannot keep up, the clock falls behind, and its tasks still miss no deadline.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         super().__init__()
         self.is_running = True
         self._behind_us = 0
@@ -189,15 +199,20 @@ class _RealTimeClock(Clock):
 class _ChildClock(Clock):
     """The clock of a process from `run_python`, which is one participant of its parent's clock."""
 
-    def __init__(self, channel: int, epoll: int):
+    def __init__(self, channel: int, epoll: int) -> None:
         super().__init__()
         self._channel = channel
-        self._epoll = select.epoll.fromfd(epoll)  # the parent waits for it
+        # The parent shares this epoll object, and wakes this process when a file is ready.
+        self._epoll = select.epoll.fromfd(epoll)
         self._read_time()
 
     def _advance(self, next_us: float, readers: Sequence, writers: Sequence) -> None:
         for file in {*readers, *writers}:
-            events = select.EPOLLIN * (file in readers) | select.EPOLLOUT * (file in writers)
+            events = 0
+            if file in readers:
+                events |= select.EPOLLIN
+            if file in writers:
+                events |= select.EPOLLOUT
             self._epoll.register(file, events)
         os.write(self._channel, _TIME.pack(next_us))
         self._read_time()
@@ -217,7 +232,8 @@ def simulated_time(clock: Clock | None = None) -> Iterator[Clock]:
     """Put the calling thread on simulated time. Blocks that overlap share one clock."""
     global _shared, _users
     install()
-    _shared = _shared or clock or Clock()
+    if _shared is None:
+        _shared = clock or Clock()
     _users += 1
     try:
         yield _shared
@@ -244,7 +260,7 @@ def real_time() -> Iterator[Clock]:
 def install() -> None:
     """Replace each way to tell the time or to wait. Outside simulated time, they work as before.
 
-    Call it early, so that it also reaches the modules that use `from time import monotonic`.
+    Call this early, before any module runs `from time import monotonic` and keeps the original.
     """
     from serial.serialutil import Timeout
 
@@ -259,7 +275,8 @@ def install() -> None:
         (select, "select", _select),
         (selectors.DefaultSelector, "select", _select_events),  # asyncio
         (Timeout, "TIME", staticmethod(time.monotonic)),  # pyserial
-        (subprocess, "time", _real_time),  # it sleeps while a child process exits
+        # `subprocess` sleeps while a child process exits, which takes real time.
+        (subprocess, "time", _real_time),
         (server, "Thread", _thread_on_my_clock),  # the USB link
     ):
         setattr(owner, name, replacement)
@@ -298,7 +315,9 @@ def _sleep(seconds: float) -> None:
         _real_time.sleep(seconds)
 
 
-def _select(readers: Sequence, writers: Sequence, errors: Sequence, timeout=None) -> tuple:
+def _select(
+    readers: Sequence, writers: Sequence, errors: Sequence, timeout: float | None = None
+) -> tuple:
     clock = _my_clock()
     if not clock or any(map(_is_tcp, [*readers, *writers])):
         return _real_select(readers, writers, errors, timeout)
@@ -324,11 +343,12 @@ class Thread(threading.Thread):
     """A thread that takes part in simulated time. Start and join it inside `simulated_time`."""
 
     def start(self) -> None:
-        assert _shared is not None, "start it inside simulated_time()"
+        assert _shared is not None, "start the thread inside simulated_time()"
         self._clock = _shared
         self._first_turn = _Waiter(_shared.now_us)
         self._has_ended = False
-        self.daemon = True  # if it outlives its clock, it waits forever
+        # A thread that outlives its clock waits forever, and must not keep the process alive.
+        self.daemon = True
         self._clock.add(self._first_turn)
         super().start()
 
@@ -374,8 +394,9 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
         epoll = stack.enter_context(select.epoll())
         ours, theirs = map(stack.enter_context, socket.socketpair())
         outputs = [stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(2)]
+
         files = theirs.fileno(), epoll.fileno()
-        code = "from rigs.clock import _run_child; _run_child(%d, %d)" % files
+        code = f"from rigs.clock import _run_child; _run_child({theirs.fileno()}, {epoll.fileno()})"
         command = [sys.executable, "-c", code, module, *map(str, arguments)]
         child = subprocess.Popen(
             command,
@@ -388,12 +409,14 @@ def run_python(module: str, *arguments: object, **options: Any) -> subprocess.Co
         stack.enter_context(child)
         stack.callback(child.kill)
         theirs.close()
+
         with contextlib.suppress(ConnectionError):
             ours.send(_TIME.pack(clock.now_us))
             while request := ours.recv(_TIME.size):
                 clock.wait(_TIME.unpack(request)[0], [epoll])
                 ours.send(_TIME.pack(clock.now_us))
         child.wait()
+
         for output in outputs:
             output.seek(0)
         stdout, stderr = (output.read() for output in outputs)

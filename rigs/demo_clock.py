@@ -12,7 +12,7 @@ from rigs import clock
 
 @contextlib.contextmanager
 def demos_in_simulated_time() -> Iterator[None]:
-    """Enter simulated time, in which the threads of each Demo that is then created take part."""
+    """Enter simulated time. The threads of each Demo created in the block take part in it."""
     threads = SimpleNamespace(Thread=clock.Thread, Event=threading.Event)
     with (
         clock.simulated_time(),

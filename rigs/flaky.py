@@ -25,7 +25,7 @@ def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str]
     commands = []
     for seed in seeds:
         failed = _failures(seed, *_ON_ALL_CORES, "--shuffle", *paths)
-        on_progress("seed %d: %d failed" % (seed, len(failed)))
+        on_progress(f"seed {seed}: {len(failed)} failed")
         for test in failed:
             commands.append(_command(seed, test, paths))
             on_progress(commands[-1])
@@ -34,9 +34,17 @@ def hunt(seeds: Iterable[int], paths: Sequence[str], on_progress: Callable[[str]
 
 def _command(seed: int, test: str, paths: Sequence[str]) -> str:
     """Return the shortest run in which `test` fails again: alone, with its file, or with all."""
-    shorter = [test], ["--shuffle", test.partition("::")[0]]
-    words = next((run for run in shorter if test in _failures(seed, *run)), ["--shuffle", *paths])
-    return "make test SEED=%d ARGS=%s" % (seed, shlex.quote(shlex.join(words).replace("$", "$$")))
+    alone = [test]
+    with_its_file = ["--shuffle", test.partition("::")[0]]
+    if test in _failures(seed, *alone):
+        words = alone
+    elif test in _failures(seed, *with_its_file):
+        words = with_its_file
+    else:
+        words = ["--shuffle", *paths]
+
+    escaped_for_make = shlex.join(words).replace("$", "$$")
+    return f"make test SEED={seed} ARGS={shlex.quote(escaped_for_make)}"
 
 
 def _failures(seed: int, *arguments: str) -> list[str]:

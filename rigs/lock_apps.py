@@ -8,7 +8,8 @@ from textwrap import indent
 
 OUTPUT = 5
 LEFT_ON = "was still on"  # what an app prints if it finds its output on when it starts
-BLOCK = "time.sleep_us(20_000_000)"  # like a TLS handshake, and unlike time.sleep, it blocks
+# This call blocks the node, as a TLS handshake does. A call of time.sleep would not.
+BLOCK = "time.sleep_us(20_000_000)"
 
 _APP = """\
 import asyncio, machine, sys, time
@@ -58,9 +59,9 @@ BODIES = {
     "blocking finally": _inside("await forever()", BLOCK + "\npump.off()"),
     "bare except": _inside(_retries("await asyncio.sleep(1)")),
     "bare except in a child": _inside(
-        "async def child():\n{}\nawait asyncio.create_task(child())".format(
-            indent(_retries("await forever()"), 4 * " ")
-        )
+        "async def child():\n"
+        + indent(_retries("await forever()"), 4 * " ")
+        + "\nawait asyncio.create_task(child())"
     ),
     "busy when cancelled": _inside("try:\n    await forever()\nexcept:\n    while True: pass"),
     "sleeps": _inside(_SLEEPS, "time.sleep(0.1)\npump.off()"),

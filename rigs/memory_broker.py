@@ -5,18 +5,50 @@ from struct import pack, unpack_from
 from raftnow.firmware.wifi.mqtt import read_length
 from raftnow.tools.sim.medium.memory_router import MemoryNetwork
 
-_TAKEN_OVER = 0x8E
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+# The first byte of each type of packet (MQTT 5, 2.1.2).
+_CONNECT = 0x10
+_CONNACK = 0x20
+_PUBLISH = 0x30
+_PUBACK = 0x40
+_SUBSCRIBE = 0x82
+_SUBACK = 0x90
+_PINGREQ = 0xC0
+_PINGRESP = 0xD0
+_DISCONNECT = 0xE0
+_TYPE_MASK = 0xF0
+
+# The flags of a PUBLISH.
+_RETAIN = 1
+_QOS_1 = 2
+
+# With this subscription option, the client asks for no retained messages.
+_SKIP_RETAINED = 0x20
+
+# The reason codes of a DISCONNECT.
 _MALFORMED = 0x81
+_SHUTTING_DOWN = 0x8B
 _KEEP_ALIVE_TIMEOUT = 0x8D
-_SESSION_EXPIRY_AT = 12  # its offset in our client's CONNECT
+_TAKEN_OVER = 0x8E
+
+# The offsets of fields in our client's CONNECT.
+_KEEP_ALIVE_AT = 8
+_SESSION_EXPIRY_AT = 12
+
+# One call moves at most this many bytes, so that packets get split as on a real socket.
+_READ_MAX = 507
+_WRITE_MAX = 500
 
 
 def is_legal_topic(topic: str) -> bool:
     """Apply Mosquitto's rule for PUBLISH: no wildcards, control characters or noncharacters."""
     for code in map(ord, topic):
-        if code < 0x20 or 0x7F <= code <= 0x9F or 0xFDD0 <= code <= 0xFDEF:
-            return False
-        if code & 0xFFFF >= 0xFFFE or chr(code) in "+#":
+        is_control = code < 0x20 or 0x7F <= code <= 0x9F
+        is_noncharacter = 0xFDD0 <= code <= 0xFDEF or code & 0xFFFF >= 0xFFFE
+        if is_control or is_noncharacter or chr(code) in "+#":
             return False
     return True
 
@@ -25,33 +57,37 @@ def _matches(topic_filter: str, topic: str) -> bool:
     """Return True if `topic` matches a filter whose only wildcard is "+"."""
     wanted = topic_filter.split("/")
     levels = topic.split("/")
-    return len(wanted) == len(levels) and all(
-        [wanted[at] in ("+", level) for at, level in enumerate(levels)]
-    )
+    if len(wanted) != len(levels):
+        return False
+    return all([wanted[at] in ("+", level) for at, level in enumerate(levels)])
 
 
 class _Datagrams:
     """A UDP socket to a server behind the router of `broker`."""
 
-    def __init__(self, broker, host, port):
+    def __init__(self, broker: "MemoryBroker", host: str, port: int) -> None:
         self._broker = broker
         self._to = host, port
         self._responses = []
         broker.udp_sockets += 1
 
-    def is_open(self):
+    def is_open(self) -> bool:
         return True
 
-    def write(self, data):
+    def write(self, data: bytes) -> int:
         self._responses = self._broker.serve_udp(self._to, bytes(data))
         return len(data)
 
-    def read(self):
-        if self._responses and self._responses[0][0] <= self._broker.clock():
-            return self._responses.pop(0)[1]
-        return b""
+    def read(self) -> bytes:
+        if not self._responses:
+            return b""
+        arrival_ms, response = self._responses[0]
+        if arrival_ms > self._broker.clock():
+            return b""
+        self._responses.pop(0)
+        return response
 
-    def close(self):
+    def close(self) -> None:
         self._broker.udp_sockets -= 1
 
 
@@ -67,7 +103,7 @@ class MemoryBroker(MemoryNetwork):
         udp_sockets: The number of open UDP sockets.
     """
 
-    def __init__(self, clock):
+    def __init__(self, clock: "Callable[[], float]") -> None:
         super().__init__(clock)
         self.disconnects = []  # reason code of each disconnect caused by a client error
         self.reason = 0
@@ -80,41 +116,42 @@ class MemoryBroker(MemoryNetwork):
         self.connection = None
         self._unacked = []  # unacknowledged (packet id, topic, payload)
         self._number = 0
-        self._expires_ms = -1  # the session ends then, unless the client is connected
+        # The session ends at this time, unless the client is connected.
+        self._expires_ms = -1
 
-    def connect(self, router, host, port, is_udp):
+    def connect(self, router: object, host: str, port: int, is_udp: bool) -> "_Datagrams | _Stream":
         return _Datagrams(self, host, port) if is_udp else _Stream(self)
 
-    def set_router(self, channel):
+    def set_router(self, channel: int) -> None:
         super().set_router(channel)
         if self.connection is not None:
-            self.disconnect(0x8B)  # the server is shutting down
+            self.disconnect(_SHUTTING_DOWN)
 
     def _connection(self) -> "_Stream":
         assert self.connection is not None, "no gateway is connected"
         return self.connection
 
-    def publish_to_client(self, topic, text):
+    def publish_to_client(self, topic: str, text: str) -> None:
         """Publish `text` to the client with QoS 0 (at most once)."""
         self._connection().deliver(0, 0, topic, text)
 
-    def want(self, topic, text):
+    def want(self, topic: str, text: str) -> None:
         """Publish `text` to the client with QoS 1 (at least once)."""
         self._number += 1
         self._unacked.append((self._number, topic, text))
         if self.connection is not None:
-            self.connection.deliver(2, *self._unacked[-1])
+            self.connection.deliver(_QOS_1, *self._unacked[-1])
 
     def unacknowledged(self) -> int:
         return len(self._unacked)
 
-    def unacked_writes(self):
+    def unacked_writes(self) -> int:
         """Return the number of writes that the node has read but not yet acknowledged."""
         return len(self._unacked) - self._connection().count_unread(b"/set")
 
     def disconnect(self, reason: int) -> None:
         self.disconnects.append(reason)
-        self._connection().send_packet(0xE0, bytes([reason]))
+        self._connection().send_packet(_DISCONNECT, bytes([reason]))
         self.drop_connection()
 
     def drop_connection(self) -> None:
@@ -123,38 +160,43 @@ class MemoryBroker(MemoryNetwork):
         self.connection = None
 
     def check_keep_alive(self, stream: "_Stream") -> None:
-        """MQTT 5, 3.1.2.10: only packets from the client count."""
-        if stream is self.connection and self.clock() - stream.sent_ms > stream.keep_alive_s * 1500:
+        """Disconnect a client that has sent nothing for 1.5 keep-alives (MQTT 5, 3.1.2.10)."""
+        silent_ms = self.clock() - stream.sent_ms
+        if stream is self.connection and silent_ms > stream.keep_alive_s * 1500:
             self.disconnect(_KEEP_ALIVE_TIMEOUT)
 
-    def let_in(self, stream):
+    def let_in(self, stream: "_Stream") -> None:
+        """Answer the CONNECT of `stream`, which takes over the session if there is one."""
         if self.reason:
-            stream.send_packet(0x20, bytes([0, self.reason, 0]))
+            stream.send_packet(_CONNACK, bytes([0, self.reason, 0]))
             return
+
         has_session = self.connection is not None or self.clock() < self._expires_ms
         if self.connection is not None:
-            self.connection.send_packet(0xE0, bytes([_TAKEN_OVER]))
+            self.connection.send_packet(_DISCONNECT, bytes([_TAKEN_OVER]))
         if not has_session:
             self._unacked = []
-        self.connection = stream
-        stream.send_packet(0x20, bytes([has_session, 0, 0]))
-        for message in self._unacked:
-            stream.deliver(2, *message)
 
-    def handle_packet(self, stream, kind, body):
+        self.connection = stream
+        stream.send_packet(_CONNACK, bytes([has_session, 0, 0]))
+        for message in self._unacked:
+            stream.deliver(_QOS_1, *message)
+
+    def handle_packet(self, stream: "_Stream", kind: int, body: bytes) -> None:
+        """Handle a packet from the client. `kind` is the packet's first byte."""
         stream.sent_ms = self.clock()
-        if kind == 0x10:
-            stream.keep_alive_s = unpack_from(">H", body, 8)[0]
+        if kind == _CONNECT:
+            stream.keep_alive_s = unpack_from(">H", body, _KEEP_ALIVE_AT)[0]
             stream.session_expiry_s = unpack_from(">I", body, _SESSION_EXPIRY_AT)[0]
             self.let_in(stream)
         elif stream is not self.connection:
             return
-        elif kind == 0xC0:
-            stream.send_packet(0xD0, b"")
-        elif kind == 0x40:
+        elif kind == _PINGREQ:
+            stream.send_packet(_PINGRESP, b"")
+        elif kind == _PUBACK:
             number = unpack_from(">H", body)[0]
             self._unacked = [message for message in self._unacked if message[0] != number]
-        elif kind & 0xF0 == 0x30:
+        elif kind & _TYPE_MASK == _PUBLISH:
             size = unpack_from(">H", body)[0]
             topic = str(body[2 : 2 + size], "utf-8")
             text = str(body[3 + size :], "utf-8")
@@ -162,11 +204,11 @@ class MemoryBroker(MemoryNetwork):
                 self.disconnect(_MALFORMED)
                 return
             self.said.append((topic, text))
-            if kind & 1 and text:
+            if kind & _RETAIN and text:
                 self.kept[topic] = text
-            elif kind & 1:
+            elif kind & _RETAIN:
                 self.kept.pop(topic, None)
-        elif kind == 0x82:
+        elif kind == _SUBSCRIBE:
             self._subscribe(stream, body)
 
     def _subscribe(self, stream: "_Stream", body: bytes) -> None:
@@ -177,70 +219,77 @@ class MemoryBroker(MemoryNetwork):
             end = at + 2 + unpack_from(">H", body, at)[0]
             filters[str(body[at + 2 : end], "utf-8")] = body[end]
             at = end + 1
-        stream.send_packet(0x90, body[:3] + bytes([self.subscription_reason] * len(filters)))
+
+        stream.send_packet(_SUBACK, body[:3] + bytes([self.subscription_reason] * len(filters)))
         for topic_filter, options in filters.items():
-            if not self.subscription_reason and not options & 0x20:  # Retain Handling
+            if not self.subscription_reason and not options & _SKIP_RETAINED:
                 for topic in sorted(self.kept):
                     if _matches(topic_filter, topic):
                         stream.deliver(0, 0, topic, self.kept[topic])
 
 
 class _Stream:
-    def __init__(self, broker):
+    """A node's TCP connection to `broker`."""
+
+    def __init__(self, broker: "MemoryBroker") -> None:
         self._broker = broker
-        self.sent_ms = 0
+        self.sent_ms: float = 0
         self.keep_alive_s = 0
         self.session_expiry_s = 0
-        self.is_stalled = False  # the broker reads nothing, and the socket's buffer is full
+        # While the stream is stalled, the broker reads nothing and the socket's buffer is full.
+        self.is_stalled = False
         self._to_node = b""
         self._to_broker = b""
         self._unpinged = 0  # bytes that the Wi-Fi stack may still have to buffer
 
-    def send_packet(self, kind, body):
+    def send_packet(self, kind: int, body: bytes) -> None:
         size = len(body)
+        # A length has seven bits in each byte. The top bit says that another byte follows.
         length = [size] if size < 128 else [size & 127 | 128, size >> 7]
         self.send_raw(bytes([kind] + length) + body)
 
     def send_raw(self, data: bytes) -> None:
         self._to_node += data
 
-    def deliver(self, flags, number, topic, text):
-        data = topic.encode()
-        number = pack(">H", number) if number else b""
-        self.send_packet(
-            0x30 | flags, pack(">H", len(data)) + data + number + b"\0" + text.encode()
-        )
+    def deliver(self, flags: int, number: int, topic: str, text: str) -> None:
+        """Send a PUBLISH to the node. `number` is its packet id, or 0 for none."""
+        name = topic.encode()
+        packet_id = pack(">H", number) if number else b""
+        no_properties = b"\0"
+        body = pack(">H", len(name)) + name + packet_id + no_properties + text.encode()
+        self.send_packet(_PUBLISH | flags, body)
 
-    def is_open(self):
+    def is_open(self) -> bool:
         return True
 
-    def count_unread(self, part):
+    def count_unread(self, part: bytes) -> int:
         return self._to_node.count(part)
 
-    def read(self):
+    def read(self) -> bytes:
         """Return the next bytes of the stream, regardless of packet boundaries."""
         self._broker.check_keep_alive(self)
-        data = self._to_node[:507]
-        self._to_node = self._to_node[507:]
+        data = self._to_node[:_READ_MAX]
+        self._to_node = self._to_node[_READ_MAX:]
         return data
 
-    def write(self, data):
+    def write(self, data: bytes) -> int:
         if self.is_stalled:
             return 0
-        self._to_broker += data[:500]
-        self._unpinged += len(data[:500])
+        self._to_broker += data[:_WRITE_MAX]
+        self._unpinged += len(data[:_WRITE_MAX])
         self._broker.most_at_once = max(self._broker.most_at_once, self._unpinged)
+
         while True:
             size, begin = read_length(self._to_broker, 1)
             if not begin or len(self._to_broker) < begin + size:
-                return len(data[:500])
+                return len(data[:_WRITE_MAX])
             kind = self._to_broker[0]
             body = self._to_broker[begin : begin + size]
             self._to_broker = self._to_broker[begin + size :]
-            if kind == 0xC0:
+            if kind == _PINGREQ:
                 self._unpinged = len(self._to_broker)
             self._broker.handle_packet(self, kind, body)
 
-    def close(self):
+    def close(self) -> None:
         if self._broker.connection is self:
             self._broker.drop_connection()

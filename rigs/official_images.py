@@ -37,11 +37,14 @@ OTHERS_FOLDER = images.CACHE.with_name("other-images")
 
 def missing() -> dict[Path, str]:
     """Return {file: its name in the package} of the images that have not been fetched."""
-    return {
-        images.cache_path(kind): f"{NAMES_IN_PACKAGE[kind.name]}-{images.RELEASE}.bin"
-        for kind in images.KINDS.values()
-        if not images.is_cached(kind)
-    } | {OTHERS_FOLDER / name: name for name in OTHERS if not (OTHERS_FOLDER / name).exists()}
+    wanted = {}
+    for kind in images.KINDS.values():
+        if not images.is_cached(kind):
+            wanted[images.cache_path(kind)] = f"{NAMES_IN_PACKAGE[kind.name]}-{images.RELEASE}.bin"
+    for name in OTHERS:
+        if not (OTHERS_FOLDER / name).exists():
+            wanted[OTHERS_FOLDER / name] = name
+    return wanted
 
 
 def main() -> None:

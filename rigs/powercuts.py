@@ -9,7 +9,9 @@ that no power cut can cause, and the journal must detect that.
 
 import time
 from binascii import crc32
+from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from raftnow.firmware.flash.journal import Journal
 from raftnow.firmware.flash.journal_reader import SIZES, Recovered
@@ -24,62 +26,67 @@ from rigs.rng import Rng
 from rigs.workers import workers
 
 # The recorded events are (kind, value).
-_OPERATION = 1  # a write or an erase, as in tools.sim.hardware.memory_flash
-_STATE = 2  # a new state: after a power cut, the node may recover it or an earlier one
-_SYNCED = 3  # the newest state is synced: from now on, the node must recover it
-_CHECKPOINT = 4  # power cuts start after this event; the events before it fill the flash
+# The flash is written or erased, as in tools.sim.hardware.memory_flash.
+_OPERATION = 1
+# The node has a new state. After a power cut, it may recover this state or an earlier one.
+_STATE = 2
+# The newest state is synced. From now on, the node must not recover an earlier one.
+_SYNCED = 3
+# The power cuts start here. The earlier events only fill the flash.
+_CHECKPOINT = 4
+
 NO_SNAPSHOT = Snapshot(0, 0)
 FULL_CHUNK = SIZES[SNAPSHOT][1] - SIZES[SNAPSHOT][0]  # the most snapshot data in one record
-_CHUNK = 1000  # larger than in a frame, so that a transfer ends within a run
+# A chunk is larger here than in a frame, so that a transfer ends within a run.
+_CHUNK = 1000
 _SECTORS = 8
-_PAST_ACTIONS = 60  # at most this many fill the flash first
-_ACTIONS = 8  # the power is cut during these
-_FURTHER_CUTS = 2  # after the first one
+# Before the power cuts start, at most this many actions fill the flash.
+_PAST_ACTIONS = 60
+# The power is cut during this many actions.
+_ACTIONS = 8
+# A node that has recovered from a torn operation loses power this many more times.
+_FURTHER_CUTS = 2
 _DAMAGES = 6  # corruptions that are tried at the end of a run, one at a time
-_AGAIN = "make powercuts SEED=%d SEEDS=1"
+
+MakeStorage = Callable[[MemoryFlash], RingStorage]
 
 
 class DataLost(Exception):
     """A node restarted without what it had synced, or could not restart."""
 
 
-def damage(chip, rng):
+def damage(chip: MemoryFlash, rng: Rng) -> str:
     """Flip a bit or destroy a sector, and return a description of the corruption."""
     used = [s for s in range(chip.sectors) if chip.image[s * SECTOR + 12] not in (0, 0xFF)]
     sector = rng.pick(used or [0])
     how = rng.below(6)
     if how == 0:
         chip.unreadable = {sector}
-        return "sector %d cannot be read" % sector
+        return f"sector {sector} cannot be read"
     if how == 1:
         what = rng.pick((0, 0x55, 0xFF))
         chip.image[sector * SECTOR : (sector + 1) * SECTOR] = bytes([what]) * SECTOR
-        return "sector %d holds nothing but %d" % (sector, what)
-    used = SECTOR
-    while used > 32 and chip.image[sector * SECTOR + used - 1] == 0xFF:
-        used -= 1
-    at = sector * SECTOR + rng.below(used)
+        return f"sector {sector} holds nothing but {what}"
+
+    used_bytes = SECTOR
+    while used_bytes > 32 and chip.image[sector * SECTOR + used_bytes - 1] == 0xFF:
+        used_bytes -= 1
+    at = sector * SECTOR + rng.below(used_bytes)
     chip.image[at] ^= 1 << rng.below(8)
-    return "a bit of byte %d of sector %d flips" % (at % SECTOR, sector)
+    return f"a bit of byte {at % SECTOR} of sector {sector} flips"
 
 
-def summarize(found):
+def summarize(found: Recovered) -> str:
     """Return a short summary of a `Recovered` journal, which differs if any field differs."""
     crc = 0
     for term, kind, data in found.entries:
         crc = crc32(data, crc32(b"%d %d" % (term, kind), crc))
     snapshot = found.snapshot or NO_SNAPSHOT
-    return "%s epoch %d term %d vote %d snapshot %d %d %08x entries %d %08x applied %d" % (
-        found.identity,
-        found.epoch,
-        found.term,
-        found.vote,
-        snapshot.index,
-        snapshot.term,
-        snapshot_digest(snapshot.parts),
-        len(found.entries),
-        crc,
-        max(found.applied_index, snapshot.index),
+    return (
+        f"{found.identity} epoch {found.epoch} term {found.term} vote {found.vote}"
+        f" snapshot {snapshot.index} {snapshot.term} {snapshot_digest(snapshot.parts):08x}"
+        f" entries {len(found.entries)} {crc:08x}"
+        f" applied {max(found.applied_index, snapshot.index)}"
     )
 
 
@@ -90,39 +97,42 @@ class JournalUser:
     be one of `states`; otherwise it raises DataLost.
     """
 
-    def __init__(self, storage, rng, report, states):
+    def __init__(
+        self, storage: RingStorage, rng: Rng, report: "EventRecorder", states: list[str]
+    ) -> None:
         self._rng = rng
-        self._tell = report
+        self._report = report
         self._journal = Journal(storage)
         self._spool = storage.spool
         self._in_transit = b""  # the snapshot that the spool is for
-        self._missing = []  # the offsets of its chunks that are not in the spool yet
+        self._missing = []  # the offsets of the chunks that are not in the spool yet
+
         try:
             self.known = self._journal.recover()
         except JournalDamaged as error:
             raise DataLost(f"damaged: {error}")
         text = summarize(self.known)
         if text not in states:
-            raise DataLost("{}, not {}".format(text, " or ".join(states)))
+            raise DataLost(f"{text}, not {' or '.join(states)}")
         report(_STATE, text)
         report(_SYNCED, "")
 
-    def _will_be_known(self):
-        self._tell(_STATE, summarize(self.known))
+    def _report_state(self) -> None:
+        self._report(_STATE, summarize(self.known))
 
-    def boot(self):
+    def boot(self) -> None:
         """Write what a driver writes before it sends its first frame."""
         known = self.known
         if known.identity is None:
             known.identity = (3, 2, 77)
-            self._will_be_known()
+            self._report_state()
             self._journal.identity(*known.identity)
         known.epoch += 1
-        self._will_be_known()
+        self._report_state()
         self._journal.epoch(known.epoch)
         self._sync()
 
-    def act(self):
+    def act(self) -> None:
         """Perform one random operation. Raises OSError if the flash is full or faulty."""
         try:
             self._act()
@@ -131,12 +141,13 @@ class JournalUser:
                 raise DataLost("the spool has taken the journal's space")
             raise
 
-    def _act(self):  # noqa: C901
+    def _act(self) -> None:  # noqa: C901
         rng = self._rng
         entries = self.known.entries
         how = rng.below(14)
         if how < 3:
-            self._apply()  # the first record of entries carries the index
+            # The first of the new records also saves the applied index.
+            self._apply()
             for _ in range(1 + rng.below(4)):
                 self._append()
         elif how < 5:
@@ -153,13 +164,14 @@ class JournalUser:
             return
         elif how == 8:
             self._apply()
-            self._will_be_known()
+            self._report_state()
             self._journal.applied(self.known.applied_index)
         elif how > 10:
             self._transfer()
         else:
             self._journal.storage.background_erase()
             return
+
         self._sync()
         if self._journal.needs_compaction():
             self._rewrite()
@@ -174,25 +186,25 @@ class JournalUser:
     def _apply(self) -> None:
         self.known.applied_index = self._last_index() - self._rng.below(self._unapplied() + 1)
 
-    def _sync(self):
+    def _sync(self) -> None:
         self._journal.sync()
-        self._tell(_SYNCED, "")
+        self._report(_SYNCED, "")
 
-    def _vote(self):
+    def _vote(self) -> None:
         self.known.term += 1 + self._rng.below(3)
         self.known.vote = self._rng.below(8)
-        self._will_be_known()
+        self._report_state()
         self._journal.hard_state(self.known.term, self.known.vote)
 
-    def _append(self):
+    def _append(self) -> None:
         known = self.known
         size = self._rng.pick((0, 1, 20, 20, COMMAND_MAX))
         entry = (known.term, COMMAND if size else NOOP, self._rng.bytes(1) * size)
         known.entries.append(entry)
-        self._will_be_known()
+        self._report_state()
         self._journal.entry(self._last_index(), entry, known.applied_index)
 
-    def _take_snapshot(self):
+    def _take_snapshot(self) -> None:
         """Replace some of the entries by a snapshot, if there are any."""
         known = self.known
         rng = self._rng
@@ -204,15 +216,18 @@ class JournalUser:
             size = rng.pick((0, 100, FULL_CHUNK, 700, 1500))
             known.snapshot = Snapshot(index, term, [rng.bytes(1) * size])
             if rng.below(3):
-                self._will_be_known()
-                for _ in range(1 + rng.one_in(4)):  # a driver may write it twice
+                self._report_state()
+                # A driver may write the same snapshot twice.
+                is_written_twice = rng.one_in(4)
+                self._journal.snapshot(known.snapshot)
+                if is_written_twice:
                     self._journal.snapshot(known.snapshot)
                 self._sync()
                 return
         known.term += rng.below(2)
         self._rewrite()
 
-    def _transfer(self):
+    def _transfer(self) -> None:
         """Begin, continue or complete a snapshot in transit. Other operations come in between."""
         rng = self._rng
         spool = self._spool
@@ -220,35 +235,45 @@ class JournalUser:
             self._in_transit = (rng.bytes(7) * 700)[: rng.pick((100, 1500, 4900))]
             spool.reset(len(self._in_transit))
             self._missing = list(range(0, spool.size, _CHUNK))
+
         for _ in range(min(1 + rng.below(4), len(self._missing))):
             offset = self._missing.pop(rng.below(len(self._missing)))
             spool.write(offset, self._in_transit[offset : offset + _CHUNK])
         if self._missing or not spool.size:
             return
+
         if spool.read(0, spool.size) != self._in_transit:
             raise DataLost("the spool has changed its data")
         if rng.below(2):
-            return  # a leader keeps it for further followers
+            # A leader keeps the spooled snapshot for further followers.
+            return
+
         spool.reset(0)
         known = self.known
         known.snapshot = Snapshot(self._last_index() + 5, known.term, [self._in_transit[:1500]])
         known.entries = []
-        self._will_be_known()
+        self._report_state()
         self._journal.snapshot(known.snapshot)
 
-    def _rewrite(self):
+    def _rewrite(self) -> None:
         known = self.known
         snapshot = known.snapshot or NO_SNAPSHOT
         log = Log()
         log.restart(snapshot.index, snapshot.term)
         for entry in known.entries:
             log.append(entry)
-        self._will_be_known()
+        self._report_state()
         self._journal.rewrite(known.term, known.vote, snapshot, log, known.applied_index)
-        self._tell(_SYNCED, "")
+        self._report(_SYNCED, "")
 
 
-def use_journal(open_storage, rng, report, states, actions):
+def use_journal(
+    open_storage: Callable[[], RingStorage],
+    rng: Rng,
+    report: "EventRecorder",
+    states: list[str],
+    actions: int,
+) -> None:
     """Boot a node and perform `actions` operations, with restarts at random and after errors."""
     while actions > 0:
         member = JournalUser(open_storage(), rng, report, states)
@@ -261,26 +286,26 @@ def use_journal(open_storage, rng, report, states, actions):
                     break
         except OSError:
             actions -= 1
-        # The last write may or may not be complete: the restart shows it.
+        # The last write may or may not be complete. The restart shows which.
         states = report.states
 
 
 class EventRecorder:
     """Records `events`. It serves as a chip's `log` and as a JournalUser's `report` callback."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         self.events = []
         self.states = []
 
-    def append(self, operation):
+    def append(self, operation: tuple) -> None:
         self.events.append((_OPERATION, operation))
 
-    def __call__(self, kind, text):
+    def __call__(self, kind: int, text: str) -> None:
         follow(self.states, kind, text)
         self.events.append((kind, text))
 
 
-def follow(states, kind, text):
+def follow(states: list[str], kind: int, text: str) -> None:
     """Update `states`, the states that a node may recover after a power cut."""
     if kind == _STATE:
         states.append(text)
@@ -288,15 +313,17 @@ def follow(states, kind, text):
         del states[:-1]
 
 
-def record_run(make, seed):
+def record_run(make: MakeStorage, seed: int) -> tuple[set[int], list[tuple]]:
     """Run the workload of `seed` on a journal, and return (bad sectors, events)."""
     rng = Rng(seed)
-    bad = set([s for s in range(_SECTORS) if rng.one_in(40)][:2])
+    worn_out = [sector for sector in range(_SECTORS) if rng.one_in(40)]
+    bad = set(worn_out[:2])
     recorder = EventRecorder()
     chip = MemoryFlash(_SECTORS)
     chip.log = recorder
     chip.bad = bad
     open_storage = partial(make, chip)
+
     recorder(_STATE, summarize(Recovered()))
     use_journal(open_storage, rng, recorder, recorder.states, rng.below(_PAST_ACTIONS))
     recorder(_CHECKPOINT, "")
@@ -307,26 +334,26 @@ def record_run(make, seed):
 class PowerCutChecker:
     """Replays a recorded run, and checks recovery from a power cut at each flash operation."""
 
-    def __init__(self, make, seed, bad):
+    def __init__(self, make: MakeStorage, seed: int, bad: set[int]) -> None:
         self._make = make
         self._bad = bad
         self._rng = Rng(seed)
         self._image = bytearray(ERASED * _SECTORS)  # the flash after the events so far
         self._states = []
-        self._trial = bytearray(len(self._image))
-        self._base = bytearray(len(self._image))
-        self._counts = False
+        self._trial = bytearray(len(self._image))  # the flash from which a node restarts
+        self._base = bytearray(len(self._image))  # `_trial` as it was before that restart
+        self._is_past_checkpoint = False
         self.operations = 0
         self.cuts = 0
 
-    def observe(self, kind, value):
+    def observe(self, kind: int, value: Any) -> None:
         """Process the next recorded event. Raises DataLost."""
         if kind == _CHECKPOINT:
-            self._counts = True
+            self._is_past_checkpoint = True
         elif kind != _OPERATION:
             follow(self._states, kind, value)
         else:
-            if self._counts:
+            if self._is_past_checkpoint:
                 self.operations += 1
                 self._trial[:] = self._image
                 self._restart(self._states, {}, 0)
@@ -336,15 +363,15 @@ class PowerCutChecker:
                 self._restart(self._states, weak, _FURTHER_CUTS)
             do(self._image, value)
 
-    def end(self):
+    def end(self) -> None:
         """Check that the journal detects corruption, and that a new node can then start on the
         flash.
 
         Raises:
             DataLost: One of these checks failed.
         """
-        # If the journal had only one sector, it may look empty: the node's mark in NVS shows that
-        # it is not new.
+        # A damaged journal of only one sector may look empty. That is safe, because the node's mark
+        # in NVS shows that the node is not new.
         good = (self._states[-1], summarize(Recovered()))
         for _ in range(_DAMAGES):
             self._trial[:] = self._image
@@ -361,7 +388,7 @@ class PowerCutChecker:
                 if journal.recover().identity != (3, 9, 77):
                     raise DataLost(f"{what}, and then no new node can start on this flash")
 
-    def _restart(self, states, weak, again):
+    def _restart(self, states: list[str], weak: dict, again: int) -> None:
         """Boot a node from the flash image `_trial`, continue its workload, and cut its power
         `again` more times.
         """
@@ -377,15 +404,19 @@ class PowerCutChecker:
         if not again:
             JournalUser(self._make(chip), rng, recorder, states)
             return
+
         use_journal(partial(self._make, chip), rng, recorder, states, 1 + rng.below(3))
-        ends = rng.below(sum(kind == _OPERATION for kind, _ in recorder.events) + 1)
+
+        # Replay the new events up to a random operation, which the next power cut interrupts.
+        operations = [value for kind, value in recorder.events if kind == _OPERATION]
+        left_to_complete = rng.below(len(operations) + 1)
         self._trial[:] = self._base
         states = list(states)
         for kind, value in recorder.events:
             if kind != _OPERATION:
                 follow(states, kind, value)
-            elif ends:
-                ends -= 1
+            elif left_to_complete:
+                left_to_complete -= 1
                 do(self._trial, value, before)
             else:
                 do_partly(self._trial, value, rng, before)
@@ -393,7 +424,7 @@ class PowerCutChecker:
         self._restart(states, before, again - 1)
 
 
-def check_run(make, seed):
+def check_run(make: MakeStorage, seed: int) -> tuple[int, int, str | None]:
     """Cut the power at every point of the run of `seed`, on the storage `make(chip)`.
 
     Returns:
@@ -413,7 +444,7 @@ def check_run(make, seed):
     return checker.operations, checker.cuts, lost
 
 
-def run(seeds, first=1, report=print):
+def run(seeds: int, first: int = 1, report: Callable[[str], object] = print) -> dict:
     """Check `seeds` runs, starting at seed `first`, on all CPU cores.
 
     Returns:
@@ -421,7 +452,7 @@ def run(seeds, first=1, report=print):
         journals that reported corruption after a mere power cut.
     """
     began = time.monotonic()
-    counts = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
+    counts: dict[str, float] = {"seeds": seeds, "operations": 0, "cuts": 0, "lost": 0, "false": 0}
     with workers() as pool:
         runs = pool.map(partial(check_run, RingStorage), range(first, first + seeds))
         for seed, (operations, cuts, text) in enumerate(runs, first):
@@ -429,6 +460,6 @@ def run(seeds, first=1, report=print):
             counts["cuts"] += cuts
             if text:
                 counts["false" if text.startswith("damaged") else "lost"] += 1
-                report("seed %d: %s\n    %s" % (seed, text, _AGAIN % seed))
+                report(f"seed {seed}: {text}\n    make powercuts SEED={seed} SEEDS=1")
     counts["seconds"] = round(time.monotonic() - began, 1)
-    return {"ok": not counts["lost"] + counts["false"], **counts}
+    return {"ok": counts["lost"] == 0 and counts["false"] == 0, **counts}

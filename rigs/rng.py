@@ -1,18 +1,29 @@
 """Random numbers and corrupted data for tests, identical on CPython and MicroPython."""
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import builtins
+    from collections.abc import Sequence
+    from typing import TypeVar
+
+    T = TypeVar("T")
+
 EDGES = (0, 1, 2, 3, 7, 8, 16, 127, 128, 255, 256, 1023, 1024, 65535, 1 << 29, (1 << 30) - 1)
 
 
 class Rng:
     """An xorshift32 generator (Marsaglia, 2003), as the two interpreters share no built-in one."""
 
-    def __init__(self, seed):
+    def __init__(self, seed: int) -> None:
         # The multiplication and the discarded draws keep similar seeds from starting alike.
-        self._state = (seed * 2654435761 + 1) & 0xFFFFFFFF or 1
+        self._state = (seed * 2654435761 + 1) & 0xFFFFFFFF
+        if self._state == 0:
+            # An xorshift generator never leaves the state 0.
+            self._state = 1
         for _ in range(8):
             self.bits()
 
-    def bits(self):
+    def bits(self) -> int:
         """Return 32 random bits."""
         x = self._state
         x ^= x << 13 & 0xFFFFFFFF
@@ -21,27 +32,33 @@ class Rng:
         self._state = x
         return x
 
-    def below(self, n):
+    def below(self, n: int) -> int:
         return self.bits() % n
 
-    def one_in(self, n):
+    def one_in(self, n: int) -> bool:
         return self.bits() % n == 0
 
-    def pick(self, some):
+    def pick(self, some: "Sequence[T]") -> "T":
         return some[self.bits() % len(some)]
 
-    def bytes(self, n):
+    def bytes(self, n: int) -> "builtins.bytes":
         return bytes([self.bits() >> 12 & 0xFF for _ in range(n)])
 
-    def number(self, least, most):
+    def number(self, least: int, most: int) -> int:
         """Return an integer from `least` to `most`, biased towards small values and EDGES."""
         how = self.below(4)
-        value = self.pick(EDGES) if how == 0 else self.below(10) if how < 3 else self.bits()
+        if how == 0:
+            value = self.pick(EDGES)
+        elif how < 3:
+            value = self.below(10)
+        else:
+            value = self.bits()
+
         if self.one_in(16):
             value = most - value
         return least + (value - least) % (most - least + 1)
 
-    def damaged(self, data):
+    def damaged(self, data: "builtins.bytes | bytearray") -> "builtins.bytes":
         """Return `data` with one to four random mutations.
 
         Each changes a bit or a byte, or removes, repeats or replaces a range of bytes.
@@ -51,8 +68,10 @@ class Rng:
             at = self.below(len(data) + 1)
             end = at + self.below(1 + min(16, len(data) - at))
             how = self.below(6)
-            if how < 2 and at < len(data):
-                data[at] = data[at] ^ 1 << self.below(8) if how else self.pick(EDGES) & 0xFF
+            if how == 0 and at < len(data):
+                data[at] = self.pick(EDGES) & 0xFF
+            elif how == 1 and at < len(data):
+                data[at] ^= 1 << self.below(8)
             elif how == 2:
                 data = data[:at]
             elif how == 3:

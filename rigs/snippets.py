@@ -12,7 +12,8 @@ _IMPORTS = """\
 import array, asyncio, binascii, collections, errno, framebuf, gc, hashlib, heapq, io, json, math
 import micropython, random, re, struct, sys, time
 """
-_END = "~"  # is printed after each snippet
+# The runner prints this line after each snippet.
+_END = "~"
 _RUNNER = """
 async def main(cluster):
     kinds = (AttributeError, ImportError, IndexError, NameError, NotImplementedError, OSError)
@@ -48,15 +49,18 @@ DIFFERENCES = [
     Difference(
         "A number that does not fit is cut off", "struct.pack('B', 321)", "b'A'", "ValueError"
     ),
-    Difference("So is a byte", "bytearray([321])[0]", "65", "ValueError"),
+    Difference("A byte above 255 is cut off", "bytearray([321])[0]", "65", "ValueError"),
     Difference("A string can stand for bytes", "binascii.hexlify('a')", "b'61'", "TypeError"),
     Difference("`re` has no counted repetitions", "bool(re.match('a{2}', 'aa'))", "False", "True"),
     Difference("`re` has no named groups", "bool(re.match('(?P<x>a)', 'a'))", "ValueError", "True"),
     Difference("Only UTF-8 is decoded", "b'\\xe9'.decode('latin-1')", "ValueError", "é"),
     Difference("An error's first argument is its `errno`", "OSError(5).errno", "5", "None"),
-    Difference("Messages have other words", "OSError(19)", "[Errno 19] ENODEV", "19"),
+    Difference("Error messages are worded differently", "OSError(19)", "[Errno 19] ENODEV", "19"),
     Difference(
-        "A timeout is no `OSError`", "issubclass(asyncio.TimeoutError, OSError)", "False", "True"
+        "A timeout is not an `OSError`",
+        "issubclass(asyncio.TimeoutError, OSError)",
+        "False",
+        "True",
     ),
     Difference(
         "A named tuple has no methods of its own",
@@ -68,15 +72,20 @@ DIFFERENCES = [
     Difference(
         "Most special attributes are missing", "bool(len.__doc__)", "AttributeError", "True"
     ),
-    Difference("`getrandbits` ends at 32", "random.getrandbits(33) >= 0", "ValueError", "True"),
     Difference(
-        "So does `randint`, with a sign", "random.randint(0, 2**31) >= 0", "OverflowError", "True"
+        "`getrandbits` gives at most 32 bits", "random.getrandbits(33) >= 0", "ValueError", "True"
+    ),
+    Difference(
+        "`randint` takes only signed 32-bit integers",
+        "random.randint(0, 2**31) >= 0",
+        "OverflowError",
+        "True",
     ),
     Difference(
         "Sorting is not stable", "sorted('abc', key=len)", "['b', 'c', 'a']", "['a', 'b', 'c']"
     ),
-    Difference("A `bool` is no `int`", "isinstance(True, int)", "False", "True"),
-    Difference("The keys of a dict are no set", "{1: 0}.keys() - {1}", "TypeError", "set()"),
+    Difference("A `bool` is not an `int`", "isinstance(True, int)", "False", "True"),
+    Difference("The keys of a dict are not a set", "{1: 0}.keys() - {1}", "TypeError", "set()"),
     Difference("Generic types work only in hints", "list[int]", "TypeError", "list[int]"),
     Difference(
         "A function takes no attributes", "setattr(lambda: 0, 'calls', 1)", "AttributeError", "None"
@@ -92,20 +101,28 @@ DIFFERENCES = [
 
 
 def load() -> dict[str, list[str]]:
-    """Return {what must become of them: snippets}, from snippets.txt."""
-    sections = Path(__file__).with_suffix(".txt").read_text("utf-8").split("\n== ")[1:]
-    return {text.partition(":")[0]: text.strip().split("\n\n")[1:] for text in sections}
+    """Return {expected outcome: snippets}, from the sections of snippets.txt."""
+    _, *sections = Path(__file__).with_suffix(".txt").read_text("utf-8").split("\n== ")
+    by_outcome = {}
+    for section in sections:
+        heading, *snippets = section.strip().split("\n\n")
+        outcome, _, _ = heading.partition(":")
+        by_outcome[outcome] = snippets
+    return by_outcome
 
 
 def module(snippets: Iterable[str]) -> str:
     """Return a module whose `main` runs `snippets`, and prints the class of each exception."""
-    functions = {"snippet_%d" % number: text for number, text in enumerate(snippets)}
-    texts = [
-        "async def {}():\n{}\n".format(n, textwrap.indent(t, "    ")) for n, t in functions.items()
-    ]
+    functions = {f"snippet_{number}": text for number, text in enumerate(snippets)}
+    texts = []
+    for name, snippet in functions.items():
+        body = textwrap.indent(snippet, "    ")
+        texts.append(f"async def {name}():\n{body}\n")
     return _IMPORTS + "".join(texts) + _RUNNER % (", ".join(functions), _END)
 
 
 def outcomes(lines: Iterable[str]) -> list[str]:
     """Split the `lines` that a `module` has printed into the output of each snippet."""
-    return [text.strip() for text in "".join(line + "\n" for line in lines).split(_END + "\n")[:-1]]
+    printed = "".join(line + "\n" for line in lines)
+    *finished, _ = printed.split(_END + "\n")
+    return [text.strip() for text in finished]

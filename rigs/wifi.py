@@ -29,7 +29,7 @@ class Wifi(Observer[SimulatedNode]):
         node.world.network = self.broker
 
     def set_router(self, channel: int) -> None:
-        """Restart the router on `channel`, or switch it off if that is 0."""
+        """Restart the router on `channel`, or switch it off if `channel` is 0."""
         self._world.set_router(channel)
 
     def has_gateway(self) -> bool:

@@ -13,6 +13,7 @@ may be cut between two steps, or within a step just before or after the flash wr
 """
 
 import marshal
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache
 
@@ -41,11 +42,22 @@ from raftnow.tools.sim.checks.safety import SafetyChecks, Seen
 from raftnow.tools.sim.hardware.memory_storage import MemorySpool
 
 NODES = (1, 2, 3)
-FRAMES_MAX = 4  # in flight at the same time; beyond that, the oldest are lost
+# At most this many frames are in flight at once. Beyond that, the oldest are lost.
+FRAMES_MAX = 4
+# A step repeats its saving, sending and applying at most this often.
 _ROUNDS = 4
-_EXCHANGES = 6  # a leader must bring a follower up to date within this many round trips
-_ALL = (1 << len(NODES)) - 1
-_LONG = 1_000_000
+# A leader must bring a follower up to date within this many round trips.
+_EXCHANGES = 6
+_ALL = (1 << len(NODES)) - 1  # an ack mask with a bit for every node
+_LONG = 1_000_000  # a time in ms that is longer than any timeout
+
+# States consist of plain tuples, because `marshal` cannot serialize named ones.
+State = tuple  # (nodes, frames in flight, spent budget, leaders, committed entries)
+Packed = tuple  # the result of `pack`
+Durable = tuple  # (term, vote, entries)
+NodeState = tuple[Packed, Durable]
+Frame = tuple  # (type, source, term, the values of its _FIELDS, entries)
+Action = tuple  # (kind, node id), or (kind, (destination, Frame)) to deliver or duplicate a frame
 
 # The fields that a core reads in each frame type, except for those about time.
 _FIELDS = {
@@ -63,6 +75,12 @@ _OF_CORE = ("term", "vote", "role", "leader", "commit_index", "sent_index", "ear
 _OF_PROGRESS = ("match_index", "catch_up_index")
 _OF_ACK_STATE = ("matched_index", "leader", "leader_commit")
 
+# The positions of fields in a Packed.
+_TERM = _OF_CORE.index("term")
+_ROLE = _OF_CORE.index("role")
+_COMMIT_INDEX = _OF_CORE.index("commit_index")
+_ENTRIES = len(_OF_CORE)
+
 
 class Broken(Exception):
     """An invariant is violated. The message gives its name and the facts."""
@@ -76,7 +94,7 @@ CRASH = KINDS.index("crash")
 class StateSpace:
     """The transition system. `budget` is {one of KINDS: its most occurrences on a path}."""
 
-    def __init__(self, budget):
+    def __init__(self, budget: dict[str, int]) -> None:
         self.budget = tuple(budget.get(kind, 0) for kind in KINDS)
         first = Configuration([(node_id, 1, VOTER, 0) for node_id in NODES])
         settings = Settings(
@@ -90,46 +108,50 @@ class StateSpace:
             core.start(-_LONG)
         self._checker = _StepChecker(self.cores)
         self._message = Message()
-        self._seq = 1  # of the AppendEntries that an ack answers
+        self._seq = 1  # the sequence number of the AppendEntries that an ack answers
         self._brought_up = set()  # hashes of (leader, follower) that check_progress() has tried
-        # For the current step: the frames sent, the flash, and the possible power-cut points.
+        # These attributes describe the current step: the frames sent, the flash, and the points at
+        # which the power could be cut.
         self._sent = []
-        self._durable = None
+        self._durable: Durable = ()
         self._cuts = []
 
-    def initial(self):
+    def initial(self) -> bytes:
         """Return the initial state, in which all nodes are new."""
         nodes = tuple((pack(core), (0, NOBODY, ())) for core in self.cores.values())
         return dump((nodes, (), (0,) * len(self.budget), (), ()))
 
-    def actions(self, state):
+    def actions(self, state: State) -> list[Action]:
         """Return the actions that are enabled in `state` (a result of `load`)."""
         nodes, frames, spent, leaders, _ = state
         left = [kind for kind, most, n in zip(KINDS, self.budget, spent, strict=True) if n < most]
         found = []
         blank = [node_id for node_id in NODES if nodes[node_id - 1] == _BLANK_NODE]
+
         for at, frame in enumerate(frames):
             if at and frames[at - 1] == frame:
                 continue
             node_id, content = frame
-            if node_id in blank and any(
-                (other, content) in frames for other in blank if other < node_id
-            ):
-                continue  # symmetry: new nodes are interchangeable, so one of them is enough
+            # New nodes are interchangeable, so it is enough to deliver to the first of them.
+            earlier_blank = (other for other in blank if other < node_id)
+            if node_id in blank and any((other, content) in frames for other in earlier_blank):
+                continue
             found.append(("deliver", frame))
             if "duplicate" in left:
                 found.append(("duplicate", frame))
+
         for node_id in NODES:
             if node_id in blank[1:]:
                 continue
-            leads = nodes[node_id - 1][0][2] == LEADER
+            packed, _ = nodes[node_id - 1]
+            leads = packed[_ROLE] == LEADER
             kinds = ["propose", "beat", "lose_quorum"] if leads else ["timeout"]
             if node_id not in blank:
                 kinds.append("crash")
             found += [(kind, node_id) for kind in kinds if kind in left]
         return found
 
-    def successors(self, state, action):
+    def successors(self, state: State, action: Action) -> list[tuple[str, State]]:
         """Return the possible results of `action`, as [(power cut, state)].
 
         The power cut is "", "before the write" or "after the write".
@@ -138,28 +160,31 @@ class StateSpace:
             Broken, AssertionError: An invariant is violated.
         """
         nodes, frames, spent, leaders, committed = state
-        kind = action[0]
+        kind, target = action
         frames = list(frames)
         self._sent = []
         self._cuts = []
         if kind in KINDS:
             spent = self._spend(spent, kind)
-        node_id = action[1]
+
+        node_id = target
         if kind in ("deliver", "duplicate"):
-            node_id = action[1][0]
+            node_id, _ = target
             if kind == "deliver":
-                frames.remove(action[1])
+                frames.remove(target)
         before, self._durable = nodes[node_id - 1]
         past = (leaders, committed)
         if kind == "crash":
             packed = self._restarted(node_id, self._durable)
             return [("", self._state(nodes, node_id, packed, frames, [], spent, past, None))]
+
         core = self.cores[node_id]
         unpack(core, before, self._durable)
         self._act(core, kind, action, spent)
         self._duties(core)
         after = self._state(nodes, node_id, pack(core), frames, self._sent, spent, past, before)
         found = [("", after)]
+
         if spent[CRASH] < self.budget[CRASH]:
             spent = self._spend(spent, "crash")
             for how, durable, sent in self._cuts:
@@ -169,28 +194,37 @@ class StateSpace:
                 found.append((how, cut))
         return found
 
-    def check_progress(self, state):
+    def check_progress(self, state: State) -> None:
         """Check that, without further frame loss, each leader brings every follower up to date.
 
         Raises:
             Broken, AssertionError: It does not.
         """
-        nodes = state[0]
+        nodes, *_ = state
         for node_id, leader in enumerate(nodes, 1):
+            leader_packed, _ = leader
+            if leader_packed[_ROLE] != LEADER:
+                continue
             for other, follower in enumerate(nodes, 1):
-                follows = other != node_id and follower[0][0] <= leader[0][0]  # has no higher term
-                if leader[0][2] == LEADER and follows:
-                    pair = hash((leader, follower))
-                    if pair not in self._brought_up:
-                        self._bring_up(self.cores[node_id], self.cores[other], leader, follower)
-                        self._brought_up.add(pair)
+                follower_packed, _ = follower
+                if other == node_id or follower_packed[_TERM] > leader_packed[_TERM]:
+                    continue
+                pair = hash((leader, follower))
+                if pair not in self._brought_up:
+                    self._bring_up(self.cores[node_id], self.cores[other], leader, follower)
+                    self._brought_up.add(pair)
 
-    def _bring_up(self, leader, follower, *states):
-        for core, (packed, self._durable) in zip((leader, follower), states, strict=True):
-            unpack(core, packed, self._durable)
+    def _bring_up(self, leader: Raft, follower: Raft, *states: NodeState) -> None:
+        """Restore the two cores from `states`, and exchange frames until their logs are equal."""
+        for core, (packed, durable) in zip((leader, follower), states, strict=True):
+            self._durable = durable
+            unpack(core, packed, durable)
         known = leader.followers[identity(follower.id, 1)]
         # Worst case: the follower has acked everything, and the last retransmission was lost.
-        known.acked_seq = known.matched_seq = known.retransmit_seq = self._seq
+        known.acked_seq = self._seq
+        known.matched_seq = self._seq
+        known.retransmit_seq = self._seq
+
         for _ in range(_EXCHANGES):
             self._seq += 1
             leader.note_append_sent(self._seq)
@@ -201,12 +235,15 @@ class StateSpace:
                 if _entries(leader) == _entries(follower):
                     break
         else:
-            what = "progress: leader %d does not bring node %d up to date in %d exchanges"
-            raise Broken(what % (leader.id, follower.id, _EXCHANGES))
-        self._duties(leader)  # empty the outbox: these frames do not belong to the next state
+            raise Broken(
+                f"progress: leader {leader.id} does not bring node {follower.id} up to date"
+                f" in {_EXCHANGES} exchanges"
+            )
+        # Empty the leader's outbox, because these frames do not belong to the next state.
+        self._duties(leader)
         self._seq = 1
 
-    def _carry(self, sender, receiver):
+    def _carry(self, sender: Raft, receiver: Raft) -> None:
         """Deliver everything that `sender` sends to `receiver` only."""
         self._sent = []
         self._duties(sender)
@@ -216,7 +253,7 @@ class StateSpace:
 
     # Steps
 
-    def _receive(self, core, frame):
+    def _receive(self, core: Raft, frame: Frame) -> None:
         message = self._message
         message.type, message.src, message.term, values, entries = frame
         message.dst = EVERYONE if message.type in (APPEND, VOTE_REQUEST) else core.id
@@ -227,16 +264,19 @@ class StateSpace:
         for name, value in zip(_FIELDS[message.type], values, strict=True):
             setattr(message, name, value)
         message.lease_grant_ms = 0
-        message.ack_mask = _ALL  # all nodes ack; lost acks cover the other cases
+        # All nodes are asked to ack. A node that is not asked looks the same as a lost ack.
+        message.ack_mask = _ALL
         message.entries = list(entries)
+
         if message.type == VOTE_REQUEST:
             core.leader_contact_ms = -_LONG
         if not core.step(message, 0):
-            raise Broken("node %d rejects a frame of another node: %s" % (core.id, frame))
+            raise Broken(f"node {core.id} rejects a frame of another node: {frame}")
 
-    def _act(self, core, kind, action, spent):
+    def _act(self, core: Raft, kind: str, action: Action, spent: tuple[int, ...]) -> None:
         if kind in ("deliver", "duplicate"):
-            self._receive(core, action[1][1])
+            _, (_, frame) = action
+            self._receive(core, frame)
         elif kind == "timeout":
             core.election_at_ms = 0
         elif kind == "propose":
@@ -247,12 +287,13 @@ class StateSpace:
         elif kind == "lose_quorum":
             core.become_follower(core.term, NOBODY)
 
-    def _duties(self, core):
+    def _duties(self, core: Raft) -> None:
         """Save, send and apply as firmware.node.driver does, and record the power-cut points."""
         outbox = core.outbox
         for _ in range(_ROUNDS):
             if core.ack_state.wait_ms or core.ack_state.due_ms is not None:
-                core.ack_state.wait_ms = 0  # no delay is needed: the frame itself may arrive late
+                # The ack needs no delay, because the search also delivers its frame late.
+                core.ack_state.wait_ms = 0
             core.tick(0)
             if core.unsaved:
                 self._cuts.append(("before the write", self._durable, list(self._sent)))
@@ -264,8 +305,8 @@ class StateSpace:
             if core.deadline_ms() > 0:
                 break
 
-    def _send(self, core):
-        def send(message):
+    def _send(self, core: Raft) -> Callable[[Message], None]:
+        def send(message: Message) -> None:
             values = tuple(getattr(message, name) for name in _FIELDS[message.type])
             entries = tuple(message.entries) if message.type in _WITH_ENTRIES else ()
             frame = (message.type, core.id, message.term, values, entries)
@@ -276,27 +317,39 @@ class StateSpace:
 
         return send
 
-    def _restarted(self, node_id, durable):
+    def _restarted(self, node_id: int, durable: Durable) -> Packed:
         """Return the packed state of a node after a power cut."""
         core = self.cores[node_id]
         unpack(core, _BLANK, durable)
         return pack(core)
 
-    def _spend(self, spent, kind):
+    def _spend(self, spent: tuple[int, ...], kind: str) -> tuple[int, ...]:
         at = KINDS.index(kind)
         return spent[:at] + (spent[at] + 1,) + spent[at + 1 :]
 
-    def _state(self, nodes, node_id, packed, frames, sent, spent, past, before):
+    def _state(
+        self,
+        nodes: tuple[NodeState, ...],
+        node_id: int,
+        packed: Packed,
+        frames: list[tuple[int, Frame]],
+        sent: list[tuple[int, Frame]],
+        spent: tuple[int, ...],
+        past: tuple,
+        before: Packed | None,
+    ) -> State:
+        """Check a step that took a node from `before` to `packed`, and return the new state."""
         nodes = nodes[: node_id - 1] + ((packed, self._durable),) + nodes[node_id:]
         new = [frame for frame in sent if frame not in frames]
         space = max(0, FRAMES_MAX - len(new))
-        frames = tuple(sorted(frames[max(0, len(frames) - space) :] + new))[:FRAMES_MAX]
+        kept = frames[max(0, len(frames) - space) :]
+        in_flight = tuple(sorted(kept + new))[:FRAMES_MAX]
         if packed != before:
             past = self._checker.step(nodes, node_id, before, *past)
-        return nodes, frames, spent, *past
+        return nodes, in_flight, spent, *past
 
 
-def pack(core):
+def pack(core: Raft) -> Packed:
     """Return a core's volatile state between two steps, as a tuple."""
     followers = tuple((who, _read(f, _OF_PROGRESS)) for who, f in sorted(core.followers.items()))
     evidence = _read(core.ack_state, _OF_ACK_STATE), tuple(sorted(core.ack_state.acks.items()))
@@ -304,43 +357,51 @@ def pack(core):
     return *_read(core, _OF_CORE), entries, tuple(core.granted), followers, evidence
 
 
-def _read(owner, names):
+def _read(owner: object, names: Sequence[str]) -> tuple:
     return tuple([getattr(owner, name) for name in names])
 
 
-def _write(owner, names, values):
+def _write(owner: object, names: Sequence[str], values: tuple) -> None:
     for name, value in zip(names, values, strict=False):
         setattr(owner, name, value)
 
 
-def unpack(core, packed, durable):
+def unpack(core: Raft, packed: Packed, durable: Durable) -> None:
     """Restore `core` from the result of `pack` and its durable state. No timer is due."""
     _write(core, _OF_CORE, packed)
     *_, entries, granted, followers, (evidence, acks) = packed
     if packed is _BLANK:
         core.term, core.vote, entries = durable
-    core.log = log = Log()
+
+    core.log = Log()
     for entry in entries:
-        log.append(entry)
-    log.saved()
+        core.log.append(entry)
+    core.log.saved()
     core.applied_index = core.commit_index
     core.unsaved = False
+
     core.granted[:] = granted
     core.followers.clear()
     for who, values in followers:
-        follower = core.followers[who] = Progress(0)
-        _write(follower, _OF_PROGRESS, values)
+        core.followers[who] = Progress(0)
+        _write(core.followers[who], _OF_PROGRESS, values)
+
     core.ack_state.reset()
     _write(core.ack_state, _OF_ACK_STATE, evidence)
     core.ack_state.acks.update(acks)
     core.ack_schedule.update_members(core)
+
     core.configuration_index = 1 if entries else 0
     core.append_seq = 0
     core.first_seq = 0
     core.retransmitted_until_ms = 0
     core.now_ms = 0
-    core.leader_contact_ms = core.lease_granted_until_ms = core.no_vote_until_ms = -_LONG
-    core.election_at_ms = core.heartbeat_at_ms = core.transfer_until_ms = _LONG
+    core.leader_contact_ms = -_LONG
+    core.lease_granted_until_ms = -_LONG
+    core.no_vote_until_ms = -_LONG
+    core.election_at_ms = _LONG
+    core.heartbeat_at_ms = _LONG
+    core.transfer_until_ms = _LONG
 
 
 _NO_ACK_STATE = ((0, NOBODY, 0), ())
@@ -348,7 +409,7 @@ _BLANK = (0, NOBODY, FOLLOWER, NOBODY, 0, 0, 0, (), (), (), _NO_ACK_STATE)
 _BLANK_NODE = (_BLANK, (0, NOBODY, ()))
 
 
-def dump(state):
+def dump(state: State) -> bytes:
     """Serialize a state. Equal states give equal bytes, as marshal version 2 uses no references."""
     return marshal.dumps(state, 2)
 
@@ -359,12 +420,19 @@ load = marshal.loads
 class _StepChecker(SafetyChecks):
     """Checks one step of one core against the history that the state carries."""
 
-    def __init__(self, cores):
+    def __init__(self, cores: dict[int, Raft]) -> None:
         super().__init__()
         self._cores = cores
         self._nodes: tuple = ()
 
-    def step(self, nodes, node_id, before, leaders, committed):
+    def step(
+        self,
+        nodes: tuple[NodeState, ...],
+        node_id: int,
+        before: Packed | None,
+        leaders: tuple,
+        committed: tuple,
+    ) -> tuple[tuple, tuple]:
         """Check one of `nodes` after a step, or after a restart (then `before` is None).
 
         Returns:
@@ -378,54 +446,63 @@ class _StepChecker(SafetyChecks):
         self.committed = [entry for entry, _ in committed]
         self.committed_in = [term for _, term in committed]
         self.entries = {}
-        for other in NODES:
+        for other, (packed, _) in enumerate(nodes, 1):
             if other != node_id:
-                self.entries.update(_numbered(nodes[other - 1][0][7]))
+                self.entries.update(_numbered(packed[_ENTRIES]))
+
         seen = Seen()
         if before is not None:
-            seen = Seen(before[0], before[2], before[4], list(before[7]))
-        self.check_step(node_id, self._cores[node_id], seen, nodes[node_id - 1][1][0])
+            seen = Seen(before[_TERM], before[_ROLE], before[_COMMIT_INDEX], list(before[_ENTRIES]))
+        _, (durable_term, _, _) = nodes[node_id - 1]
+        self.check_step(node_id, self._cores[node_id], seen, durable_term)
+
         if len(self.leaders) > len(leaders):
             leaders = tuple(sorted(self.leaders.items()))
         if len(self.committed) > len(committed):
             committed = tuple(zip(self.committed, self.committed_in, strict=True))
         return leaders, committed
 
-    def broken(self, name, what, *facts):
+    def broken(self, name: str, what: str, *facts: object) -> None:
         raise Broken(f"{name}: {what % facts}")
 
-    def holders(self, index, term):
-        logs = [(identity(node_id, 1), self._nodes[node_id - 1][1][2]) for node_id in NODES]
-        return [who for who, log in logs if len(log) >= index and log[index - 1][0] == term]
+    def holders(self, index: int, term: int) -> list[int]:
+        found = []
+        for node_id, (_, durable) in enumerate(self._nodes, 1):
+            _, _, log = durable
+            if (index, term) in _numbered(log):
+                found.append(identity(node_id, 1))
+        return found
 
-    def others(self):
+    def others(self) -> Iterator[tuple[int, Raft]]:
         for node_id, (packed, durable) in enumerate(self._nodes, 1):
-            if packed[2] == LEADER:
+            if packed[_ROLE] == LEADER:
                 unpack(self._cores[node_id], packed, durable)
                 yield node_id, self._cores[node_id]
 
 
 @cache
-def _numbered(log):
+def _numbered(log: tuple) -> dict:
     """Return {(index, term): (entry, term of the previous entry)}."""
     before = 0
     found = {}
     for index, entry in enumerate(log, 1):
-        found[index, entry[0]] = entry, before
-        before = entry[0]
+        term, _, _ = entry
+        found[index, term] = entry, before
+        before = term
     return found
 
 
-def describe(action, how):
+def describe(action: Action, how: str) -> str:
     """Describe an action for a counterexample, with the power cut `how` if there was one."""
-    text = " ".join(map(str, action))
-    if action[0] in ("deliver", "duplicate"):
-        dst, (kind, src, term, values, entries) = action[1]
-        said = dict(zip(_FIELDS[kind], values, strict=True)), entries
-        text = "%s %s %d -> %d, term %d, %s with %s" % (
-            (action[0], TYPE_NAMES[kind], src, dst, term, *said)
-        )
-    return text + (", power off " + how if how else "")
+    verb, target = action
+    text = f"{verb} {target}"
+    if verb in ("deliver", "duplicate"):
+        dst, (kind, src, term, values, entries) = target
+        fields = dict(zip(_FIELDS[kind], values, strict=True))
+        text = f"{verb} {TYPE_NAMES[kind]} {src} -> {dst}, term {term}, {fields} with {entries}"
+    if how:
+        text += f", power off {how}"
+    return text
 
 
 def _entries(core: Raft) -> tuple:

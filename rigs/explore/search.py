@@ -5,6 +5,7 @@ It records the first transition into each state, so a violation comes with a sho
 
 import functools
 import time
+from collections.abc import Callable
 from hashlib import blake2b
 
 from rigs.explore.model import CRASH, PROPOSE, Broken, StateSpace, describe, dump, load
@@ -21,13 +22,18 @@ BUDGET = {
 }
 
 
-def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=print):
+def explore(
+    states: int = 1_500_000,
+    seconds: float = 600,
+    budget: dict[str, int] = BUDGET,
+    on_progress: Callable[[str], object] = print,
+) -> dict:
     """Explore until `states` states are visited, `seconds` have passed, or no state is left.
 
     Returns:
-        The JSON report. All states that fewer than `depth` actions reach were visited. `full_paths`
-        counts the states that follow an election, two proposals and a restart. If `ok` is false,
-        there is a `violation` with its `path`.
+        The JSON report. The search has visited every state that is fewer than `depth` actions away.
+        `full_paths` counts the states that follow an election, two proposals and a restart. If `ok`
+        is false, there is a `violation` with its `path`.
     """
     began_s = time.perf_counter()
     root = StateSpace(budget).initial()
@@ -41,6 +47,7 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=p
     broken = None
     over = False
     expand = functools.partial(_expand, tuple(budget.items()))
+
     with workers() as pool:
         while level and not over:
             chunks = [level[at : at + _CHUNK] for at in range(0, len(level), _CHUNK)]
@@ -48,7 +55,8 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=p
             for expanded in pool.map(expand, chunks):
                 for raw, is_full, successors, failure in expanded:
                     known += 1
-                    full += is_full
+                    if is_full:
+                        full += 1
                     key = _key(raw)
                     if failure and not broken:
                         broken = key, *failure
@@ -58,12 +66,14 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=p
                         if after_key not in came_by:
                             came_by[after_key] = key, *step
                             level.append(after)
-                over = broken or known >= states or time.perf_counter() - began_s >= seconds
+                is_out_of_time = time.perf_counter() - began_s >= seconds
+                over = broken is not None or known >= states or is_out_of_time
                 if over:
                     break
             else:
-                on_progress("depth %d: %d states, %d transitions" % (depth, known, transitions))
+                on_progress(f"depth {depth}: {known} states, {transitions} transitions")
                 depth += 1
+
     took_s = time.perf_counter() - began_s
     result = {
         "ok": broken is None,
@@ -77,12 +87,13 @@ def explore(states=1_500_000, seconds: float = 600, budget=BUDGET, on_progress=p
         "budget": budget,
     }
     if broken is not None:
-        key, number, result["violation"] = broken
+        key, number, violation = broken
+        result["violation"] = violation
         result["path"] = _path(StateSpace(budget), came_by, key, number)
     return result
 
 
-def _key(state):
+def _key(state: bytes) -> int:
     return int.from_bytes(blake2b(state, digest_size=8).digest(), "little")
 
 
@@ -92,12 +103,15 @@ def _model_for(budget: tuple[tuple[str, int], ...]) -> StateSpace:
     return StateSpace(dict(budget))
 
 
-def _expand(budget, states):
+def _expand(budget: tuple[tuple[str, int], ...], states: list[bytes]) -> list[tuple]:
     """Compute the successors of `states`.
 
     Returns:
-        For each state: (the state, whether it counts for `full_paths`, [((action index, successor
-            index), successor)], None or (action index, violation)).
+        For each state, a tuple of:
+        - the state itself;
+        - whether it counts for `full_paths`;
+        - a list of ((index of the action, index of the successor), successor);
+        - its first failure as (index of the action or None, violation), or None.
     """
     model = _model_for(budget)
     found = []
@@ -109,29 +123,38 @@ def _expand(budget, states):
             model.check_progress(state)
         except (Broken, AssertionError) as error:
             failure = None, str(error) or repr(error)
+
         for number, action in enumerate(model.actions(state)):
             try:
                 for which, (_, after) in enumerate(model.successors(state, action)):
                     successors.append(((number, which), dump(after)))
             except (Broken, AssertionError) as error:
-                failure = failure or (number, str(error) or repr(error))
-        is_full = bool(state[3]) and state[2][CRASH] >= 1 and state[2][PROPOSE] >= 2
+                if failure is None:
+                    failure = number, str(error) or repr(error)
+
+        _, _, spent, leaders, _ = state
+        is_full = bool(leaders) and spent[CRASH] >= 1 and spent[PROPOSE] >= 2
         found.append((raw, is_full, successors, failure))
     return found
 
 
-def _path(model, came_by, key, last):
+def _path(
+    model: StateSpace, came_by: dict[int, tuple | None], key: int, last: int | None
+) -> list[str]:
     """Describe the actions that lead to the state with this key, followed by action `last` if
     given.
     """
     steps = []
-    while came_by[key] is not None:
-        key, *step = came_by[key]
+    while (transition := came_by[key]) is not None:
+        key, *step = transition
         steps.append(step)
+
     state = load(model.initial())
     path = []
     for number, which in reversed(steps):
         action = model.actions(state)[number]
         how, state = model.successors(state, action)[which]
         path.append(describe(action, how))
-    return path if last is None else path + [describe(model.actions(state)[last], "")]
+    if last is not None:
+        path.append(describe(model.actions(state)[last], ""))
+    return path

@@ -14,9 +14,11 @@ import sys
 from raftnow.tools.sim.faults.mutants import MutatedSources
 from rigs.mutants.killers import Killer
 
-_MEMORY = 2 << 30  # bytes; a mutant that needs more is detected by its MemoryError
+# A mutant that needs more than this many bytes is detected by its MemoryError.
+_MEMORY = 2 << 30
 
-with contextlib.suppress(OSError, ValueError):  # not every system has this limit
+# Not every operating system can limit the memory of a process.
+with contextlib.suppress(OSError, ValueError):
     resource.setrlimit(resource.RLIMIT_AS, (_MEMORY, _MEMORY))
 signal.setitimer(signal.ITIMER_PROF, float(sys.argv[1]))
 sys.meta_path.insert(0, MutatedSources(json.load(sys.stdin)))

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from multiprocessing.pool import ThreadPool
 
@@ -16,7 +17,8 @@ from raftnow.tools.sim.faults.mutants import CatalogueError, Mutant, read_catalo
 from rigs.mutants.killers import Killer
 
 CATALOGUES = (bugs.MUTANTS, pathlib.Path(__file__).with_name("catalogue.txt"))
-LIMIT_S = 300  # of CPU time; a mutant that needs more hangs, which counts as detected
+# A mutant that needs more CPU time than this hangs, which counts as detected.
+LIMIT_S = 300
 
 
 @dataclass
@@ -36,17 +38,17 @@ class Trial:
     hangs: bool = False
 
     @property
-    def killed(self):
+    def killed(self) -> bool:
         """Whether all killers detected the mutant."""
         assert self.mutant is not None
         return self.hangs or all(killer in self.noticed for killer in self.mutant.killers)
 
-    def line(self):
+    def line(self) -> str:
         """Format the result for the progress output."""
         mutant = self.mutant
         assert mutant is not None
-        told = ["{}: {}".format(*pair) for pair in self.noticed.items()]
-        told += ["{}: DID NOT NOTICE: {}".format(*pair) for pair in self.missed.items()]
+        told = [f"{killer}: {seen}" for killer, seen in self.noticed.items()]
+        told += [f"{killer}: DID NOT NOTICE: {seen}" for killer, seen in self.missed.items()]
         mark = "killed" if self.killed else "ALIVE "
         text = f"{mark}  {mutant.name} ({mutant.source})\n            "
         return text + ("hangs" if self.hangs else "; ".join(told))
@@ -57,7 +59,7 @@ def catalogue() -> list[Mutant]:
     return [mutant for path in CATALOGUES for mutant in read_catalogue(path)]
 
 
-def mutants(only="", on_progress=print):
+def mutants(only: str = "", on_progress: Callable[[str], object] = print) -> dict:
     """Run all mutants, or those with `only` in their name.
 
     Returns:
@@ -70,16 +72,18 @@ def mutants(only="", on_progress=print):
     began_s = time.perf_counter()
     chosen = [mutant for mutant in catalogue() if only in mutant.name]
     killers = {killer for mutant in chosen for killer in mutant.killers}
-    # `make fuzz` covers the seeds on the unmodified firmware; here they would take too long.
+    # The fuzz killers would take too long on the unmodified firmware, which `make fuzz` covers.
     sound = _tried((None, sorted(one for one in killers if not Killer.parse(one).is_fuzz)))
     for killer, seen in sound.noticed.items():
         on_progress(f"the real core: {killer}: {seen}")
+
     work = [(mutant, mutant.killers) for mutant in chosen]
     trials = []
     with ThreadPool(os.cpu_count() or 1) as pool:
         for trial in pool.imap(_tried, work):
             trials.append(trial)
             on_progress(trial.line())
+
     survivors = [trial.mutant.name for trial in trials if not trial.killed]
     return {
         "ok": not survivors and not sound.noticed,
@@ -90,22 +94,27 @@ def mutants(only="", on_progress=print):
     }
 
 
-def _tried(work):
+def _tried(work: tuple[Mutant | None, Sequence[str]]) -> Trial:
     """Run (mutant, killers) in a subprocess, and return the Trial."""
     mutant, killers = work
     trial = Trial(mutant)
     texts = json.dumps(mutant.texts() if mutant else {}).encode()
-    limit_s = LIMIT_S * (1 + len(killers) // 40)  # the unmodified firmware runs all killers
+    # The limit grows with the killers, because the unmodified firmware runs nearly all of them.
+    limit_s = LIMIT_S * (1 + len(killers) // 40)
     command = [sys.executable, "-m", "rigs.mutants", str(limit_s), *killers]
     done = subprocess.run(command, input=texts, cwd=ROOT, capture_output=True)
     trial.hangs = done.returncode == -signal.SIGPROF
+
     output = done.stdout.decode()
     errors = done.stderr.decode()
     answers = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     if len(answers) < len(killers) and not trial.hangs:
-        last = (errors.strip().splitlines() or ["it said nothing"])[-1]
+        error_lines = errors.strip().splitlines()
+        last = error_lines[-1] if error_lines else "it said nothing"
         name = mutant.name if mutant else "the real core"
         raise CatalogueError(f"the checker of '{name}' failed: {last}")
-    trial.noticed = {a["killer"]: a["seen"] for a in answers if a["noticed"]}
-    trial.missed = {a["killer"]: a["seen"] for a in answers if not a["noticed"]}
+
+    for answer in answers:
+        results = trial.noticed if answer["noticed"] else trial.missed
+        results[answer["killer"]] = answer["seen"]
     return trial

@@ -5,8 +5,9 @@
     stale_tail (log matching)   this scenario must violate that property
     fuzz api (api lock)         a fuzz run of this profile must violate that property
 
-A fuzz killer tries seeds until one does. It is faster and more reliable with options of `make sim`
-that aim at the bug: `fuzz protocol only=locks,cuts nodes=3 seconds=5 (mutual exclusion)`.
+A fuzz killer tries seeds until a run violates the property. Options of `make sim` that aim at the
+bug make such a killer faster and more reliable:
+`fuzz protocol only=locks,cuts nodes=3 seconds=5 (mutual exclusion)`.
 
 Board code is imported only when a killer needs it, and so after the mutant has been installed.
 """
@@ -17,13 +18,19 @@ import re
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from raftnow.tools.build import ROOT
 
-SEEDS = 120  # at most this many fuzz runs are tried, until one violates the property
+if TYPE_CHECKING:
+    from raftnow.tools.sim.scenario.scenario import Scenario
+
+# A fuzz killer gives up after this many runs.
+SEEDS = 120
 SEED_S = 15
 _NODES = (3, 5)
-# The new code of a mutant uses something that has been renamed. Every test would fail.
+# These errors mean that a mutant's code uses something that has been renamed. They would fail every
+# test, so they do not count as detecting the bug.
 _OUTDATED = re.compile(r"^(NameError|ImportError|AttributeError): (?!'NoneType').*", re.MULTILINE)
 
 
@@ -63,7 +70,7 @@ class Killer:
             return functools.partial(self._play, scenarios.named(self.name))
         modules = _portable_tests().get(self.name, [])
         if len(modules) != 1:
-            raise LookupError("%s is in %d files of tests/portable" % (self.name, len(modules)))
+            raise LookupError(f"{self.name} is in {len(modules)} files of tests/portable")
         return functools.partial(self._test, getattr(importlib.import_module(*modules), self.name))
 
     def run(self) -> tuple[bool, str]:
@@ -74,7 +81,7 @@ class Killer:
         except Exception as error:
             if outdated := _OUTDATED.search(traceback.format_exc()):
                 return False, outdated[0]
-            text = (str(error).splitlines() or [""])[0]
+            text, _, _ = str(error).partition("\n")
             violated = getattr(error.__cause__, "property", "")
             return self.violates in ("", violated), f"{type(error).__name__}: {text[:160]}"
 
@@ -82,12 +89,14 @@ class Killer:
         test()
         return False, "passes"
 
-    def _play(self, scenario) -> tuple[bool, str]:
+    def _play(self, scenario: "Scenario") -> tuple[bool, str]:
         if scenario.played() == scenario.text:
             return False, "passes"
         return not self.violates, "prints something else"
 
-    def _fuzz(self, profile: str, only="", nodes=0, seconds=SEED_S) -> tuple[bool, str]:
+    def _fuzz(
+        self, profile: str, only: str = "", nodes: int | str = 0, seconds: float | str = SEED_S
+    ) -> tuple[bool, str]:
         from rigs.fuzz import campaign
 
         others = set()
@@ -96,7 +105,7 @@ class Killer:
             result = campaign.run(seed, size, float(seconds), only=only, profile=profile)
             if not result["ok"]:
                 if result["violation"]["property"] == self.violates:
-                    return True, "seed %d" % seed
+                    return True, f"seed {seed}"
                 others.add(result["violation"]["property"])
         return False, "violates " + (", ".join(sorted(others)) or "nothing")
 

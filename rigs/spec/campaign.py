@@ -2,7 +2,7 @@
 
 import json
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from rigs import scenarios
 from rigs.mutants.campaign import catalogue
@@ -16,7 +16,8 @@ SEARCHES = {
     "simulations": searches.SIMULATIONS,
 }
 PARTS = (*SEARCHES, "controls", "guards", "traces", "mutants")
-_GUARD_SEED = 1  # a simulation that must find a violation must not depend on luck
+# This seed is fixed, so that a simulation that must find a violation does not depend on luck.
+_GUARD_SEED = 1
 _FRESH_RUNS = 3
 _MUTANT_SEED = "1"
 # With both mutants, the core allows two leaders in one term. Validation must detect that.
@@ -24,7 +25,7 @@ _TWO_LEADERS = (
     "a candidate accepts entries while it counts votes",
     "a candidate's configuration can change undetected",
 )
-# Between them, these take every action that a trace can contain.
+# Together, these scenarios take every action that a trace can contain.
 SCENARIOS = [
     "two_leaders",
     "sent_entries_replace",
@@ -47,54 +48,79 @@ def run(parts: Sequence[str], seed: int, save: bool, progress: Progress) -> dict
     Returns:
         A JSON-serializable report. `ok` is true if nothing is listed in `failed`.
     """
-    tlc.jar()  # fail early
+    # If TLC is missing, fail before any work is done.
+    tlc.jar()
     began_s = time.perf_counter()
     results = {}
     failed = []
     states = []
 
     def search(
-        part: str, name: str, bounds: searches.Bounds, guard: str = "", must_violate: bool = False
+        part: str, name: str, bounds: searches.Bounds, guard: str, must_violate: bool
     ) -> None:
-        row = searches.search(bounds, {guard} - {""}, _GUARD_SEED if guard else seed)
+        if guard:
+            row = searches.search(bounds, {guard}, _GUARD_SEED)
+        else:
+            row = searches.search(bounds, set(), seed)
         counterexample = row.pop("counterexample")
         states.append(row["states"])
-        if counterexample:  # the docs give the states and time only of a search that finds none
+        # The docs give the states and the time only for a search that finds no violation.
+        if counterexample:
             row = {"bounds": row["bounds"], "violated": row["violated"]}
-        results.setdefault(part, {})[name] = row | {"without": guard} if part == "controls" else row
-        label = f"{part}: {name}" + (", without " + guard) * (guard not in ("", name))
+        if part == "controls":
+            row["without"] = guard
+        results.setdefault(part, {})[name] = row
+
+        label = f"{part}: {name}"
+        if guard and guard != name:
+            label += f", without {guard}"
         progress(f"{label}: {_verdict(row)}")
         if bool(counterexample) != must_violate:
             failed.append(label)
             progress(counterexample or "a violation was expected")
 
-    for part, group in SEARCHES.items():
-        for name, (bounds, control) in group.items():
-            if part in (parts or ["quick"]):
-                search(part, name, bounds)
-            if "controls" in parts:
-                search("controls", name, bounds, control, must_violate=True)
-    if "guards" in parts:
-        for guard, bounds in (searches.NECESSARY | searches.NOT_SHOWN).items():
-            search("guards", guard, bounds, guard, must_violate=guard in searches.NECESSARY)
+    for arguments in _planned_searches(parts):
+        search(*arguments)
     if "traces" in parts or not parts:
         names = [each.path.stem for each in scenarios.load_all()] if parts else SCENARIOS
         results["traces"] = _traces(names, seed, failed)
     if "mutants" in parts:
         results["mutants"] = _mutants(progress)
+
     if save and not failed:
-        RESULTS.write_text(json.dumps(json.loads(RESULTS.read_text()) | results, indent=1) + "\n")
+        saved = json.loads(RESULTS.read_text())
+        RESULTS.write_text(json.dumps(saved | results, indent=1) + "\n")
     report = {"ok": not failed, "failed": failed, "seconds": round(time.perf_counter() - began_s)}
     report["states"] = sum(states)
-    return report | {part: results[part] for part in PARTS[-2:] if part in results}
+    return report | {part: results[part] for part in ("traces", "mutants") if part in results}
+
+
+def _planned_searches(
+    parts: Sequence[str],
+) -> Iterator[tuple[str, str, searches.Bounds, str, bool]]:
+    """Yield (part, name, bounds, disabled guard or "", whether a violation is expected)."""
+    for part, group in SEARCHES.items():
+        for name, (bounds, control) in group.items():
+            if part in (parts or ["quick"]):
+                yield part, name, bounds, "", False
+            if "controls" in parts:
+                yield "controls", name, bounds, control, True
+    if "guards" in parts:
+        for guard, bounds in (searches.NECESSARY | searches.NOT_SHOWN).items():
+            yield "guards", guard, bounds, guard, guard in searches.NECESSARY
 
 
 def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
+    """Validate the scenarios `names` and a few fuzz runs, and add each failure to `failed`."""
     traces = validation.record(names + [str(seed + n) for n in range(_FRESH_RUNS)])
-    failed += ["run {run}: {error}".format(**trace) for trace in traces if trace["error"]]
+    failed += [f"run {trace['run']}: {trace['error']}" for trace in traces if trace["error"]]
+
+    # As a control, one more run has a known bug, which the validation must reject.
     sources = {}
     for mutant in catalogue():
-        sources |= mutant.texts() if mutant.name in _TWO_LEADERS else {}
+        if mutant.name in _TWO_LEADERS:
+            sources |= mutant.texts()
+
     *verdicts, control = validation.validate(traces + validation.record(["two_leaders"], sources))
     failed += filter(None, verdicts)
     if "AcceptCatchUp" not in (control or ""):
@@ -106,7 +132,8 @@ def _traces(names: list[str], seed: int, failed: list[str]) -> dict:
 def _mutants(progress: Progress) -> dict:
     """Validate, for each mutant of the core, the scenarios that kill it and one fuzz run."""
     mutants = [m for m in catalogue() if any(file.startswith("raft/") for file in m.texts())]
-    traces: dict[str, dict] = {}  # by their events, because many mutants do not affect a run
+    # The key of a trace is its events. Many mutants give equal traces, which are validated once.
+    traces: dict[str, dict] = {}
     keys = {}
     for mutant in mutants:
         progress("recording: " + mutant.name)
@@ -115,6 +142,7 @@ def _mutants(progress: Progress) -> dict:
         recorded = {str(t["events"]): t for t in validation.record(runs, mutant.texts())}
         keys[mutant.name] = list(recorded)
         traces |= recorded
+
     verdicts = dict(zip(traces, validation.validate(list(traces.values())), strict=True))
     detected = [name for name in keys if any(verdicts[key] for key in keys[name])]
     return {"mutants": len(mutants), "detected": detected}
@@ -122,10 +150,10 @@ def _mutants(progress: Progress) -> dict:
 
 def _verdict(row: dict) -> str:
     if row["violated"]:
-        return "`{}` is violated".format(row["violated"])
+        return f"`{row['violated']}` is violated"
     if row["seed"] is None:
         return "no violation"
-    return "no violation in a **simulation** (seed %d)" % row["seed"]
+    return f"no violation in a **simulation** (seed {row['seed']})"
 
 
 def _cells(row: dict) -> tuple:
@@ -135,13 +163,13 @@ def _cells(row: dict) -> tuple:
 def search_rows(*parts: str) -> list[tuple]:
     """Return (name, bounds, states, CPU seconds, result, control) for the saved `parts`."""
     saved = json.loads(RESULTS.read_text())
-    controls = {
-        name: 'without "{}", {}'.format(row["without"], _verdict(row))
-        for name, row in saved["controls"].items()
-    }
-    return [
-        (name, *_cells(row), controls[name]) for part in parts for name, row in saved[part].items()
-    ]
+    rows = []
+    for part in parts:
+        for name, row in saved[part].items():
+            control = saved["controls"][name]
+            guard = control["without"]
+            rows.append((name, *_cells(row), f'without "{guard}", {_verdict(control)}'))
+    return rows
 
 
 def unneeded_guard_rows() -> list[tuple]:
@@ -155,8 +183,12 @@ def unneeded_guard_rows() -> list[tuple]:
 def traces_text() -> str:
     """Return the saved results of trace validation, as Markdown."""
     saved = json.loads(RESULTS.read_text())
-    text = "All %(events)d events of %(scenarios)d scenarios and %(runs)d fuzz runs"
-    text = (text + " (from seed %(first_seed)d) were accepted.\n\n") % saved["traces"]
-    text += "Trace validation alone detects %d of the core's %d mutants. "
-    text %= len(saved["mutants"]["detected"]), saved["mutants"]["mutants"]
-    return text + "[results.json](../../spec/results.json) names them.\n"
+    traces = saved["traces"]
+    detected = len(saved["mutants"]["detected"])
+    total = saved["mutants"]["mutants"]
+    return (
+        f"All {traces['events']} events of {traces['scenarios']} scenarios"
+        f" and {traces['runs']} fuzz runs (from seed {traces['first_seed']}) were accepted.\n\n"
+        f"Trace validation alone detects {detected} of the core's {total} mutants. "
+        "[results.json](../../spec/results.json) names them.\n"
+    )

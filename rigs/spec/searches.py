@@ -11,18 +11,22 @@ _INVARIANTS = (
     "ElectionSafety LogMatching LeaderCompleteness StateMachineSafety"
     " LinearizableReads LinearizableLeaseReads LeaseSafety"
 )
-_STEPS = 150  # of each simulated behaviour
+_STEPS = 150  # the length of each simulated behaviour
 
 
 @dataclass(frozen=True)
 class RaftBounds:
     """The constants of spec/Bounded.tla.
 
-    `voters` is the size of the initial configuration (0: all nodes). `opening` is a list of steps:
-    "GrantVote 2 3" means that node 2 takes that action, and then node 3. After the opening, no
-    node takes an `omitted` action, and the actions in `only`, another such list, are left to the
-    nodes that it names. With `behaviours`, TLC simulates that many random behaviours
-    (spec/Sampled.tla) instead of visiting every state.
+    Attributes:
+        voters: The size of the initial configuration, or 0 for all nodes.
+        opening: The steps with which every behaviour begins, separated by commas. "GrantVote 2 3"
+            means that node 2 takes that action, and then node 3.
+        omitted: The actions that no node takes after the opening.
+        only: Steps in the same form as `opening`. After the opening, only the nodes named here take
+            these actions.
+        behaviours: If not 0, TLC simulates this many random behaviours (spec/Sampled.tla) instead
+            of visiting every state.
     """
 
     nodes: int = 3
@@ -37,20 +41,29 @@ class RaftBounds:
     behaviours: int = 0
 
     def __str__(self) -> str:
-        parts = ["%d nodes" % self.nodes + (" (%d voting)" % self.voters if self.voters else "")]
-        parts += ["term ≤ %d" % self.terms]
-        parts += ["proposals up to index %d" % self.index if self.index > 1 else "no proposals"]
-        parts += ["changes ≤ %d" % self.changes] * bool(self.changes)
-        parts += ["torn writes"] * self.slow_writes
-        parts += ["no " + "/".join(self.omitted.split())] * bool(self.omitted)
-        parts += [f"{step[0]} only by node {step[1][1:]}" for step in _steps(self.only)]
-        parts += ["%d opening steps" % len(_steps(self.opening))] * bool(self.opening)
-        parts += ["%d behaviours of %d steps" % (self.behaviours, _STEPS)] * bool(self.behaviours)
+        nodes = f"{self.nodes} nodes"
+        if self.voters:
+            nodes += f" ({self.voters} voting)"
+        proposals = f"proposals up to index {self.index}" if self.index > 1 else "no proposals"
+
+        parts = [nodes, f"term ≤ {self.terms}", proposals]
+        if self.changes:
+            parts.append(f"changes ≤ {self.changes}")
+        if self.slow_writes:
+            parts.append("torn writes")
+        if self.omitted:
+            parts.append("no " + "/".join(self.omitted.split()))
+        for action, node in _steps(self.only):
+            parts.append(f"{action} only by node {node.removeprefix('n')}")
+        if self.opening:
+            parts.append(f"{len(_steps(self.opening))} opening steps")
+        if self.behaviours:
+            parts.append(f"{self.behaviours} behaviours of {_STEPS} steps")
         return ", ".join(parts)
 
     def run(self, disabled: set[str], seed: int) -> str:
         """Return TLC's output for a search without the guards `disabled`."""
-        nodes = [tlc.Raw("n%d" % n) for n in range(1, self.nodes + 1)]
+        nodes = [tlc.Raw(f"n{n}") for n in range(1, self.nodes + 1)]
         voters = set(nodes[: self.voters or self.nodes])
         opening = _steps(self.opening)
         only = _steps(self.only)
@@ -66,16 +79,19 @@ class RaftBounds:
             "Omitted": {(action, node) for action in limited for node in nodes} - set(only),
             "Opening": opening,
         }
-        definitions = "CONSTANTS {}\n".format(", ".join(nodes))
-        config = "INVARIANTS {} {}".format(_INVARIANTS, _model_values([*nodes, "Nobody"]))
+        definitions = f"CONSTANTS {', '.join(nodes)}\n"
+        config = f"INVARIANTS {_INVARIANTS} {_model_values([*nodes, 'Nobody'])}"
         if self.behaviours:
             config += " INIT SampledInit NEXT SampledNext"
-            options = "-simulate num=%d -depth %d -seed %d" % (self.behaviours, _STEPS, seed)
+            options = f"-simulate num={self.behaviours} -depth {_STEPS} -seed {seed}"
             return tlc.run("Sampled", constants, config, definitions, options.split())
+
+        # The voters that no step names are interchangeable.
         alike = voters - {node for _, node in opening + only}
         definitions += f"Symmetry == Permutations({tlc.literal(alike)})"
         config += " INIT BoundedInit NEXT BoundedNext VIEW View"
-        config += " SYMMETRY Symmetry" * (len(alike) > 1)
+        if len(alike) > 1:
+            config += " SYMMETRY Symmetry"
         return tlc.run("Bounded", constants, config, definitions)
 
 
@@ -88,12 +104,18 @@ class LeaderLeaseBounds:
     terms: int = 4
 
     def __str__(self) -> str:
-        return "1 voter, grant %(grant)d, drift %(drift)d, term ≤ %(terms)d" % vars(self)
+        return f"1 voter, grant {self.grant}, drift {self.drift}, term ≤ {self.terms}"
 
     def run(self, disabled: set[str], seed: int) -> str:
         """Return TLC's output for a search without the guards `disabled`."""
-        constants = {"Grant": self.grant, "Drift": self.drift, "Disabled": disabled}
-        constants |= {"Term": 2, "MaxTerm": self.terms}  # a TimeoutNow of term 1 is stale
+        constants = {
+            "Grant": self.grant,
+            "Drift": self.drift,
+            "Disabled": disabled,
+            # The leader has term 2, so that a TimeoutNow of term 1 is stale.
+            "Term": 2,
+            "MaxTerm": self.terms,
+        }
         return tlc.run("LeaderLease", constants, "INIT Init NEXT Next INVARIANT GrantIsKept")
 
 
@@ -108,23 +130,30 @@ class LockBounds:
     terms: int = 1
 
     def __str__(self) -> str:
-        text = "%(contenders)d contenders, TTL %(ttl)d, drift %(drift)d, margin %(margin)d"
-        return (text + ", term ≤ %(terms)d") % vars(self)
+        return (
+            f"{self.contenders} contenders, TTL {self.ttl}, drift {self.drift},"
+            f" margin {self.margin}, term ≤ {self.terms}"
+        )
 
     def run(self, disabled: set[str], seed: int) -> str:
         """Return TLC's output for a search without the guards `disabled`."""
-        contenders = [tlc.Raw("c%d" % n) for n in range(1, self.contenders + 1)]
+        contenders = [tlc.Raw(f"c{n}") for n in range(1, self.contenders + 1)]
         constants = {
             "TTL": self.ttl,
             "Drift": self.drift,
             "Margin": self.margin,
+            "Contender": set(contenders),
+            "MaxTerm": self.terms,
+            "Disabled": disabled,
         }
-        constants |= {"Contender": set(contenders), "MaxTerm": self.terms, "Disabled": disabled}
-        definitions = "CONSTANTS {}\n".format(", ".join(contenders))
+        definitions = f"CONSTANTS {', '.join(contenders)}\n"
         definitions += f"Symmetry == Permutations({tlc.literal(set(contenders))})"
         config = "INIT Init NEXT Next VIEW View SYMMETRY Symmetry INVARIANTS MutualExclusion "
-        # The stronger invariant would end a counterexample before the second holder enters.
-        config += "LeaseOutlivesBody " * (not disabled) + _model_values([*contenders, "Nobody"])
+        # With a guard disabled, this stronger invariant would end the counterexample before the
+        # second holder enters.
+        if not disabled:
+            config += "LeaseOutlivesBody "
+        config += _model_values([*contenders, "Nobody"])
         return tlc.run("Leases", constants, config, definitions)
 
 
@@ -149,8 +178,7 @@ def _model_values(names: list[str]) -> str:
 
 
 def _elect(leader: int, voters: str) -> str:
-    template = "Campaign {0}, UpdateTerm {1}, GrantVote {1}, BecomeLeader {0},"
-    return template.format(leader, voters)
+    return f"Campaign {leader}, UpdateTerm {voters}, GrantVote {voters}, BecomeLeader {leader},"
 
 
 # Node 1 leads term 1, and has committed its first entry with node 2.
@@ -221,7 +249,7 @@ THOROUGH = {
     ),
     "lock, three contenders": Search(LockBounds(3, terms=2), "remove by compare-and-set"),
 }
-# Every action at once. No complete search of these bounds would end.
+# These bounds allow every action. A complete search would never end, so they are only sampled.
 SIMULATIONS = {
     "five nodes": Search(
         RaftBounds(5, 3, terms=6, index=8, changes=3, behaviours=500),
@@ -233,7 +261,7 @@ SIMULATIONS = {
     ),
 }
 
-# Without one guard, TLC must find a violation within these bounds.
+# With the named guard disabled, TLC must find a violation within these bounds.
 NECESSARY = {
     "one vote per term": RaftBounds(terms=1),
     "the vote is persistent": RaftBounds(terms=1),
@@ -328,7 +356,8 @@ NECESSARY = {
     "a read confirms the lock": LockBounds(),
 }
 
-# No violation is known without one of these guards. That is no reason to remove it from the code.
+# No search has shown that these guards are necessary. That is no reason to remove them from the
+# code.
 NOT_SHOWN = {
     "own vote is durable": RaftBounds(
         2, 1, terms=4, index=4, changes=2, slow_writes=True, behaviours=200
@@ -364,16 +393,18 @@ def search(bounds: Bounds, disabled: set[str], seed: int) -> dict:
         sizes = re.findall(r"(?:^Progress:|number of states generated:) (\d+)", output, re.M)
     else:
         sizes = re.findall(r"^\d+ states generated, (\d+) distinct states found", output, re.M)
+
     is_finished = "Finished in" in output and (is_simulation or " 0 states left" in output)
-    if not sizes or (not violated and ("Error" in output or not is_finished)):
+    has_passed = is_finished and "Error" not in output
+    if not sizes or not (violated or has_passed):
         raise RuntimeError("TLC failed:\n" + output[-3000:])
     return {
         "bounds": str(bounds),
         "seed": seed if is_simulation else None,
         "states": int(sizes[-1]),
         "cpu_s": round(_children_cpu_s() - began_s),
-        "violated": violated and violated[1],
-        "counterexample": violated and output[violated.start() :],
+        "violated": violated[1] if violated else None,
+        "counterexample": output[violated.start() :] if violated else None,
     }
 
 

@@ -51,11 +51,12 @@ def literal(value: object) -> str:
     if isinstance(value, bool):
         return str(value).upper()
     if isinstance(value, dict):
-        return "[{}]".format(", ".join(f"{k} |-> {literal(v)}" for k, v in value.items()))
+        fields = ", ".join(f"{name} |-> {literal(field)}" for name, field in value.items())
+        return f"[{fields}]"
     if isinstance(value, set | frozenset):
-        return "{{{}}}".format(", ".join(sorted(map(literal, value))))
+        return "{" + ", ".join(sorted(map(literal, value))) + "}"
     if isinstance(value, list | tuple):
-        return "<<{}>>".format(", ".join(map(literal, value)))
+        return "<<" + ", ".join(map(literal, value)) + ">>"
     return f'"{value}"' if type(value) is str else str(value)
 
 
@@ -76,6 +77,7 @@ def run(
     """
     if shutil.which("java") is None:
         raise UserError("TLC needs Java 11 or later: install default-jre-headless, for example")
+
     lines = ["---- MODULE Model ----", f"EXTENDS {module}, TLC", definitions]
     lines += [f"The{name} == {literal(value)}" for name, value in constants.items()]
     config += "\nCONSTANTS " + " ".join(f"{name} <- The{name}" for name in constants)
@@ -84,10 +86,12 @@ def run(
         shutil.copytree(FOLDER, folder, dirs_exist_ok=True)
         (folder / "Model.tla").write_text("\n".join([*lines, "===="]))
         (folder / "Model.cfg").write_text(config)
-        command = ["java", "-Xmx4g", "-Xss64m", "-XX:+UseParallelGC", "-XX:ParallelGCThreads=1"]
+
+        limits = ["-Xmx4g", "-Xss64m", "-XX:+UseParallelGC", "-XX:ParallelGCThreads=1"]
         # With its own home, TLC finds no consent to send usage statistics.
-        command += ["-Duser.home=" + name, "-Djava.io.tmpdir=" + name]
-        command += ["-cp", str(jar()), "tlc2.TLC", *options]
-        command += ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0", "Model"]
+        folders = [f"-Duser.home={name}", f"-Djava.io.tmpdir={name}"]
+        java = ["java", *limits, *folders, "-cp", str(jar())]
+        usual = ["-workers", "1", "-fpmem", "0.05", "-deadlock", "-checkpoint", "0"]
+        command = [*java, "tlc2.TLC", *options, *usual, "Model"]
         done = subprocess.run(command, cwd=folder, capture_output=True, text=True)
     return done.stdout + done.stderr

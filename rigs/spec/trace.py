@@ -9,14 +9,36 @@ violation is found by the specification alone.
 import json
 import signal
 import sys
+from collections.abc import Callable, Generator
 from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
 from unittest import mock
 
 from raftnow.tools.sim.faults.mutants import MutatedSources
 
+# Board code must not be imported before `main` has installed the mutated sources.
+if TYPE_CHECKING:
+    from raftnow.raft.core import Raft
+    from raftnow.raft.message import Message
+    from raftnow.raft.snapshot import Snapshot
+
 _FAULTS_S = 10
 _NODES = 5
-_LIMIT_S = 60  # of CPU time per run; only a mutant that hangs needs that long
+# Only a mutant that hangs needs this much CPU time for one run.
+_LIMIT_S = 60
+
+# A hook is a generator. The wrapped function runs at the hook's `yield`, which returns its result.
+_Hook = Generator[tuple | None, Any, None]
+
+
+class _State(NamedTuple):
+    """What the specification knows of a node after an event."""
+
+    term: int
+    vote: int
+    role: str
+    commit_index: int
+    last: tuple[int, int]  # the term and the index of the last entry
 
 
 class CoreTracer:
@@ -52,33 +74,41 @@ class CoreTracer:
         """Start a new run."""
         self.events: list[dict] = []
         self.voters: list[int] = []
-        self._last: dict[int, list] = {}  # identity -> its state after its last event
-        self._started: set = set()  # cores; before its start, a core is still being restored
+        self._last: dict[int, _State] = {}  # identity -> its state after its last event
+        # A core that is not in this set is still being restored from its journal.
+        self._started: set = set()
         self._sent: set[str] = set()
         self._matched: dict[int, int] = {}  # identity -> its `matched` in the specification
 
-    def _state(self, raft) -> list:
+    def _state(self, raft: "Raft") -> _State:
         role = self._roles.get(raft.role, "follower")
-        last = [raft.log.last_term, raft.log.last_index]
-        return [raft.term, raft.vote, role, raft.commit_index, last]
+        last = raft.log.last_term, raft.log.last_index
+        return _State(raft.term, raft.vote, role, raft.commit_index, last)
 
-    def _note(self, raft, action: str, after: list | None = None, **details) -> None:
-        self._last[raft.identity] = after = after or self._state(raft)
+    def _note(
+        self, raft: "Raft", action: str, after: _State | None = None, **details: object
+    ) -> None:
+        if after is None:
+            after = self._state(raft)
+        self._last[raft.identity] = after
         self.events.append({"action": action, "node": raft.identity, "after": after, **details})
         if action in ("Restart", "UpdateTerm", "Campaign"):
             self._matched[raft.identity] = 0
 
-    def _note_entries(self, raft, prev: int, last: int, after: list | None = None) -> None:
+    def _note_entries(
+        self, raft: "Raft", prev: int, last: int, after: _State | None = None
+    ) -> None:
         """Note an AppendEntries, unless it changes nothing, like most heartbeats."""
         matched = self._matched[raft.identity]
         if last > matched or self._state(raft) != self._last[raft.identity]:
             self._note(raft, "AcceptEntries", after, prev=prev, last=last)
             self._matched[raft.identity] = max(matched, last)
 
-    # Each hook is a generator: the wrapped function runs at its `yield`, which returns its result.
+    # Hooks
 
-    def _start(self, raft, *_):
-        self.voters = self.voters or list(raft.configuration.voters)
+    def _start(self, raft: "Raft", *_: object) -> _Hook:
+        if not self.voters:
+            self.voters = list(raft.configuration.voters)
         if raft.identity not in self._last and raft.term:
             terms = [raft.log.term_at(n + 1) for n in range(raft.log.last_index)]
             self._note(raft, "Preload", terms=terms)
@@ -86,14 +116,15 @@ class CoreTracer:
         self._started.add(raft)
         yield
 
-    def _step(self, raft, message, *_):
+    def _step(self, raft: "Raft", message: "Message", *_: object) -> _Hook:
         self._message = message
         yield
         matched = raft.ack_state.matched_index
         if self._matched[raft.identity] < matched <= raft.log.base_index:
-            self._note_entries(raft, matched, matched)  # the snapshot covers the whole frame
+            # The node has appended nothing, because its snapshot covers the whole frame.
+            self._note_entries(raft, matched, matched)
 
-    def _step_down(self, raft, *_):
+    def _step_down(self, raft: "Raft", *_: object) -> _Hook:
         term = raft.term
         role = raft.role
         yield
@@ -102,54 +133,55 @@ class CoreTracer:
         elif role in self._roles:
             self._note(raft, "StepDown")
 
-    def _vote_for(self, raft, peer):
+    def _vote_for(self, raft: "Raft", peer: int) -> _Hook:
         yield
         self._note(raft, "Campaign" if peer == raft.identity else "GrantVote")
 
-    def _append_as_leader(self, raft, kind, data):
+    def _append_as_leader(self, raft: "Raft", kind: int, data: bytes) -> _Hook:
         yield
-        if self._last[raft.identity][2] != "leader":
+        if self._last[raft.identity].role != "leader":
             self._note(raft, "BecomeLeader")
         elif kind == self._codes.CONFIGURATION:
             self._note(raft, "ChangeVoters", voters=self._decode(data).voters)
         else:
             self._note(raft, "Propose")
 
-    def _accept_entries(self, raft, prev, *_):
-        self._note_entries(raft, prev, (yield))
+    def _accept_entries(self, raft: "Raft", prev: int, *_: object) -> _Hook:
+        last = yield
+        self._note_entries(raft, prev, last)
 
-    def _accept_catch_up(self, raft, prev, *_):
+    def _accept_catch_up(self, raft: "Raft", prev: int, *_: object) -> _Hook:
         last = yield
         theirs = [self._message.last_term, self._message.last_index]
         self._note(raft, "AcceptCatchUp", prev=prev, last=last, theirs=theirs)
         if raft.ack_state.matched_index < self._matched[raft.identity]:
             self._matched[raft.identity] = 0
 
-    def _install(self, raft, snapshot):
+    def _install(self, raft: "Raft", snapshot: "Snapshot") -> _Hook:
         commit_index = raft.commit_index
         yield
-        after = self._state(raft)
-        after[3] = commit_index
+        after = self._state(raft)._replace(commit_index=commit_index)
         self._note_entries(raft, 0, snapshot.index, after)
         self._note(raft, "LearnCommit")
 
-    def _commit(self, raft, *_):
+    def _commit(self, raft: "Raft", *_: object) -> _Hook:
         commit_index = raft.commit_index
         yield
         if raft.commit_index != commit_index and raft in self._started:
             self._note(raft, "LearnCommit")
 
-    def _commit_if_majority(self, raft, *_):
-        if (yield):
+    def _commit_if_majority(self, raft: "Raft", *_: object) -> _Hook:
+        has_committed = yield
+        if has_committed:
             is_leader = raft.role == self._codes.LEADER
             self._note(raft, "LeaderCommit" if is_leader else "OverheardCommit")
 
-    def _saved(self, raft):
+    def _saved(self, raft: "Raft") -> _Hook:
         self._note(raft, "Persist")
         yield
 
-    def _send(self, raft, send):
-        def note_and_send(message):
+    def _send(self, raft: "Raft", send: Callable[["Message"], object]) -> _Hook:
+        def note_and_send(message: "Message") -> None:
             if claim := self._claim(message):
                 event = {"action": "Send", "node": raft.identity, "term": message.term, **claim}
                 if repr(event) not in self._sent:
@@ -159,7 +191,7 @@ class CoreTracer:
 
         yield (note_and_send,)
 
-    def _claim(self, message) -> dict | None:
+    def _claim(self, message: "Message") -> dict | None:
         """Return what `message` asserts about its sender, if safety depends on it."""
         codes = self._codes
         if message.type == codes.ACK and message.flags & codes.SUCCESS and message.index:
@@ -175,12 +207,15 @@ class CoreTracer:
         return None
 
 
-def _wrapped(function, hook):
+def _wrapped(function: Callable, hook: Callable[..., _Hook]) -> Callable:
     """Return `function` with the generator `hook` around it, which may yield other arguments."""
 
-    def wrapper(raft, *arguments):
+    def wrapper(raft: "Raft", *arguments: object) -> object:
         steps = hook(raft, *arguments)
-        result = function(raft, *(next(steps) or arguments))
+        replaced = next(steps)
+        if replaced:
+            arguments = replaced
+        result = function(raft, *arguments)
         with suppress(StopIteration):
             steps.send(result)
         return result
@@ -215,7 +250,8 @@ def main() -> None:
         error = None
         try:
             _play(run)
-        except (Exception, KeyboardInterrupt) as failure:  # the events until then still count
+        except (Exception, KeyboardInterrupt) as failure:
+            # The events before the failure are still validated.
             error = repr(failure)[:200]
         events = [*tracer.events, {"action": "End"}]
         print(json.dumps({"run": run, "voters": tracer.voters, "events": events, "error": error}))

@@ -8,7 +8,8 @@ import sys
 from raftnow.tools.build import ROOT
 from rigs.spec import tlc
 
-_EVENTS_PER_START = 20_000  # bounds the size of the module that TLC has to parse
+# This limit bounds the size of the module that TLC has to parse.
+_EVENTS_PER_START = 20_000
 
 
 def record(runs: list[str], sources: dict[str, str] | None = None) -> list[dict]:
@@ -20,12 +21,15 @@ def record(runs: list[str], sources: dict[str, str] | None = None) -> list[dict]
 
 def validate(traces: list[dict]) -> list[str | None]:
     """Return, for each trace, a description of the first event that is not allowed, or None."""
-    batches: dict[frozenset, list[list[int]]] = {}  # the initial voters are a constant of TLC
+    # Only traces with the same initial voters can share a batch, because TLC takes them as a
+    # constant.
+    batches: dict[frozenset, list[list[int]]] = {}
     for number, trace in enumerate(traces):
         alike = batches.setdefault(frozenset(trace["voters"]), [[]])
         if sum(len(traces[n]["events"]) for n in alike[-1]) > _EVENTS_PER_START:
             alike.append([])
         alike[-1].append(number)
+
     verdicts: list[str | None] = [None] * len(traces)
     for voters, alike in batches.items():
         for batch in alike:
@@ -34,8 +38,15 @@ def validate(traces: list[dict]) -> list[str | None]:
                 run = traces[number]["run"]
                 events = traces[number]["events"]
                 if count < len(events):
-                    verdicts[number] = "run %s, event %d: %s" % (run, count + 1, events[count])
+                    verdicts[number] = f"run {run}, event {count + 1}: {events[count]}"
     return verdicts
+
+
+def _with_voter_set(event: dict) -> dict:
+    """Return `event` with its voters, if any, as a set, which JSON could not express."""
+    if "voters" in event:
+        return event | {"voters": set(event["voters"])}
+    return event
 
 
 def _accepted(voters: frozenset, runs: list[list[dict]]) -> list[int]:
@@ -46,13 +57,11 @@ def _accepted(voters: frozenset, runs: list[list[dict]]) -> list[int]:
         "InitialVoters": voters,
         "SlowWrites": True,
         "Disabled": set(),
-        "Traces": [
-            [e | {"voters": set(e["voters"])} if "voters" in e else e for e in events]
-            for events in runs
-        ],
+        "Traces": [list(map(_with_voter_set, events)) for events in runs],
     }
     output = tlc.run("Traced", constants, "INIT TraceInit NEXT TraceNext VIEW Position")
     if "No error has been found" not in output:
-        raise RuntimeError("TLC failed:\n" + output[max(0, output.find("Error")) :][:3000])
+        error_at = max(0, output.find("Error"))
+        raise RuntimeError("TLC failed:\n" + output[error_at : error_at + 3000])
     counts = dict(re.findall(r'<<"accepted", (\d+), (\d+)>>', output))
     return [int(counts.get(str(number + 1), 0)) for number in range(len(runs))]
