@@ -22,8 +22,8 @@ NAMES_IN_PACKAGE = {
     "ESP32-C5": "esp32c5",
     "ESP32-C6": "esp32c6",
 }
-# {name in the package: chip model} of builds that a user might pass with --image. Only the tests of
-# the freezer read them. The TinyPICO stands in for the ESP32's variant SPIRAM.
+# A user might pass one of these other builds with --image. Only the tests of the freezer read them.
+# The TinyPICO stands in for the ESP32's SPIRAM variant. Each value is the build's chip model.
 OTHERS = {
     "esp32s3_spiram_oct-20251209-v1.27.0.bin": "ESP32-S3",
     "tinypico-20251209-v1.27.0.bin": "ESP32",

@@ -117,14 +117,15 @@ class MeasuredChip(OfficialInterpreter):
         self._on_time = on_time
         self._on_send = on_send
         self._frames: deque[bytes] = deque()
-        # Work nests. The first item is the work outside the driver, and the last is the innermost.
+        # Work can be nested. The first item is outside the driver, and the last is the innermost.
         self._stack = [_Work(None)]
         # The totals of (instructions, misses, allocated bytes) that have been accounted for.
         self._counted = (0, 0, 0)
         # The same for garbage collections: (collections, instructions, misses).
         self._collecting = (0, 0, 0)
         self._marks = 0
-        self._mark_instructions: float | None = None  # what the marks cost per interval
+        # Each mark itself takes this many instructions, which are subtracted from the work.
+        self._mark_instructions: float | None = None
         self._writers = 0
         # This many writes have been answered, but have not yet returned to the app.
         self._results = 0

@@ -185,8 +185,9 @@ def write(window: Window, key: str, value: object) -> None:
     if form.again.isVisible():
         form.again.click()
         wait(lambda: qt.not_null(form.command).finished, "the second result")
-    if qt.not_null(form.command).state != "committed":
-        raise UserError(qt.not_null(form.command).text)
+    command = qt.not_null(form.command)
+    if command.state != "committed":
+        raise UserError(command.text)
 
     columns = [model.node_ids().index(node) for node in reachable]
     wait(lambda: {shown(window, key)[at] for at in columns} == {str(value)}, "all columns")

@@ -253,7 +253,7 @@ def internals_tables() -> dict[str, str]:
 def home_assistant_parts() -> dict[str, str]:
     """Return {name: Markdown} for docs/how-to/home-assistant.md."""
     sizes = _ram_results()["entities"]
-    each_size = ", ".join(f"`{name}` takes {size} bytes" for name, size in sizes.items())
+    each_size = ", ".join(f"`{name}` ({size} bytes)" for name, size in sizes.items())
     costs = (
         f"On an ESP32 that runs the gateway, an app gets {chips.GATEWAY_APP_KB}.\n"
         f"These figures allow for five entries: {each_size}.\n"

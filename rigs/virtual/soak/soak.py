@@ -31,7 +31,7 @@ STEP_S = 0.01
 # chip, because a bug that allows two leaders does so only briefly, and writes must fit in that
 # time.
 FLASH: dict = {"program_us": 200, "erase_us": 4000}
-# Short enough that removed and demoted nodes are voters again before the next faults.
+# This delay is so short that removed and demoted nodes are voters again before the next faults.
 SETTINGS = {"promote_ms": 2000}
 
 
