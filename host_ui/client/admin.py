@@ -15,7 +15,7 @@ from raftnow.host_ui.client.link import MEMBERS_S, Link, LinkError
 from raftnow.host_ui.client.requests import DONE, STATE_REJECTED
 from raftnow.raft.message import STALE
 
-AGAIN_S = 0.2  # between two attempts
+AGAIN_S = 0.2  # the pause between two attempts
 
 
 def transfer(link: Link, target: int, timeout_s: float) -> None:
@@ -28,13 +28,17 @@ def transfer(link: Link, target: int, timeout_s: float) -> None:
     leader = link.wait_leader(timeout_s)
     if leader == target:
         return
+
     _check_member(link, target)
     command = link.client.admin_request(leader, ADMIN_TRANSFER, target, link.now_ms())
     link.run(lambda: command.state == STATE_REJECTED or link.leader() == target, timeout_s)
     link.client.finished()
+
     if link.leader() != target:
-        why = f"{link.client.label(target)} did not become the leader within {timeout_s:g} s"
-        raise LinkError(command.text if command.state == STATE_REJECTED else why)
+        if command.state == STATE_REJECTED:
+            raise LinkError(command.text)
+        label = link.client.label(target)
+        raise LinkError(f"{label} did not become the leader within {timeout_s:g} s")
 
 
 def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
@@ -52,13 +56,16 @@ def request(link: Link, operation: int, target: int, timeout_s: float) -> None:
     """
     if operation not in (ADMIN_MOVE, ADMIN_RUN, ADMIN_CONFIGURE):
         _check_member(link, target)
+
     end_s = link.passed_s() + timeout_s
     while True:
         leader = link.wait_leader(timeout_s)
         command = link.client.admin_request(leader, operation, target, link.now_ms())
-        if not link.wait_result(command, timeout_s).is_transient or link.passed_s() >= end_s:
+        link.wait_result(command, timeout_s)
+        if not command.is_transient or link.passed_s() >= end_s:
             break
         link.run(lambda: False, AGAIN_S)
+
     if command.state != DONE:
         raise LinkError(command.text)
 
@@ -81,7 +88,7 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     """Restart `node` once, and wait until it is back. This needs no leader.
 
     Raises:
-        LinkError: If it does not answer, or is not back within `timeout_s`.
+        LinkError: If the node does not answer, or is not back within `timeout_s`.
     """
     nodes = link.client.nodes
     label = link.client.label(node)
@@ -89,21 +96,24 @@ def restart(link: Link, node: int, timeout_s: float) -> None:
     reading = link.read(node, timeout_s, STALE, MEMBERS)
     if reading.boot is None:
         raise LinkError(f"{label} does not answer, and was not restarted: is it on?")
+
     boot = reading.boot
-    request = link.client.admin_request(node, ADMIN_RESTART, boot[1], link.now_ms())
+    _, epoch = boot
+    request = link.client.admin_request(node, ADMIN_RESTART, epoch, link.now_ms())
     # The reply may be lost, but a new boot is proof enough.
     link.run(lambda: nodes[node].boot != boot or request.state == STATE_REJECTED, timeout_s)
     link.client.cancel(request, link.now_ms())
     link.client.finished()
+
     if nodes[node].boot == boot:
         text = f"{label} has not come back within {timeout_s:g} s: see 'raftnow status'"
         raise LinkError(text if request.state == DONE else request.text)
 
 
 def repair(link: Link, node: int, timeout_s: float) -> None:
-    """Let `node` replace its data with the leader's, and wait until it has them.
+    """Let `node` replace its data with the leader's, and wait until the copy is complete.
 
-    The only voter of a cluster keeps its data, and trusts them again.
+    The only voter of a cluster has no node to copy from, so it keeps its data and trusts it again.
 
     Raises:
         LinkError: If the node is not a member, another has diverged instead, the leader has
@@ -113,22 +123,29 @@ def repair(link: Link, node: int, timeout_s: float) -> None:
     leader = link.wait_leader(timeout_s)
     if leader != node and link.is_diverged(leader):
         raise LinkError("the leader's store has diverged: see 'raftnow status' first")
-    if not link.is_diverged(node):  # Of two nodes that differ, neither knows that it is wrong.
+
+    # When two stores differ, neither node knows that its own is the wrong one. A node may therefore
+    # be repaired without reporting a divergence, unless another node reports one.
+    if not link.is_diverged(node):
         for other in sorted(link.present().keys() - {node}):
             if link.is_diverged(other):
                 raise LinkError(
                     f"{link.client.label(node)} reports no diverged store, but"
                     f" {link.client.label(other)} does, so nothing was changed: repair that one"
                 )
+
     request = link.client.admin_request(node, ADMIN_REPAIR, node, link.now_ms())
     if link.wait_result(request, timeout_s).state != DONE:
         raise LinkError(request.text)
+
     end_s = link.passed_s() + timeout_s
-    while link.read(node, MEMBERS_S).state != DONE:  # which a diverged node rejects
+    # A diverged node rejects linearizable reads, so a successful read proves the repair.
+    while link.read(node, MEMBERS_S).state != DONE:
         if link.passed_s() >= end_s:
             raise LinkError(
-                f"{link.client.label(node)} is not repaired yet. It continues once the other voters have a"
-                " majority without it, and their leader has not diverged: see 'raftnow status'"
+                f"{link.client.label(node)} is not repaired yet. It continues once the other"
+                " voters have a majority without it, and their leader has not diverged:"
+                " see 'raftnow status'"
             )
         link.run(lambda: False, AGAIN_S)
 
@@ -137,4 +154,5 @@ def _check_member(link: Link, node: int) -> None:
     """Raise LinkError if `node` is not a member, with a clearer message than the leader's."""
     known = link.members()
     if node not in known:
-        raise LinkError("there is no node %d here, only %s" % (node, ", ".join(map(str, known))))
+        listed = ", ".join(map(str, known))
+        raise LinkError(f"there is no node {node} here, only {listed}")

@@ -30,14 +30,15 @@ def read_modules(app: AppFile) -> dict[str, bytes]:
     """
     folder = AppFileSystem(app)
     buffer = bytearray(app.total)
-    return {
-        name: bytes(buffer[: folder.open(f"/{name}.mpy", "rb").readinto(buffer)])
-        for name in folder.names
-    }
+    modules = {}
+    for name in folder.names:
+        size = folder.open(f"/{name}.mpy", "rb").readinto(buffer)
+        modules[name] = bytes(buffer[:size])
+    return modules
 
 
 def split_app(app: Mapping[str, bytes]) -> tuple[dict[str, bytes], bytes]:
-    """Return the modules of an app, and its other files as they follow them in a bundle.
+    """Split an app into {name: contents} of its modules, and its other files packed for a bundle.
 
     Args:
         app: {name of a module, or absolute path of a file: its contents}.
@@ -76,14 +77,16 @@ class AppStatus:
             return "does not run the cluster's app, which it has not received yet"
         if not self.failed:
             return self.error
-        text = "the new app failed (%s), so the nodes went back to %s"
-        text %= (self.failed, self.name or "none")
+        older_app = self.name or "none"
+        text = f"the new app failed ({self.failed}), so the nodes went back to {older_app}"
         return f"{text}, which fails too ({self.error})" if self.error else text
 
     def share(self, size: int) -> float | None:
         """Return the received fraction of an incoming `size`-byte app; None if complete."""
-        missing = sum(offset < size for offset in self.missing)
-        return 1 - missing / count_chunks(size) if missing else None
+        missing = [offset for offset in self.missing if offset < size]
+        if not missing:
+            return None
+        return 1 - len(missing) / count_chunks(size)
 
     @classmethod
     def read(cls, data: bytes) -> AppStatus:
@@ -92,11 +95,15 @@ class AppStatus:
         if len(data) < size:
             raise ValueError("the app status is too short")
         running, desired, before, incoming, since_s, free_kb, length = unpack_from(HEAD, data)
+
+        # Bit n is set if the node still needs chunk n.
         bits = int.from_bytes(data[size : size + length], "little")
-        missing = frozenset(APP_CHUNK_MAX * n for n in range(bits.bit_length()) if bits >> n & 1)
+        chunks = [n for n in range(bits.bit_length()) if bits & (1 << n)]
+        missing = frozenset(APP_CHUNK_MAX * chunk for chunk in chunks)
+
         module, _, errors = data[size + length :].decode(errors="replace").partition("\n")
         error, _, failed = errors.partition("\n")
-        name = module and module + ".py"
+        name = f"{module}.py" if module else ""
         return cls(
             running, desired, before, incoming, missing, free_kb, since_s, name, error, failed
         )

@@ -68,9 +68,12 @@ from raftnow.raft.wire import COPY, EPOCH_MS, FRAME_MAX, TAG_SIZE
 
 COLLECTOR_SILENT_MS = 5000
 COMMAND_TIMEOUT_MS = 5000
-LEADER_SPEAKS_MS = 250  # a leader in range sends a frame within this time
-FIRST_REQUEST_MAX = 1 << 29  # leaves half of the range for later request numbers
-_SECRET_NUMBERS = 16  # stored in the low 4 bits of a frame's first byte (raft.wire)
+# A leader in range sends a frame within this time.
+LEADER_SPEAKS_MS = 250
+# This limit leaves half of the range for later request numbers.
+FIRST_REQUEST_MAX = 1 << 29
+# The secret number is stored in the low 4 bits of a frame's first byte (raft.wire).
+_SECRET_NUMBERS = 16
 
 
 @dataclass(slots=True)
@@ -117,7 +120,9 @@ class ReceivedFrame:
         if reason is not None:
             return cls(at_ms, frame, None, reason, ticks_ms, rssi, mac, ours)
         clear = decrypted_frame(codec.secrets, original)
-        return cls(at_ms, clear, message, None, ticks_ms, rssi, mac, ours, None, original != frame)
+        return cls(
+            at_ms, clear, message, None, ticks_ms, rssi, mac, ours, is_copy=original != frame
+        )
 
 
 def original_of(frame: bytes) -> bytes:
@@ -142,8 +147,8 @@ class Client:
         cluster: The cluster's network name.
         secret: The cluster secret.
         random_bytes: A source of randomness, like `os.urandom`.
-        secret_number: How often the secret has been rotated, until a frame has told that.
-        names: {node: its name}, until the nodes have told their own.
+        secret_number: How often the secret has been rotated. A node's frames overrule this number.
+        names: {node: its name}. The name that a node announces overrules its entry.
 
     Raises:
         ValueError: If the secret is shorter than 16 or longer than 64 bytes.
@@ -164,20 +169,25 @@ class Client:
         self.codec = Codec(
             cluster_hash(cluster), SecretRing(secret), self._draw_id(()), incarnation, epoch
         )
+
         self._secret = b""
         self.subscription = Subscription(secret, random_bytes(protocol.NAME_SIZE))
         self.use_secret(secret)
         self.codec.secrets.secret_number = secret_number
+
         self._request = self._draw_number()
         self._commands = Commands(self.codec, self._send, self._new_request, self._choose_node)
         self._reads = ClientReads(self._send, self._new_request, self.label)
-        self.polls_in_background = True  # keeps `stores` and the nodes' status up to date
+        # Background polls keep `stores` and the nodes' status up to date.
+        self.polls_in_background = True
+
         self.frames = 0  # number of frames that the collector has delivered
         self.other_versions: dict[int, int] = {}  # {node: its protocol version, if that differs}
         self.names = dict(names or {})  # {node: its name, or "" if it has none}
         self.leader: tuple[int, int] | None = None  # (term, node) of the newest AppendEntries
         self._leads: tuple | None = None  # (sender, epoch, term) of the last AppendEntries
         self._led_ms = -REACHABLE_MS  # last contact with a leader, or with one of its followers
+
         self._handshake = Handshake(self.codec, self._send, self._introduced)
         self._buf = bytearray(FRAME_MAX)
         self._outgoing: list[bytes] = []
@@ -306,7 +316,7 @@ class Client:
         words = ADMIN_TEXTS[operation]
         if operation not in (ADMIN_RUN, ADMIN_CONFIGURE, ADMIN_RESTART, ADMIN_RESTART_APP):
             check_node(target)
-            words += " (%d)" % target
+            words += f" ({target})"
         return self._start(node, now_ms, words, target=target, operation=operation)
 
     def set_time(self, unix_s: float, now_ms: int) -> Command:
@@ -321,8 +331,11 @@ class Client:
         if not seen:
             raise ValueError("no node is reachable, so the time was not set")
         node = max(seen, key=lambda node: seen[node])
-        if self.leader and now_ms - seen[self.leader[1]] < LEADER_SPEAKS_MS:
-            node = self.leader[1]
+        if self.leader:
+            _, leader = self.leader
+            if now_ms - seen[leader] < LEADER_SPEAKS_MS:
+                node = leader
+
         words = ADMIN_TEXTS[ADMIN_SET_TIME]
         target = round(1000 * (unix_s - FIRST_S))
         return self._start(node, now_ms, words, target=target, operation=ADMIN_SET_TIME)
@@ -418,11 +431,13 @@ class Client:
         if command.node is None:
             if now_ms - self._led_ms >= REACHABLE_MS:
                 return None
-            leader = self.leader and self.leader[1]
-            if leader and now_ms - self.nodes[leader].last_seen_ms < REACHABLE_MS:
-                return leader
+            if self.leader:
+                _, leader = self.leader
+                if now_ms - self.nodes[leader].last_seen_ms < REACHABLE_MS:
+                    return leader
             if now_ms - command.started_ms < LEADER_SPEAKS_MS:
                 return None
+
         received = {
             node: seen.last_seen_ms for node, seen in self.nodes.items() if node != command.node
         }
@@ -455,26 +470,28 @@ class Client:
         self._commands.introduced(node, epoch, now_ms)
         self._reads.again(node, now_ms)
 
-    def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:  # noqa: C901
+    def _receive(self, record: tuple[int, int, bytes, bytes], now_ms: int) -> None:
         ticks_ms, rssi, mac, frame = record
         self.frames += 1
         # A zero means that the collector does not know the value, as for a frame that it has sent.
         mac = mac if any(mac) else None
         received = ReceivedFrame.by(self.codec, now_ms, frame, ticks_ms, rssi or None, mac)
-        message = received.message
-        reason = received.reason
         self._received.append(received)
+        message = received.message
         if message is None:
-            if reason == "version" and frame[2] | frame[3] << 8 == self.codec.cluster:
-                self.other_versions[frame[4]] = frame[0] >> 4
+            if received.reason == "version":
+                self._note_other_version(frame)
             return
+
         if message.src == self.id and message.incarnation != self.codec.incarnation:
             self._change_id(now_ms)
         if message.src == NOBODY or message.type in (DISCOVER, ANNOUNCE):
-            return  # discovery frames may be authenticated with an old secret
+            # Discovery frames may be authenticated with an old secret.
+            return
         if message.src < FIRST_CLIENT_ID:
             # A node only accepts frames with a secret number that it has, so use the sender's.
             self.codec.secrets.secret_number = frame[0] % _SECRET_NUMBERS
+
         sender = message.sender, message.epoch, message.term
         if message.type == APPEND:
             self._leads = sender
@@ -484,18 +501,41 @@ class Client:
             return
         if message.src >= FIRST_CLIENT_ID:
             return
+
         self.other_versions.pop(message.src, None)
         if message.type == HELLO:
             self.names[message.src] = name_in(message)
         seen = self._reads.on_frame(message, now_ms)
         if sender == self._leads:
             # Only the leader of a term sends AppendEntries (§5.2), even if that frame was dropped.
-            self._led_ms = now_ms
-            if self.leader is None or message.term >= self.leader[0]:
-                before = self.leader
-                self.leader = (message.term, message.src)
-                if self.leader != before:
-                    self._commands.lead(message.src, now_ms)
+            self._note_leader(message, now_ms)
+        self._dispatch(received, message, seen, now_ms)
+
+    def _note_other_version(self, frame: bytes) -> None:
+        """Record the protocol version of a frame's sender, if it belongs to this cluster."""
+        version = frame[0] >> 4
+        cluster = int.from_bytes(frame[2:4], "little")
+        if cluster == self.codec.cluster:
+            sender = frame[4]
+            self.other_versions[sender] = version
+
+    def _note_leader(self, message: Message, now_ms: int) -> None:
+        """Take the sender of `message` as the leader, unless a newer term has a known leader."""
+        self._led_ms = now_ms
+        if self.leader is not None:
+            known_term, _ = self.leader
+            if message.term < known_term:
+                return
+
+        leader = (message.term, message.src)
+        if leader != self.leader:
+            self.leader = leader
+            self._commands.lead(message.src, now_ms)
+
+    def _dispatch(
+        self, received: ReceivedFrame, message: Message, seen: KnownNode, now_ms: int
+    ) -> None:
+        """Handle a fresh frame from the node `seen`, according to the frame's type."""
         if message.type == APPEND:
             seen.reported = (message.commit_index, None)
             self._note_commit(message.commit_index, now_ms)
@@ -507,13 +547,14 @@ class Client:
             if message.type == STATUS:
                 received.store = self._reads.answered(message, len(received.frame), now_ms)
             elif message.type == RESULT:
-                to = (message.dst_incarnation, message.dst_epoch)
-                is_ours = to == (self.codec.incarnation, self.codec.epoch)
+                addressee = (message.dst_incarnation, message.dst_epoch)
+                is_ours = addressee == (self.codec.incarnation, self.codec.epoch)
                 if is_ours and not self._reads.rejected(message):
                     self._commands.result(message, now_ms)
 
     def _note_commit(self, index: int, now_ms: int) -> None:
-        # If the subscription has expired during a pause, the frames that have waited are no news.
+        # If the subscription expired while this host paused, the frames that waited in the socket
+        # report an outdated commit index.
         if not self.subscription.has_expired(now_ms):
             self._commands.note_commit(index, now_ms)
 

@@ -63,7 +63,7 @@ _HEADER = re.compile(r"\s*\[\s*([A-Za-z_]+)")
 
 
 def flatten(document: dict) -> dict:
-    """Return the values of a valid file, with those under [state] beside the user's."""
+    """Merge the table [state] of a valid file into the user's values, and return the result."""
     values = document | document["state"]
     states = values.pop("state").get("boards", {})
     boards = document.get("boards", {})
@@ -71,7 +71,7 @@ def flatten(document: dict) -> dict:
 
 
 def text_of(values: dict, old_text: str = "") -> str:
-    """Return the file for `values`, which are as from `flatten`. It keeps `old_text`'s comments."""
+    """Return the file's text for `values`, a result of `flatten`, with `old_text`'s comments."""
     edited = _select(values, cluster_schema.TOP, cluster_schema.BOARD)
     state = _select(values, cluster_schema.STATE, cluster_schema.BOARD_STATE)
     document = tomlkit.parse(_without_state(old_text) or _TEMPLATE)

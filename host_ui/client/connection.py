@@ -25,8 +25,10 @@ if TYPE_CHECKING:
 
 TICK_S = 0.01
 AGAIN_MS = 100  # minimum interval between retries, and between the reads that serve `watch`
-PATIENCE_MS = 1500  # a read that does not advance for this long moves to another node
-_CONFIRMATIONS = 5  # linearizable reads per timeout, which confirm the copy that `watch` follows
+# A read that does not advance for this long moves to another node.
+PATIENCE_MS = 1500
+# The copy that serves `watch` is confirmed by a linearizable read this many times per timeout.
+_CONFIRMATIONS = 5
 _OWN_CLOCK = "use the host's own clock"
 # {attribute of an app's `cluster` that a host lacks: what to do}
 APP_ONLY = {
@@ -92,11 +94,12 @@ class Connection(StoreApi):
         self._copy = store_of(b"")
         self._copy_index = -1  # the applied index of `_copy`; -1 before the first read
         self._confirmed_ms = 0  # when a quorum last confirmed `_copy`
-        self._failures = 0  # reads for `_copy` that have failed since then
+        self._failures = 0  # the number of failed reads since `_confirmed_ms`
         self._warned_ms = 0  # when a watcher last raised Unavailable
         self._follower: asyncio.Task | None = None
 
-    if not TYPE_CHECKING:  # a type checker must still report unknown attributes
+    # Type checkers must not see `__getattr__`, or they would accept any attribute.
+    if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> object:
             if name in APP_ONLY:
@@ -141,8 +144,9 @@ class Connection(StoreApi):
         return {node: role for node, _, role, _ in members}
 
     async def _member(self, node: int, role: int) -> Member:
-        reading = await self._read_once(node, ALL_KEYS, STALE, MEMBERS)  # it also tells its name
-        name = self._client.names.get(node) or "node%d" % node
+        # If the node answers, the handshake also gives the client the node's name.
+        reading = await self._read_once(node, ALL_KEYS, STALE, MEMBERS)
+        name = self._client.names.get(node) or f"node{node}"
         return Member(node, name, role == VOTER, reading.state == DONE)
 
     async def open(self) -> None:
@@ -180,7 +184,10 @@ class Connection(StoreApi):
             await pause()
 
     def _unavailable(self, why: str) -> Unavailable:
-        return Unavailable(self._link.diagnosis() or why + ": run 'raftnow status' for details")
+        diagnosis = self._link.diagnosis()
+        if diagnosis:
+            return Unavailable(diagnosis)
+        return Unavailable(f"{why}: run 'raftnow status' for details")
 
     async def _write(self, command: bytes, ttl: float | None = None) -> tuple[int, int]:
         if ttl is not None:
@@ -219,19 +226,22 @@ class Connection(StoreApi):
         while self._link.now_ms() < end_ms:
             node = self._node or self._best_node(failed)
             if level == STALE and node not in (self._node, self._link.leader(), *failed):
-                if (await self._read_once(node, ALL_KEYS, STALE, CORRUPTION)).values:
-                    failed[node] = self._link.now_ms()  # a diverged node is the last choice
+                corruption = await self._read_once(node, ALL_KEYS, STALE, CORRUPTION)
+                if corruption.values:
+                    failed[node] = self._link.now_ms()  # A diverged node is the last choice.
                     continue
             reading = await self._read_once(node, keys, level, part)
             if reading.state == DONE:
                 return reading
             failed[reading.node] = reading.started_ms
             await self._wait(lambda: False, AGAIN_MS)
+
         whom = self._client.label(self._node) if self._node else "the cluster"
         if level == STALE:
             raise self._unavailable(f"no answer from {whom}")
-        why = "no answer from %s, or no quorum (only a stale read works without one)"
-        raise self._unavailable(why % whom)
+        raise self._unavailable(
+            f"no answer from {whom}, or no quorum (only a stale read works without one)"
+        )
 
     async def _read_once(self, node: int, keys: KeyRange, level: int, part: int = STORE) -> Reading:
         now_ms = self._link.now_ms
@@ -247,16 +257,23 @@ class Connection(StoreApi):
     def _best_node(self, failed: dict[int, int]) -> int:
         """Choose a reachable node that has not failed lately: the leader, or the most current."""
         leader = self._link.leader()
-        reachable = self._reachable()
-        return min(
-            reachable or self._client.nodes,
-            key=lambda node: (failed.get(node, float("-inf")), node != leader, -self._index(node)),
-        )
+
+        def rank(node: int) -> tuple[float, bool, int]:
+            failed_ms = failed.get(node, float("-inf"))
+            return failed_ms, node != leader, -self._index(node)
+
+        candidates = self._reachable()
+        if not candidates:
+            candidates = list(self._client.nodes)
+        return min(candidates, key=rank)
 
     def _index(self, node: int) -> int:
         """Return the applied index that `node` last reported."""
         reported = self._client.nodes[node].reported
-        return reported[0] if reported else 0
+        if not reported:
+            return 0
+        index, _ = reported
+        return index
 
     def _reachable(self) -> list[int]:
         since_ms = self._link.now_ms() - REACHABLE_MS
@@ -279,7 +296,8 @@ class Connection(StoreApi):
 
         await self._wait(lambda: follower.done() or has_changed() or is_lost())
         if follower.done():
-            follower.result()  # it ends only with an exception
+            # The task ends only with an exception, which this call raises.
+            follower.result()
         if not has_changed():
             self._warned_ms = self._link.now_ms()
             why = self._unavailable("no quorum confirms them")
@@ -287,11 +305,11 @@ class Connection(StoreApi):
         return self._copy
 
     async def _keep_copy(self) -> None:
-        """Keep `_copy` up to date. After a node's first read, it sends only the changes.
+        """Keep `_copy` up to date. After the first read, a node sends only the changes.
 
         A node that was left behind answers stale reads for ever, so some reads are linearizable.
         """
-        failed: dict[int, int] = {}  # as in `_fetch`
+        failed: dict[int, int] = {}  # {node: when its last failed read began}
         while True:
             level = LINEARIZABLE if self._is_confirmation_due() else STALE
             node = self._node or self._best_node(failed)
@@ -303,10 +321,12 @@ class Connection(StoreApi):
                 self._confirmed_ms = reading.started_ms
                 self._failures = 0
                 failed.clear()
+
             # After a failover, the next node may be behind. A watcher must never go back.
             if reading.state == DONE and reading.applied_index > self._copy_index:
                 self._copy_index = reading.applied_index
                 self._copy.restore([reading.mirror.snapshot()])
+
             await self._wait(lambda: False, AGAIN_MS)
             await self._wait(lambda: self._is_copy_behind() or self._is_confirmation_due())
 

@@ -1,4 +1,4 @@
-"""Decoders for the counters of a node. In the firmware, each function would cost its app heap."""
+"""Decoders for a node's counters. They are not in the firmware, where they would take heap."""
 
 from struct import calcsize, unpack_from
 
@@ -8,8 +8,9 @@ from raftnow.firmware.node.neighbours import LINK
 
 def decode_wear(data: bytes) -> dict[str, int]:
     """Decode the result of `encode_wear` into {name: count}. Raises ValueError if too short."""
-    if len(data) < 4 * len(WEAR):  # newer firmware may send more
-        raise ValueError("malformed counters: %d bytes" % len(data))
+    # Longer data is accepted, because newer firmware may send more counters.
+    if len(data) < 4 * len(WEAR):
+        raise ValueError(f"malformed counters: {len(data)} bytes")
     return {name: unpack_from("<I", data, 4 * i)[0] for i, name in enumerate(WEAR)}
 
 
@@ -20,6 +21,6 @@ def decode_neighbours(data: bytes) -> dict[int, tuple[int, int, int]]:
         {node id: (RSSI in dBm, frames received, frames missed)}.
     """
     if len(data) % calcsize(LINK):
-        raise ValueError("malformed neighbour table: %d bytes" % len(data))
+        raise ValueError(f"malformed neighbour table: {len(data)} bytes")
     links = [unpack_from(LINK, data, at) for at in range(0, len(data), calcsize(LINK))]
-    return {link[0]: link[1:] for link in links}
+    return {node: (rssi, received, missed) for node, rssi, received, missed in links}

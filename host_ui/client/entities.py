@@ -30,10 +30,10 @@ class Role(NamedTuple):
     """How an entity uses a key.
 
     Attributes:
-        like: A value of the type that it gives a new key, or None if it never sets the key.
-        state: The option for the topic on which it reads the key, if any.
-        commands: The options for the topic on which it sets the key.
-        options: The other options that this takes.
+        like: A value of the type that the entity gives a new key; None if it never sets the key.
+        state: The option for the topic on which the entity reads the key, if any.
+        commands: The options for the topic on which the entity sets the key.
+        options: The other options that the role needs.
     """
 
     like: bool | int | str | None
@@ -48,7 +48,7 @@ class Component(NamedTuple):
     Attributes:
         options: The options of Home Assistant that a user may give, besides COMMON_OPTIONS.
         own: The role of the key that has the entry's name, if any.
-        keys: {option that names a key: its role}. One that takes "cmd_t" replaces `own`.
+        keys: {option that names a key: its role}. A role that uses "cmd_t" replaces `own`.
         required: The options that must be given.
     """
 
@@ -59,14 +59,15 @@ class Component(NamedTuple):
 
 
 _ON_OFF = "{{'ON' if value|bool(value|float(0)) else 'OFF'}}"
-_OR_UNKNOWN = "{{value or None}}"  # the topic of a missing key is empty
+_OR_UNKNOWN = "{{value or None}}"  # The topic of a missing key is empty.
 _OR_ZERO = "{{value or 0}}"
 _SWITCH = {"val_tpl": _ON_OFF}
 _LIGHT = Role(False, options={"stat_val_tpl": _ON_OFF})
 _OPENS = _SWITCH | {"pl_open": "ON", "pl_cls": "OFF", "stat_open": "ON", "stat_clsd": "OFF"}
 _LOCKS = _SWITCH | {"pl_lock": "ON", "pl_unlk": "OFF", "stat_locked": "ON", "stat_unlocked": "OFF"}
 _SLIDES = {"pos_tpl": _OR_ZERO, "pl_open": "100", "pl_cls": "0", "pl_stop": None}
-_HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}  # the template serves all its topics
+# A climate entity applies this one template to all of its topics.
+_HEATS = {"modes": ["off", "heat"], "val_tpl": _OR_UNKNOWN}
 _TEMPLATES = " command_template value_template optimistic"
 
 COMMON_OPTIONS = (
@@ -128,8 +129,9 @@ COMPONENTS = {
         {"position": Role(0, options={"pos": True, "val_tpl": _OR_ZERO})},
     ),
 }
-_DEFAULT_COMPONENTS = ("number", "switch", "text")  # of the keys whose entry names none
-# They save a gateway's heap. An option that a gateway or a role also sets must be listed.
+# A key whose entry names no component gets one of these, depending on its type.
+_DEFAULT_COMPONENTS = ("number", "switch", "text")
+# Abbreviations save a gateway's heap. An option that a gateway or a role also sets must be listed.
 ABBREVIATIONS = {
     "command_template": "cmd_tpl",
     "device": "dev",
@@ -164,6 +166,7 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
     for name, given in entities.items():
         _check(name, given)
     entries = {name: _entry(name, given) for name, given in entities.items()}
+
     for name, given in entities.items():
         for option, role in _roles(given).items():
             key = given[option]
@@ -178,7 +181,7 @@ def expand(entities: dict[str, Any]) -> dict[str, dict]:
 
 
 def readable(entry: dict) -> dict:
-    """Return an entry of `expand` with the names of the cluster file, as far as it has them."""
+    """Return an entry of `expand`, with its options named as in the cluster file where possible."""
     names = {short: name for name, short in ABBREVIATIONS.items()}
     options = json.loads("{" + entry.get("options", "}").removeprefix(","))
     named = {names.get(name, name): value for name, value in options.items()}
@@ -190,8 +193,11 @@ def state_class(given: dict[str, Any]) -> str | None:
     device_class = given.get("device_class")
     unit = given.get("unit_of_measurement")
     found = _STATE_CLASSES.get(str(device_class), "measurement")
-    is_allowed = found != "measurement_angle" or unit == "°"
-    return found if (device_class or unit) and is_allowed else None
+    if not device_class and not unit:
+        return None
+    if found == "measurement_angle" and unit != "°":
+        return None
+    return found
 
 
 def _pick(table: dict, *names: str) -> dict:
@@ -210,14 +216,19 @@ def _roles(given: dict[str, Any]) -> dict[str, Role]:
 def _entry(name: str, given: dict[str, Any]) -> dict:
     if given.get("exclude"):
         return {"exclude": True}
+
     entry = _pick(given, "component", "ttl")
     roles = _roles(given)
     options: dict[str, Any] = {}
     for option, role in roles.items():
         key = given[option]
-        # A key moves between store/ and ephemeral/. But "+" would also match node/3.
-        options[role.state] = "~/{}/{}".format("store" if is_decimal(key) else "+", level(key))
-        options |= dict.fromkeys(role.commands, f"~/store/{level(key)}/set") | dict(role.options)
+        # A key can move between store/ and ephemeral/, so its topic has the wildcard "+". A numeric
+        # key cannot use the wildcard, which would also match a topic like node/3.
+        folder = "store" if is_decimal(key) else "+"
+        options[role.state] = f"~/{folder}/{level(key)}"
+        options |= dict.fromkeys(role.commands, f"~/store/{level(key)}/set")
+        options |= role.options
+
     kept = ("stat_t", "cmd_t")  # the gateway's topics for the entry's own key
     if "component" in given:
         own = COMPONENTS[given["component"]].own
@@ -226,12 +237,17 @@ def _entry(name: str, given: dict[str, Any]) -> dict:
         else:
             kept = (own.state, *own.commands)
             _add_own_key(name, given, own, entry, options)
+
     for option in given.keys() - roles.keys() - {"component", "exclude", "ttl"}:
         options[ABBREVIATIONS.get(option, option)] = given[option]
-    omitted = (options.keys() | {"stat_t", "cmd_t"} - set(kept)) & set(_GATEWAY_DEFAULTS)
+
+    # The gateway must leave out its defaults for the options that are replaced or unused.
+    unused_topics = {"stat_t", "cmd_t"} - set(kept)
+    omitted = (options.keys() | unused_topics) & set(_GATEWAY_DEFAULTS)
     if omitted:
         entry["omit"] = " ".join(sorted(omitted))
     if options:
+        # The gateway appends this text to a JSON object, so a comma replaces the opening brace.
         entry["options"] = "," + json.dumps(options, separators=(",", ":"), sort_keys=True)[1:]
     return entry
 
@@ -258,11 +274,13 @@ def _like(words: list) -> bool | int | str:
     texts = {str(word) for word in words}
     if texts <= {"ON", "OFF", "PRESS"}:
         return False
-    return 0 if all(is_decimal(text) and str(int(text)) == text for text in texts) else ""
+    if all(is_decimal(text) and str(int(text)) == text for text in texts):
+        return 0
+    return ""
 
 
 def _inherited(key: str, entries: dict[str, dict]) -> dict:
-    """Return the entry of a key that only an entity names. A prefix may give it an entity too."""
+    """Return the entry for a key that has none of its own, from the prefix that matches the key."""
     entry = entry_of(key, entries)
     return dict(entry) if "component" in entry else _pick(entry, "ttl")
 
@@ -285,6 +303,7 @@ def _check(name: str, given: object) -> None:
         raise EntityError('is no prefix: write * only at the end, as in "temp/*"', name)
     if not isinstance(given.get("exclude", False), bool):
         raise EntityError("must be true or false, without quotes", name, "exclude")
+
     choice = "one of " + ", ".join(COMPONENTS)
     if "component" in given:
         if given["component"] not in list(COMPONENTS):
@@ -293,6 +312,7 @@ def _check(name: str, given: object) -> None:
     elif given and not given.get("exclude") and not name.endswith("*"):
         problem = "needs a component, so that its entity can exist before the key does: "
         raise EntityError(problem + choice, name)
+
     for option in given:
         _check_option(name, given, option)
 
@@ -318,14 +338,18 @@ def _check_component(name: str, given: dict[str, Any], component: Component) -> 
             raise EntityError("must be the full name of a key, in quotes", name, option)
         _check_key(given[option], name, option)
     if "ttl" in given and component.own and not component.own.commands:
-        problem = "applies to Home Assistant's writes, and a %s makes none: set it in the app"
-        raise EntityError(problem % kind, name, "ttl")
+        raise EntityError(
+            f"applies to Home Assistant's writes, and a {kind} makes none: set it in the app",
+            name,
+            "ttl",
+        )
 
 
 def _check_option(name: str, given: dict[str, Any], option: str) -> None:
     value = given[option]
     known = {"component", "exclude", "ttl", *COMMON_OPTIONS.split()}
-    for kind in [given["component"]] if "component" in given else _DEFAULT_COMPONENTS:
+    kinds = [given["component"]] if "component" in given else _DEFAULT_COMPONENTS
+    for kind in kinds:
         known |= {*COMPONENTS[kind].options.split(), *COMPONENTS[kind].keys}
     if option not in known:
         advice = "use one of " + ", ".join(sorted(known))
@@ -334,6 +358,7 @@ def _check_option(name: str, given: dict[str, Any], option: str) -> None:
         elif similar := difflib.get_close_matches(option, known, n=1):
             advice = f"did you mean {similar[0]!r}?"
         raise EntityError("is not an option: " + advice, name, option)
+
     is_strings = isinstance(value, list) and value and all(isinstance(one, str) for one in value)
     if option in ("options", "modes") and not is_strings:
         raise EntityError('must be a list of strings, like ["off", "heat"]', name, option)

@@ -35,7 +35,8 @@ from raftnow.raft.message import FIRST_CLIENT_ID
 
 LASTS_S = 60
 PAUSE_MS = 2000
-PAUSE_MAX_MS = 10_000  # a longer pause would trigger the node's watchdog
+PAUSE_MAX_MS = 10_000  # A longer pause would trigger the node's watchdog.
+_TIME_OUT_MAX_MS = 0xFFFF
 # {kind: (description, firmware fault code)}. The code is None for admin requests and power faults.
 KINDS = {
     "mute": ("all frames from the node are lost", MUTE),
@@ -57,10 +58,16 @@ ADMIN_OPERATIONS = {"transfer": ADMIN_TRANSFER, "add": ADMIN_PROMOTE, "remove": 
 POWER = ("kill", "start")
 ALWAYS_ALLOWED = (*ADMIN_OPERATIONS, "reboot")  # Boards accept these without `faults = true`.
 LASTING = ("mute", "deafen", "cut", "partition")
-TIMED = ("pause", "time-out")  # these take milliseconds
+TIMED = ("pause", "time-out")  # The amount of these faults is in milliseconds.
 _TOKEN = re.compile(
-    r"\s*(?:(->|to\b|\||/)|for\s+(\d{1,9})\s*s?\b|(\d{1,9})\s*(%|ms\b)|(\d{1,9})(?=\s|$|\||-|/))"
+    r"\s*(?:"
+    r"(->|to\b|\||/)"  # a separator between groups
+    r"|for\s+(\d{1,9})\s*s?\b"  # a duration
+    r"|(\d{1,9})\s*(%|ms\b)"  # an amount and its unit
+    r"|(\d{1,9})(?=\s|$|\||-|/)"  # a node id
+    r")"
 )
+_KEYWORDS = {"to", "for", "s", "ms"}
 
 
 class FaultError(ValueError):
@@ -96,32 +103,38 @@ class Fault:
 
     def _validation_error(self) -> str | None:
         if self.kind not in KINDS:
-            return "no such fault; choose one of {}".format(", ".join(KINDS))
+            return "no such fault; choose one of " + ", ".join(KINDS)
+
         nodes = self.nodes
         for node in nodes:
             if not 0 < node < FIRST_CLIENT_ID:
-                what = "there is no node %d, only 1 to %d; a time has a unit, like 500 ms"
-                return what % (node, FIRST_CLIENT_ID - 1)
+                return (
+                    f"there is no node {node}, only 1 to {FIRST_CLIENT_ID - 1};"
+                    " a time has a unit, like 500 ms"
+                )
         if len(set(nodes)) != len(nodes):
             return "name each node only once"
+
         wanted = {"cut": 2, "heal": len(self.groups), "partition": max(2, len(self.groups))}
         if len(self.groups) != wanted.get(self.kind, 1) or not all(self.groups):
             return {
                 "cut": "give the direction, like: cut 1 to 3",
                 "partition": "give the groups, like: partition 1 2 / 3 4 5",
             }.get(self.kind, "name a node")
+
         if self.kind in LASTING and not 0 <= self.amount <= 100:
             return "choose 0 to 100 % of the frames"
         if self.kind == "pause" and not 0 < self.amount <= PAUSE_MAX_MS:
-            return "choose 1 to %d ms" % PAUSE_MAX_MS
-        if self.kind == "time-out" and not 0 <= self.amount <= 0xFFFF:
-            return "choose 0 to %d ms" % 0xFFFF
+            return f"choose 1 to {PAUSE_MAX_MS} ms"
+        if self.kind == "time-out" and not 0 <= self.amount <= _TIME_OUT_MAX_MS:
+            return f"choose 0 to {_TIME_OUT_MAX_MS} ms"
+
         if self.lasts_s is None:
             return None
         if self.kind not in (*LASTING, "kill"):
             return "it has no duration: leave out the time"
         if not 0 < self.lasts_s <= LASTS_MAX_S:
-            return "choose 1 to %d seconds" % LASTS_MAX_S
+            return f"choose 1 to {LASTS_MAX_S} seconds"
         return None
 
     @property
@@ -143,24 +156,26 @@ class Fault:
 
     def __str__(self) -> str:
         between = " to " if self.kind == "cut" else " / "
-        words = [self.kind, between.join(" ".join(map(str, group)) for group in self.groups)]
+        groups = [" ".join(map(str, group)) for group in self.groups]
+        words = [self.kind, between.join(groups)]
         if self.kind in LASTING and self.amount != 100:
-            words.append("%d%%" % self.amount)
+            words.append(f"{self.amount}%")
         elif self.kind in TIMED and self.amount:
-            words.append("%d ms" % self.amount)
-        if self.lasts_s != (LASTS_S if self.kind in LASTING else None):
-            words.append("for %d s" % self.lasts_s)
+            words.append(f"{self.amount} ms")
+        default_lasts_s = LASTS_S if self.kind in LASTING else None
+        if self.lasts_s != default_lasts_s:
+            words.append(f"for {self.lasts_s} s")
         return " ".join(word for word in words if word)
 
 
 def _with_ids(text: str, names: Mapping[int, str]) -> str:
     """Replace the node names in `text` by ids. A name that is a word of the syntax stays."""
-    usable = sorted(set(names.values()) - {"", "to", "for", "s", "ms"}, key=len, reverse=True)
-    name = "|".join([*map(re.escape, usable), DEFAULT_NAME])
+    # Longer names go first, because one name may be the beginning of another.
+    usable = sorted(set(names.values()) - {"", *_KEYWORDS}, key=len, reverse=True)
+    any_name = "|".join([*map(re.escape, usable), DEFAULT_NAME])
+    name_between_separators = rf"(?<![^\s/|>])({any_name})(?=[\s/|]|->|$)"
     try:
-        return re.sub(
-            rf"(?<![^\s/|>])({name})(?=[\s/|]|->|$)", lambda m: str(read_node(m[1], names)), text
-        )
+        return re.sub(name_between_separators, lambda match: str(read_node(match[1], names)), text)
     except ValueError as error:
         raise FaultError(str(error)) from None
 
@@ -169,6 +184,7 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     """Parse `text` into a Fault. `names` is {node id: name}. Raises FaultError if it is invalid."""
     kind, _, rest = text.strip().partition(" ")
     rest = _with_ids(rest, names or {})
+
     groups = [[]]
     amount = None
     lasts_s = None
@@ -177,11 +193,14 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
     while at < len(rest):
         match = _TOKEN.match(rest, at)
         if match is None:
-            what = "%s: cannot read '%s'; examples: 'mute 3 for 10 s', 'partition 1 2 / 3'"
-            hint = or_one_of(names or {})
-            raise FaultError(
-                what % (kind, rest[at:].strip()) + (hint and "; a node is an id" + hint)
+            unread = rest[at:].strip()
+            problem = (
+                f"{kind}: cannot read '{unread}'; examples: 'mute 3 for 10 s', 'partition 1 2 / 3'"
             )
+            if hint := or_one_of(names or {}):
+                problem += f"; a node is an id{hint}"
+            raise FaultError(problem)
+
         between, lasts, number, unit, node = match.groups()
         if between:
             groups.append([])
@@ -196,10 +215,19 @@ def parse(text: str, names: Mapping[int, str] | None = None) -> Fault:
         else:
             groups[-1].append(int(node))
         at = match.end()
+
     if amount is None:
-        amount = 100 if kind in LASTING else PAUSE_MS if kind == "pause" else 0
+        amount = _default_amount(kind)
     groups = tuple(map(tuple, groups)) if groups != [[]] else ()
     return Fault(kind, groups, amount, lasts_s)
+
+
+def _default_amount(kind: str) -> int:
+    if kind in LASTING:
+        return 100  # percent of the frames
+    if kind == "pause":
+        return PAUSE_MS
+    return 0
 
 
 def examples(node: int, others: Sequence[int]) -> Iterator[Fault]:
@@ -209,7 +237,8 @@ def examples(node: int, others: Sequence[int]) -> Iterator[Fault]:
         words = [kind] if kind == "heal" else [kind, node]
         if kind in others_of:
             words += ["/", *others_of[kind]]
-        with suppress(FaultError):  # cut and partition need a second node
+        # Without a second node, "cut" and "partition" are invalid and are left out.
+        with suppress(FaultError):
             yield parse(" ".join(map(str, words)))
 
 
@@ -217,7 +246,7 @@ class PowerSwitch(Protocol):
     """What powers simulated or virtual nodes off and on."""
 
     def kill(self, node: int, /) -> None:
-        """Power `node` off. For a fault with a duration, it also gets that, in seconds."""
+        """Power `node` off. A fault's duration, if any, is a second argument, in seconds."""
 
     def start(self, node: int, /) -> None:
         """Power `node` on."""
@@ -254,19 +283,23 @@ class FaultInjector:
             for node in fault.nodes:
                 getattr(self._power, kind)(node, *lasts)
             return []
+
         if kind in ADMIN_OPERATIONS:
             if self.client.leader is None:
                 raise FaultError(f"{kind}: this needs a leader, and there is none")
-            leader = self.client.leader[1]
+            _, leader = self.client.leader
+            operation = ADMIN_OPERATIONS[kind]
             return [
-                self.client.admin_request(leader, ADMIN_OPERATIONS[kind], b, now_ms)
-                for b in fault.nodes
+                self.client.admin_request(leader, operation, node, now_ms) for node in fault.nodes
             ]
+
         if kind == "reboot" and not self._power:
             return [self._restart(node, now_ms) for node in fault.nodes]
         if fault == Fault("heal") and self._power and isinstance(self._power, SimulatedRadio):
             self._power.heal()
-        lasts_s = fault.lasts_s or LASTS_S  # the frame has this field for every fault
+
+        # The frame has a duration field even for a fault that has no duration.
+        lasts_s = fault.lasts_s or LASTS_S
         _, code = KINDS[kind]
         assert code is not None
         return [
@@ -289,13 +322,12 @@ class FaultInjector:
         if fault.kind == "partition":
             # Include named nodes that are down now: they may return during the partition.
             known = sorted({*all_nodes, *fault.nodes})
-            apart = [tuple(b for b in known if b not in group) for group in fault.groups]
-            return [
-                (node, others)
-                for group, others in zip(fault.groups, apart, strict=True)
-                for node in group
-                if others
-            ]
+            targets = []
+            for group in fault.groups:
+                others = tuple(node for node in known if node not in group)
+                if others:
+                    targets += [(node, others) for node in group]
+            return targets
         if fault.kind == "heal" and not fault.nodes:
             return [(node, ()) for node in all_nodes]
         return [(node, ()) for node in fault.nodes]

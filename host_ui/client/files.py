@@ -18,7 +18,7 @@ def read_text(path: str | os.PathLike, bytes_max: int = TEXT_MAX) -> str:
     with open(path, "rb") as file:
         data = file.read(bytes_max + 1)
     if len(data) > bytes_max:
-        raise ValueError("it has more than %d KB: is it the right file?" % (bytes_max // 1000))
+        raise ValueError(f"it has more than {bytes_max // 1000} KB: is it the right file?")
     try:
         return data.decode("utf-8-sig").replace("\r\n", "\n")
     except UnicodeDecodeError:

@@ -5,7 +5,6 @@ from datetime import timedelta
 from raftnow.firmware.wifi.gateway_appointer import (
     ACTIVE,
     CONNECTING,
-    FAILED,
     NO_BROKER,
     NO_MQTT_5,
     NO_NODE,
@@ -38,57 +37,73 @@ def described(cluster: ClusterConfig, status: tuple | None) -> dict | None:
         return None
     active, channel, kind, number = status
     label = node_label(active, cluster.names.get(active))
-    details = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway
-    known = {
-        ACTIVE: (None, None),
-        NO_ROUTER: (
-            "no node finds the Wi-Fi {wifi}".format(**details),
-            "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?"
-            " If only the leader is near it, run 'raftnow cluster set-channel' with its channel",
-        ),
-        NO_BROKER: (
-            "the broker at {broker} does not answer".format(**details),
-            "is it on? Is the address right in cluster.toml?",
-        ),
-        REJECTED: (
-            "the broker rejects the nodes, with MQTT code %d" % number,
-            "the log of the broker says why",
-        ),
-        FAILED: (f"{label} cannot be the gateway", "'raftnow logs' says why: report it"),
-        NO_NODE: (
-            "no node that may be the gateway is reachable",
-            "switch one on, or add to `nodes` under [gateway] and run 'raftnow config push'",
-        ),
-        CONNECTING: ("there is no active gateway yet", "wait a moment"),
-    }
-    what = known.get(kind, known[FAILED])
-    if kind == NO_ROUTER and number in WRONG_PASSWORD:
-        what = "the router rejects the password of the Wi-Fi {wifi}".format(**details), _AGAIN
-    elif kind == NO_ROUTER and number == NO_ADDRESS:
-        what = "the router gives the nodes no address", "is its DHCP server on, or is it full?"
-    elif kind == NO_ROUTER and number not in (0, LOST, NOT_FOUND):
-        what = "the router rejects the nodes: Wi-Fi's reason %d" % number, "is it full? Restart it"
-    if kind == REJECTED and number in _USER:
-        what = "the broker rejects the user '{user}' or the password".format(**details), _AGAIN
-    if kind == REJECTED and number in NO_MQTT_5:
-        what = (
-            "{broker} is a broker without MQTT 5".format(**details),
-            "update it: Mosquitto 1.6 has it",
-        )
-    if kind == REJECTED and number == _TAKEN:
-        what = "another cluster with the same name uses this broker", "switch that one off"
+    settings = {"wifi": "?", "broker": "?", "user": ""} | cluster.gateway
+
+    problem = None
+    remedy = None
+    if kind != ACTIVE:
+        problem, remedy = _diagnose(kind, number, label, settings)
     return {
         "active": active,
         "channel": channel,
-        "broker": details["broker"],
+        "broker": settings["broker"],
         "since_s": number if kind == ACTIVE else None,
-        "what": what[0],
-        "do": what[1],
+        "what": problem,
+        "do": remedy,
     }
+
+
+def _diagnose(kind: int, number: int, label: str, settings: dict) -> tuple[str, str]:
+    """Return (problem, remedy) for the gateway `label`, which is not active."""
+    if kind == NO_ROUTER:
+        return _diagnose_wifi(number, settings["wifi"])
+    if kind == NO_BROKER:
+        return (
+            f"the broker at {settings['broker']} does not answer",
+            "is it on? Is the address right in cluster.toml?",
+        )
+    if kind == REJECTED:
+        return _diagnose_rejection(number, settings["broker"], settings["user"])
+    if kind == NO_NODE:
+        return (
+            "no node that may be the gateway is reachable",
+            "switch one on, or add to `nodes` under [gateway] and run 'raftnow config push'",
+        )
+    if kind == CONNECTING:
+        return "there is no active gateway yet", "wait a moment"
+    return f"{label} cannot be the gateway", "'raftnow logs' says why: report it"
+
+
+def _diagnose_wifi(status: int, wifi: str) -> tuple[str, str]:
+    """Return (problem, remedy) for the WLAN `status` of a node that cannot join `wifi`."""
+    if status in WRONG_PASSWORD:
+        return f"the router rejects the password of the Wi-Fi {wifi}", _AGAIN
+    if status == NO_ADDRESS:
+        return "the router gives the nodes no address", "is its DHCP server on, or is it full?"
+    if status not in (0, LOST, NOT_FOUND):
+        return f"the router rejects the nodes: Wi-Fi's reason {status}", "is it full? Restart it"
+    return (
+        f"no node finds the Wi-Fi {wifi}",
+        "is the router on, near a node, and at 2.4 GHz? Is the name right in cluster.toml?"
+        " If only the leader is near it, run 'raftnow cluster set-channel' with its channel",
+    )
+
+
+def _diagnose_rejection(code: int, broker: str, user: str) -> tuple[str, str]:
+    """Return (problem, remedy) for the MQTT reason `code` with which the broker rejects a node."""
+    if code == _TAKEN:
+        return "another cluster with the same name uses this broker", "switch that one off"
+    if code in NO_MQTT_5:
+        return f"{broker} is a broker without MQTT 5", "update it: Mosquitto 1.6 has it"
+    if code in _USER:
+        return f"the broker rejects the user '{user}' or the password", _AGAIN
+    return f"the broker rejects the nodes, with MQTT code {code}", "the log of the broker says why"
 
 
 def line(details: dict, name: str | None = None) -> str:
     """Format the result of `described` as one sentence, for a gateway that works on node `name`."""
-    text = node_label(details["active"], name)
-    text += " is the gateway to %(broker)s, on channel %(channel)d, since " % details
-    return text + str(timedelta(seconds=details["since_s"]))
+    label = node_label(details["active"], name)
+    broker = details["broker"]
+    channel = details["channel"]
+    since = timedelta(seconds=details["since_s"])
+    return f"{label} is the gateway to {broker}, on channel {channel}, since {since}"

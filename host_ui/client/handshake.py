@@ -42,6 +42,7 @@ class Handshake:
         """Send a HELLO if one is due."""
         if self._peers.due_ms is None or now_ms < self._peers.due_ms:
             return
+
         hello = Message()
         hello.type = HELLO
         hello.dst = EVERYONE

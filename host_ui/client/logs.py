@@ -15,27 +15,38 @@ from raftnow.host_ui.client.client import Client
 from raftnow.host_ui.client.requests import DONE, LogPiece, Reading
 from raftnow.raft.message import STALE
 
-ROUND_MS = 600  # between two polls of a node that has nothing more to send
-POLL_MS = 50  # between any two polls, on average: their replies fill half of a serial line
-SILENT_MS = 3000  # a node that has been silent for this long is not polled
-_CRASH_WAITS_MS = 500  # a crash log gives way to output, which would be overwritten, for this long
-_YOUNG_S = 3  # a node is polled more often for this long after its boot
-_EPOCH_S = 86_400  # a node that has been up for less does not change its epoch without a restart
-_OUTPUT, _CRASH_LOG, _OLD_CRASH_LOG = range(3)  # in a QUERY
-_TIME = re.compile(b"\x1e([0-9a-f]{1,8})\x1f")  # of the output before it (Console.note_time)
+# A node that has nothing more to send is polled at this interval.
+ROUND_MS = 600
+# Polls are this far apart on average. At that rate, their replies fill half of a serial line.
+POLL_MS = 50
+# A node that has been silent for this long is not polled.
+SILENT_MS = 3000
+# A poll for a crash log gives way to polls for output for this long, because output is soon
+# overwritten.
+_CRASH_WAITS_MS = 500
+# A node is polled more often for this long after its boot.
+_YOUNG_S = 3
+# Until a node has been up for this long, only a restart changes its epoch.
+_EPOCH_S = 86_400
+# A QUERY selects a log by one of these numbers.
+_OUTPUT = 0
+_CRASH_LOG = 1
+_OLD_CRASH_LOG = 2
+# This marker gives the time of the output that precedes it (Console.note_time).
+_TIME = re.compile(b"\x1e([0-9a-f]{1,8})\x1f")
 _CUT_TIME = re.compile(b"^[0-9a-f]{0,8}\x1f")
 
 GAP = "[output is missing here]"
 EARLIER = "[earlier output is no longer kept]"
 RESTARTED = "[has restarted; its last output may be missing]"
-CUT = "…"  # precedes a line whose beginning is missing
-CRASH = "crash log: "  # precedes each of its lines
+CUT = "…"  # the prefix of a line whose beginning is missing
+CRASH = "crash log: "  # the prefix of each line of a crash log
 
 
 class Line(NamedTuple):
     """A line of a node. `at_ms` is when it was printed, on the client's clock.
 
-    It is right within about a second. Lines of the crash log have the time at which they were read.
+    The time is accurate to about a second. Lines of a crash log have the time when they were read.
     """
 
     node: int
@@ -53,19 +64,28 @@ class _Reader:
         self.position = 0
         self.due_ms = now_ms
         self.reading: Reading | None = None
-        self.boot: tuple | None = None  # of the node, as in Reading
-        self.is_complete = False  # all has been read that the node had at the first poll
+        self.boot: tuple | None = None  # the node's (incarnation, epoch)
+        self.is_complete = False  # True once all is read that the node had at the first poll
+
+    def turn_ms(self) -> int:
+        """Return the time that ranks the readers that are due. The earliest is served first."""
+        if self.log == _OUTPUT:
+            return self.due_ms
+        return self.due_ms + _CRASH_WAITS_MS
 
 
 class _OutputReader(_Reader):
+    """Reads a node's output, and splits it into lines with their times."""
+
     def __init__(self, node: int, now_ms: int) -> None:
         super().__init__(node, _OUTPUT, now_ms)
-        self._text = b""  # not shown yet: the beginning of a line, or lines whose time will follow
-        self._mark = ""  # to be shown before `_text`, which then follows a gap
-        self._has_lost = False  # the last piece followed a gap
-        self._left: int | None = None  # bytes until `is_complete`
-        self._node_s = 0
-        self._at_ms: int | None = None  # of the last line
+        # This text is held back until its line is complete and its time is known.
+        self._text = b""
+        self._mark = ""  # GAP or EARLIER if output is missing before `_text`
+        self._has_lost = False  # True if output was missing before the last piece
+        self._left: int | None = None  # the number of bytes to read until `is_complete`
+        self._node_s = 0  # the node's clock in the last piece
+        self._at_ms: int | None = None  # the time of the last line
 
     def skip_to(self, position: int) -> None:
         self.position = position
@@ -74,9 +94,10 @@ class _OutputReader(_Reader):
         self._mark = ""
 
     def note_boot(self, boot: tuple, now_ms: int) -> Iterator[Line]:
-        """Poll a node that has certainly restarted at once: it may be awake for a moment only."""
+        """If the node has restarted, poll it at once, because it may soon sleep again."""
         incarnation, _ = boot
-        if self.boot is None and incarnation:  # without one, `boot` changes when the node joins
+        # A node without an incarnation changes its `boot` when it joins, without restarting.
+        if self.boot is None and incarnation:
             self.boot = boot
         if self.boot not in (None, boot) and self._node_s < _EPOCH_S:
             yield from self._start_over(boot, now_ms)
@@ -90,36 +111,54 @@ class _OutputReader(_Reader):
         self.due_ms = now_ms
 
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
-        if self.boot not in (None, boot) and not piece.now_s >= self._node_s >= _EPOCH_S:
-            yield from self._start_over(boot, now_ms)  # the piece's position means nothing
+        """Add a `piece` of output, yield the lines that it completes, and plan the next poll."""
+        has_new_epoch = self.boot not in (None, boot)
+        has_kept_running = _EPOCH_S <= self._node_s <= piece.now_s
+        if has_new_epoch and not has_kept_running:
+            # The piece answers a position from before the restart, so it is discarded.
+            yield from self._start_over(boot, now_ms)
             return
+
         self.boot = boot
         self._node_s = piece.now_s
         self.due_ms = now_ms
+
         lost = (piece.end - piece.left - self.position) & POSITION_MASK
         self.position = (self.position + lost + len(piece.data)) & POSITION_MASK
         if lost:
             yield from self._lines(len(self._text), now_ms)
             self._text = b""
             self._mark = EARLIER if self._left is None else GAP
-        self._text += _CUT_TIME.sub(b"", piece.data) if lost else piece.data
-        while time := _TIME.search(self._text):
-            self._text = self._text[: time.start()] + self._text[time.end() :]
-            age_s = min(max(0, piece.now_s - int(time[1], 16)), piece.now_s)
-            yield from self._lines(time.start(), now_ms - 1000 * age_s)
-        self._left = (piece.left if self._left is None else self._left - lost) - len(piece.data)
+            self._text += _CUT_TIME.sub(b"", piece.data)
+        else:
+            self._text += piece.data
+        yield from self._timed_lines(piece.now_s, now_ms)
+
+        left_before = piece.left if self._left is None else self._left - lost
+        self._left = left_before - len(piece.data)
         is_at_end = piece.left == len(piece.data)
         if is_at_end and self._text:
-            self._text += b"\n"  # its own newline may never come
+            self._text += b"\n"  # The node may never finish its last line.
         if is_at_end or (self._left <= 0 and not self.is_complete):
             self.is_complete = True
             yield from self._lines(len(self._text), now_ms)
-        # A node that prints more than can be read would otherwise be polled without a pause.
+
         if is_at_end and piece.now_s < _YOUNG_S:
-            self.due_ms = now_ms + 2 * POLL_MS  # it may be waiting for a poll, to sleep again
+            # A node that has just woken may be waiting for a poll before it sleeps again.
+            self.due_ms = now_ms + 2 * POLL_MS
         elif is_at_end or (lost and self._has_lost):
-            self.due_ms = now_ms - now_ms % ROUND_MS + ROUND_MS  # all nodes at about the same time
+            # Wait for the next round, which all nodes share. A node that prints more than can be
+            # read waits too, or it would be polled without a pause.
+            self.due_ms = now_ms - now_ms % ROUND_MS + ROUND_MS
         self._has_lost = lost > 0
+
+    def _timed_lines(self, node_s: int, now_ms: int) -> Iterator[Line]:
+        """Remove the time markers from `_text`, and yield the lines that precede them."""
+        while marker := _TIME.search(self._text):
+            self._text = self._text[: marker.start()] + self._text[marker.end() :]
+            printed_s = int(marker[1], 16)
+            age_s = min(max(0, node_s - printed_s), node_s)
+            yield from self._lines(marker.start(), now_ms - 1000 * age_s)
 
     def _lines(self, end: int, at_ms: int) -> Iterator[Line]:
         """Remove the complete lines before `end` from `_text`, and yield those with any text."""
@@ -149,9 +188,11 @@ class _CrashLogReader(_Reader):
 
     def take(self, piece: LogPiece, boot: tuple | None, now_ms: int) -> Iterator[Line]:
         self.due_ms = now_ms
-        if piece.end < self.position < POSITION_MASK:  # it is a new file
+        # A crash log that has become shorter is a new file.
+        if piece.end < self.position < POSITION_MASK:
             self.position = 0
             return
+
         self._text += piece.data
         self.position = piece.end - piece.left + len(piece.data)
         if piece.data and self.position < piece.end:
@@ -160,6 +201,7 @@ class _CrashLogReader(_Reader):
             self.log = _CRASH_LOG
             self.position = 0
             return
+
         lines = self._text.decode(errors="replace").splitlines()
         self._text = b""
         self.boot = boot
@@ -186,16 +228,28 @@ class LogFollower:
         self._nodes = nodes
         self._with_old_crashes = with_old_crashes
         self._readers: dict[int, tuple[_OutputReader, _CrashLogReader]] = {}
-        self._starts: dict[int, int] = {}  # by node: where to begin once it is first received
+        self._starts: dict[int, int] = {}  # {node: the position at which its reader will start}
         self._poll_ms = 0  # the earliest time for the next poll
 
     def tick(self, now_ms: int) -> list[Line]:
         """Send the poll that is due, if any, and return the new lines."""
+        self._add_readers(now_ms)
+        lines = self._take_answers(now_ms)
+        self._poll(now_ms)
+        return lines
+
+    def _add_readers(self, now_ms: int) -> None:
+        """Begin to follow the wanted nodes that the client has newly seen."""
         for node in self._client.nodes:
-            if node not in self._readers and (not self._nodes or node in self._nodes):
+            is_wanted = not self._nodes or node in self._nodes
+            if is_wanted and node not in self._readers:
+                output = _OutputReader(node, now_ms)
+                output.skip_to(self._starts.get(node, 0))
                 crash_log = _CrashLogReader(node, now_ms, self._with_old_crashes)
-                self._readers[node] = _OutputReader(node, now_ms), crash_log
-                self._readers[node][0].skip_to(self._starts.get(node, 0))
+                self._readers[node] = output, crash_log
+
+    def _take_answers(self, now_ms: int) -> list[Line]:
+        """Return the lines from the polls that have finished, and from restarts."""
         lines: list[Line] = []
         for reader in self._all_readers():
             reading = reader.reading
@@ -206,12 +260,14 @@ class LogFollower:
                     lines += reader.take(piece, reading.boot, now_ms)
         for node, (output, _) in self._readers.items():
             lines += output.note_boot(self._client.nodes[node].boot, now_ms)
+        return lines
+
+    def _poll(self, now_ms: int) -> None:
         if now_ms >= self._poll_ms and (due := self._due(now_ms)):
             self._poll_ms = max(self._poll_ms, now_ms - POLL_MS) + POLL_MS
-            reader = min(due, key=lambda one: one.due_ms + _CRASH_WAITS_MS * (one.log != _OUTPUT))
+            reader = min(due, key=_Reader.turn_ms)
             query = pack(QUERY, reader.log, reader.position)
             reader.reading = self._client.read(reader.node, now_ms, STALE, LOGS, query=query)
-        return lines
 
     def is_complete(self, node: int) -> bool:
         """Return True once all has been read that `node` had when it was first polled."""
@@ -221,17 +277,19 @@ class LogFollower:
         """Leave out the output before {node id: position}, also of nodes that are not known yet."""
         self._starts = positions
         for node in positions.keys() & self._readers.keys():
-            self._readers[node][0].skip_to(positions[node])
+            output, _ = self._readers[node]
+            output.skip_to(positions[node])
 
     def _all_readers(self) -> list[_OutputReader | _CrashLogReader]:
         return [reader for both in self._readers.values() for reader in both]
 
     def _due(self, now_ms: int) -> list[_OutputReader | _CrashLogReader]:
-        nodes = self._client.nodes
-        return [
-            reader
-            for reader in self._all_readers()
-            if reader.reading is None
-            and reader.due_ms <= now_ms < nodes[reader.node].last_seen_ms + SILENT_MS
-            and (reader.log == _OUTPUT or reader.boot != nodes[reader.node].boot)
-        ]
+        return [reader for reader in self._all_readers() if self._is_due(reader, now_ms)]
+
+    def _is_due(self, reader: _Reader, now_ms: int) -> bool:
+        node = self._client.nodes[reader.node]
+        is_silent = now_ms >= node.last_seen_ms + SILENT_MS
+        if is_silent or reader.reading is not None or now_ms < reader.due_ms:
+            return False
+        # A crash log is read only once per boot.
+        return reader.log == _OUTPUT or reader.boot != node.boot

@@ -12,7 +12,8 @@ from raftnow.firmware.store.encoding import (
     value_end,
 )
 
-KeyRange = tuple[bytes, bytes]  # encoded: the first key, and the first key after the range
+# A range consists of two encoded keys: its first key, and the first key after it.
+KeyRange = tuple[bytes, bytes]
 
 
 def key_range(key: str | None, prefix: str = "") -> KeyRange:
@@ -49,14 +50,18 @@ class Mirror:
             ValueError: The page is malformed. The mirror is unchanged.
         """
         if len(page) < pages.PAGE_HEAD_SIZE:
-            raise ValueError("a page has at least %d bytes" % pages.PAGE_HEAD_SIZE)
+            raise ValueError(f"a page has at least {pages.PAGE_HEAD_SIZE} bytes")
+
         records = {}
         at = pages.PAGE_HEAD_SIZE
         while at < len(page):
-            middle = key_end(page, at)
-            end = value_end(page, middle)
-            records[page[at + 1 : middle]] = b"" if page[middle:end] == ABSENT else page[at:end]
+            value_at = key_end(page, at)
+            end = value_end(page, value_at)
+            key = page[at + 1 : value_at]
+            is_deleted = page[value_at:end] == ABSENT
+            records[key] = b"" if is_deleted else page[at:end]
             at = end
+
         self._revision, flags = unpack_from(pages.PAGE_HEAD, page)
         if flags & pages.RESTART:
             self._records = {}

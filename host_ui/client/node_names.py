@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from raftnow.host_ui.client.printing import node_label, printable
 from raftnow.host_ui.client.requests import check_node
 
-DEFAULT_NAME = "node[0-9]{1,9}"  # a regular expression for the name of a node that has none
+DEFAULT_NAME = "node[0-9]{1,9}"  # a regular expression for default names, like node3
 
 
 def read_node(text: str | int, names: Mapping[int, str]) -> int:
@@ -18,9 +18,10 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
     text = str(text).strip()
     found = sorted(node for node, name in names.items() if name and name == text)
     if len(found) > 1:
-        raise ValueError("nodes %d and %d are both called %r: use an id" % (*found[:2], text))
+        raise ValueError(f"nodes {found[0]} and {found[1]} are both called {text!r}: use an id")
     if found:
         return found[0]
+
     digits = text.removeprefix("node" if re.fullmatch(DEFAULT_NAME, text) else "node ")
     if re.fullmatch("-?[0-9]{1,9}", digits):
         check_node(int(digits))
@@ -31,10 +32,10 @@ def read_node(text: str | int, names: Mapping[int, str]) -> int:
 def node_names(nodes: Iterable[int], count: int, names: Mapping[int, str]) -> str:
     """Name `nodes` for a message: "node 3", "nodes 1, 2", or "all nodes" if there are `count`.
 
-    Those that are in `names`, {node id: name}, are called by their name: "shed, node 3".
+    Nodes that are in `names`, {node id: name}, are called by their name: "shed, node 3".
     """
     ids = sorted(nodes)
-    if len(ids) == count > 1:
+    if count > 1 and len(ids) == count:
         return "all nodes"
     if len(ids) == 1 or any(map(names.get, ids)):
         return ", ".join(node_label(node, names.get(node)) for node in ids)
@@ -44,4 +45,4 @@ def node_names(nodes: Iterable[int], count: int, names: Mapping[int, str]) -> st
 def or_one_of(names: Mapping[int, str]) -> str:
     """Return the end of an error message that offers the names, or "" if there are none."""
     known = ", ".join(printable(name) for _, name in sorted(names.items()) if name)
-    return known and ", or one of " + known
+    return f", or one of {known}" if known else ""

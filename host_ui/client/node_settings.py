@@ -14,14 +14,14 @@ from raftnow.firmware.apps.settings_files import PUSHED, USB_ONLY, newest_secret
 
 
 class SettingsStatus(NamedTuple):
-    """A node's report on its settings. Pushed ones are identified by number; 0 means none.
+    """A node's report on its settings. Pushed settings are identified by number; 0 means none.
 
     Attributes:
-        running: The settings with which it has booted.
+        running: The settings with which the node has booted.
         desired: The cluster's settings, as far as this node knows.
         trial: The settings on trial, negated if they have failed on this node.
         turn: The id of the node that may restart now, or 0.
-        revision, digest, usb_digest: Those of its config. See `digests`.
+        revision, digest, usb_digest: The values in the node's config. See `digests`.
     """
 
     running: int
@@ -35,9 +35,11 @@ class SettingsStatus(NamedTuple):
     @classmethod
     def read(cls, data: bytes) -> "SettingsStatus | None":
         """Decode a response. Return None if it is empty. Raises ValueError if it is malformed."""
-        if data and len(data) != calcsize(STATUS):
-            raise ValueError("malformed settings status: %d bytes" % len(data))
-        return cls(*unpack(STATUS, data)) if data else None
+        if not data:
+            return None
+        if len(data) != calcsize(STATUS):
+            raise ValueError(f"malformed settings status: {len(data)} bytes")
+        return cls(*unpack(STATUS, data))
 
 
 def json_for_board(value: object) -> bytes:
@@ -56,21 +58,25 @@ def digests(config: dict) -> dict[str, int]:
 
     def digest(names: tuple[str, ...]) -> int:
         values = {name: config.get(name) for name in names if name not in ("digest", "revision")}
-        return number_of(tag(newest_secret(config), json.dumps(values, sort_keys=True).encode()))
+        encoded = json.dumps(values, sort_keys=True).encode()
+        return number_of(tag(newest_secret(config), encoded))
 
     return {"digest": digest(PUSHED), "usb_digest": digest(USB_ONLY)}
 
 
 def bundle_of(configs: Mapping[int, dict]) -> bytes:
     """Return the bundle of {node id: its config}. All have the same secret and revision."""
-    owners: dict[str, list[int]] = {}  # so that a shared value is sent once
+    # The settings are grouped by the nodes that have them, so that a shared value is sent once.
+    owners: dict[str, list[int]] = {}
     for node_id, config in configs.items():
         for name in PUSHED:
             if name in config:
                 owners.setdefault(json.dumps({name: config[name]}), []).append(node_id)
+
     groups: dict[tuple[int, ...], dict] = {}
     for setting, node_ids in owners.items():
         groups.setdefault(tuple(node_ids), {}).update(json.loads(setting))
+
     first = next(iter(configs.values()))
     sealed = seal(newest_secret(first), json_for_board(list(groups.items())))
     return b"settings %d\n" % first["revision"] + sealed

@@ -12,7 +12,7 @@ def printable(text: str) -> str:
 
 def node_label(node_id: int, name: str | None) -> str:
     """Return how a node is called in text: by its name or, if it has none, as `node 3`."""
-    return printable(name) if name else "node %d" % node_id
+    return printable(name) if name else f"node {node_id}"
 
 
 def echo(text: str, file: TextIO | None = None) -> None:

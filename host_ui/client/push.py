@@ -65,13 +65,7 @@ class Push:
         """Send the next chunk or status read that is due. Return True when the transfer is over."""
         if self._missing:
             if now_ms >= self._due_ms:
-                offset = self._missing.pop(0)
-                length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
-                self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
-                turn, rest = divmod(len(self._missing), ASK_EVERY)
-                if not rest:  # the response reports progress, also to other viewers
-                    node = self._nodes[turn % len(self._nodes)]
-                    self._client.read(node, now_ms, STALE, APP_STATUS)
+                self._send_chunk(now_ms)
         elif not self._readings:
             self._readings = [
                 self._client.read(node, now_ms, STALE, APP_STATUS) for node in self._nodes
@@ -79,6 +73,17 @@ class Push:
         elif all(reading.finished for reading in self._readings):
             return self._take_answers(now_ms) or bool(self.problem)
         return False
+
+    def _send_chunk(self, now_ms: int) -> None:
+        offset = self._missing.pop(0)
+        length = self._client.send_app_chunk(self._number, self._bundle, offset, now_ms)
+        self._due_ms = now_ms + airtime_us(length, FAR) / 1000 / AIRTIME_SHARE
+
+        # The nodes are asked for their status in turn, so that all viewers overhear the progress.
+        turn, rest = divmod(len(self._missing), ASK_EVERY)
+        if rest == 0:
+            node = self._nodes[turn % len(self._nodes)]
+            self._client.read(node, now_ms, STALE, APP_STATUS)
 
     def _take_answers(self, now_ms: int) -> bool:
         """Collect the chunks that the nodes still need. Return True when the transfer is over."""
@@ -96,25 +101,32 @@ class Push:
                 else:
                     self.silent.append(node)
                 continue
-            # The first chunk announces the app. The node may already have the other chunks.
-            missing = running.missing if running.incoming_app == self._number else {0}
-            has_turn = has_turn or running.incoming_app == self._number
+
+            knows_app = running.incoming_app == self._number
+            if knows_app:
+                has_turn = True
+                missing = running.missing
+            else:
+                # The first chunk announces the app. The node may already have the other chunks.
+                missing = {0}
             wanted |= missing
             if not missing:
                 self.holds.append(node)
-            elif (
-                self._rounds
-                and running.incoming_app != self._number
-                and 0 < running.free_kb < needed_kb
-            ):
-                text = "%s has only %d KB free: delete files there ('mpremote fs rm')"
-                self.problem = text % (self._client.label(node), running.free_kb)
+            elif self._rounds and not knows_app and 0 < running.free_kb < needed_kb:
+                self.problem = (
+                    f"{self._client.label(node)} has only {running.free_kb} KB free:"
+                    " delete files there ('mpremote fs rm')"
+                )
             elif self._rounds == ROUNDS_MAX:
-                text = "%s did not receive all of it: is it in range?"
-                self.problem = text % self._client.label(node)
+                self.problem = (
+                    f"{self._client.label(node)} did not receive all of it: is it in range?"
+                )
         self._readings = []
-        if not wanted and self.silent and 2 * len(self.holds) <= self._count:
+
+        has_majority = 2 * len(self.holds) > self._count
+        if not wanted and self.silent and not has_majority:
             return self._try_again()
+
         self._missing = sorted(offset for offset in wanted if offset < len(self._bundle))
         self._rounds += 1
         if not has_turn:
@@ -124,9 +136,11 @@ class Push:
     def _try_again(self) -> bool:
         """Retry the silent nodes, which may have missed the request. Return True to give up."""
         if self._tries == TRIES:
-            text = "only %d of %d nodes have %s, and %s do not answer: are they on?"
             missing = node_names(self.silent, 0, self._client.names)
-            self.problem = text % (len(self.holds), self._count, self._what, missing)
+            self.problem = (
+                f"only {len(self.holds)} of {self._count} nodes have {self._what},"
+                f" and {missing} do not answer: are they on?"
+            )
             return True
         self._tries += 1
         self._nodes += self.silent

@@ -47,14 +47,25 @@ from raftnow.raft.message import STALE, Message
 from raftnow.raft.wire import FRAME_MAX
 
 RESEND_MS = 250
-PROMPT_COPIES = 4  # later copies of a poll wait twice as long, so that a slow node can catch up
-CHUNK_MS = 150  # a node responds to a request for the next chunk within this time
-PAGES_MS = 500  # a read that has not advanced for longer no longer holds up background polls
-EVERY_MS = 2000  # poll interval per node: acks do not carry role, vote and uptime
+# From this many copies of a poll on, the interval doubles, so that a slow node can catch up.
+PROMPT_COPIES = 4
+# A node responds to a request for the next chunk within this time.
+CHUNK_MS = 150
+# A read of many pages holds up background polls until it has been stuck for this long.
+PAGES_MS = 500
+# Each node is polled at this interval, because its acks do not carry its role, vote and uptime.
+EVERY_MS = 2000
 AGAIN_MS = 300  # minimum poll interval for a node whose store has changed
 AIRTIME_SHARE = 0.02
 REACHABLE_MS = 1000
-TURNS = (APP_STATUS, MEMBERS, WEAR)  # polled in rotation while the store is up to date
+# These parts are polled in rotation while the copy of a node's store is up to date.
+TURNS = (APP_STATUS, MEMBERS, WEAR)
+
+# These are the reasons to poll a node, the most urgent first.
+_PARTLY_READ = 0
+_STORE_CHANGED = 1
+_STORE_CHANGED_TO_KNOWN = 2  # An equal store has already been read from another node.
+_PERIODIC = 3
 
 # Decoders for the parts other than the store.
 _READ = {
@@ -81,7 +92,8 @@ class KnownNode:
     reported: tuple | None = None  # (applied index, digest or None) that the node last reported
     known: tuple | None = None  # (applied index, digest) of `store`
     store: tuple | None = None  # (applied index, {key: value})
-    mirror: Mirror | None = None  # of `store`; the next read of all keys continues from it
+    # The mirror holds the records of `store`. The next read of all keys continues from it.
+    mirror: Mirror | None = None
     answer_length: int = FRAME_MAX
     poll: Reading | None = None  # the most recent poll
     polled_ms: int = -EVERY_MS
@@ -95,24 +107,31 @@ class KnownNode:
             known: The (applied index, digest) of all stores that have been read.
 
         Returns:
-            0 if its store is partly read; 1 if its store has changed; 2 if it has changed to one
-            that is in `known`; 3 if a periodic poll is due; None if no poll is due.
+            One of the reasons from _PARTLY_READ to _PERIODIC, or None if no poll is due.
         """
         waited_ms = now_ms - self.polled_ms
         if now_ms - self.last_seen_ms < REACHABLE_MS:
             is_begun = self.poll is not None and not self.poll.finished and self.poll.boot
             if is_begun and waited_ms >= CHUNK_MS:
-                return 0
+                return _PARTLY_READ
             if self._has_news() and waited_ms >= AGAIN_MS:
-                return 2 if self.reported in known else 1
+                return _STORE_CHANGED_TO_KNOWN if self.reported in known else _STORE_CHANGED
+
         is_new = self.turns < len(TURNS)
-        return 3 if waited_ms >= (AGAIN_MS if is_new else EVERY_MS) else None
+        interval_ms = AGAIN_MS if is_new else EVERY_MS
+        return _PERIODIC if waited_ms >= interval_ms else None
 
     def _has_news(self) -> bool:
-        if self.known is None or self.reported is None:
-            return self.known is None
-        if self.reported[1] is None:  # a leader reports only its commit index, and no digest
-            return self.reported[0] > self.known[0]
+        if self.known is None:
+            return True
+        if self.reported is None:
+            return False
+
+        reported_index, reported_digest = self.reported
+        known_index, _ = self.known
+        if reported_digest is None:
+            # A leader reports only its commit index, and no digest.
+            return reported_index > known_index
         return self.reported != self.known
 
 
@@ -143,7 +162,8 @@ class ClientReads:
         boot = (message.incarnation, message.epoch)
         seen = self.nodes.get(message.src)
         if seen is None or boot > seen.boot:
-            seen = self.nodes[message.src] = KnownNode(boot)
+            seen = KnownNode(boot)
+            self.nodes[message.src] = seen
         seen.last_seen_ms = now_ms
         return seen
 
@@ -179,7 +199,8 @@ class ClientReads:
             if reading.chunks.moment:
                 # The query has changed, so late pages of the previous reply must not match.
                 self.cancel(reading)
-                reading.request, reading.chunks = self._new_request(), Chunks()
+                reading.request = self._new_request()
+                reading.chunks = Chunks()
                 self._pending[reading.request] = reading
             message.data = reading.mirror.query()
             is_begun = reading.boot is not None
@@ -187,6 +208,7 @@ class ClientReads:
             message.offset = len(reading.chunks.data)
             message.data = reading.query
             is_begun = message.offset > 0
+
         message.type = POLL
         message.dst = reading.node
         message.request = reading.request
@@ -194,8 +216,10 @@ class ClientReads:
         # Only the first response needs the consistency level: later ones are at least as recent.
         message.level = STALE if is_begun else reading.level
         length = self._send(message, now_ms)
+
         reading.copies += 1
-        reading.due_ms = now_ms + RESEND_MS * (1 if reading.copies < PROMPT_COPIES else 2)
+        wait_ms = RESEND_MS if reading.copies < PROMPT_COPIES else 2 * RESEND_MS
+        reading.due_ms = now_ms + wait_ms
         if reading.is_poll:
             seen = self.nodes[reading.node]
             seen.polled_ms = now_ms
@@ -213,8 +237,10 @@ class ClientReads:
             if now_ms - reading.advanced_ms >= timeout_ms:
                 reading.reason = f"no answer from {self._label(reading.node)}, nothing was read"
                 if reading.boot and reading.copies < PROMPT_COPIES:
-                    text = "the store changes faster than %s can send it: try again later"
-                    reading.reason = text % self._label(reading.node)
+                    reading.reason = (
+                        f"the store changes faster than {self._label(reading.node)} can send it:"
+                        " try again later"
+                    )
                 self._end(reading, STATE_REJECTED)
             elif now_ms >= reading.due_ms and not reading.is_poll:
                 self._ask(reading, now_ms)
@@ -225,7 +251,8 @@ class ClientReads:
             return
         for reading in self._pending.values():
             if reading.farthest and not reading.is_poll and now_ms - reading.advanced_ms < PAGES_MS:
-                return  # a caller's read of many pages goes first
+                return  # A caller's read of many pages goes first.
+
         known = {seen.known for seen in self.nodes.values()}
         waiting = []
         for node, seen in self.nodes.items():
@@ -234,14 +261,15 @@ class ClientReads:
                 waiting.append((urgency, seen.polled_ms, node))
         if not waiting:
             return
+
         urgency, _, node = min(waiting)
         seen = self.nodes[node]
         part = STORE
-        if urgency == 0:
+        if urgency == _PARTLY_READ:
             assert seen.poll is not None
             self._ask(seen.poll, now_ms)
             return
-        if urgency == 3:
+        if urgency == _PERIODIC:
             part = TURNS[seen.turns % len(TURNS)]
             seen.turns += 1
         if seen.poll is not None:
@@ -259,7 +287,7 @@ class ClientReads:
         reading = self._pending.get(message.request)
         if reading is None or reading.node != message.src:
             return False
-        reading.reason = ALL_RESULT_TEXTS.get(message.code, "code %d" % message.code)
+        reading.reason = ALL_RESULT_TEXTS.get(message.code, f"code {message.code}")
         self._end(reading, STATE_REJECTED)
         return True
 
@@ -274,19 +302,22 @@ class ClientReads:
         reading = self._pending.get(message.request)
         if reading is None or message.src != reading.node:
             return None
+
         seen = self.nodes[reading.node]
         if not message.offset:
             seen.answer_length = length
         elif reading.is_poll and reading.part == STORE:
-            self._charge(length, now_ms)  # the poll has paid only for the first page
+            # Only the first page was charged to the airtime budget when the poll was sent.
+            self._charge(length, now_ms)
         # This response is newer than the last ack.
         seen.reported = message.applied_index, message.digest
+
         try:
             if reading.part == STORE:
                 return self._on_page(reading, message, now_ms)
             self._on_chunk(reading, message, now_ms)
         except ValueError:
-            pass  # malformed: `tick` repeats the request
+            pass  # The response is malformed, so `tick` will repeat the request.
         return None
 
     def _on_chunk(self, reading: Reading, message: Message, now_ms: int) -> None:
@@ -309,19 +340,22 @@ class ClientReads:
             self._start_over(reading, moment)
             self._ask(reading, now_ms)
             return None
+
         # A retransmitted query may have two replies, whose pages must not be mixed.
         if message.offset == len(reply.data) and reply.moment in (None, moment):
             is_complete = mirror.take(bytes(message.data))
             reply.data += message.data
             reply.moment = moment
             reading.copies = 0
-            mirror.boot = reading.boot = boot
+            mirror.boot = boot
+            reading.boot = boot
             if mirror.cursor > reading.farthest:
                 reading.farthest = mirror.cursor
                 reading.advanced_ms = now_ms
             if is_complete:
                 return self._on_complete(reading, message)
-            reading.due_ms = now_ms + RESEND_MS  # on a slow link, a second reply would delay this
+            # Postpone the retransmission: on a slow link, a second reply would delay the first.
+            reading.due_ms = now_ms + RESEND_MS
         if reply.moment and message.offset + len(message.data) == message.total:
             self._ask(reading, now_ms)
         return None
@@ -332,8 +366,10 @@ class ClientReads:
         store = store_of(snapshot)
         is_whole = reading.mirror.keys == ALL_KEYS
         if is_whole and store.digest() != message.digest:
-            self._start_over(reading, moment)  # corrupt: `tick` repeats the request
+            # The copy is corrupt, so `tick` will repeat the request.
+            self._start_over(reading, moment)
             return None
+
         self._finish(reading, contents(store), message)
         if not is_whole:
             return None
@@ -344,7 +380,7 @@ class ClientReads:
         return snapshot
 
     def _start_over(self, reading: Reading, moment: tuple[int, int]) -> None:
-        """Discard what was read. The next poll has a new number, and the read's level again."""
+        """Discard what was read. The next poll is a new request at the read's consistency level."""
         reading.mirror = Mirror(reading.mirror.keys)
         reading.boot = None
         reading.chunks.moment = moment

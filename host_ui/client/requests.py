@@ -24,7 +24,7 @@ _FINAL = (DONE, STATE_REJECTED, STATE_INDETERMINATE)
 def check_node(node: int) -> None:
     """Raise ValueError, with a message for the user, if `node` is not a valid node id."""
     if not 1 <= node < FIRST_CLIENT_ID:
-        raise ValueError("node %d is outside 1..%d" % (node, FIRST_CLIENT_ID - 1))
+        raise ValueError(f"node {node} is outside 1..{FIRST_CLIENT_ID - 1}")
 
 
 @dataclass(slots=True, eq=False)
@@ -60,16 +60,16 @@ class Command:
     # (firmware.services.fault_injection).
     fault: bytes | None = None
     code: int = 0  # code of the last RESULT
-    output: int = 0  # of a committed write: for `add`, the sum that it produced
-    session: int = 0  # 0 until it is assigned to a session
-    sequence: int = 0  # its sequence number in that session
+    output: int = 0  # the output of a committed write, such as the sum of an `add`
+    session: int = 0  # 0 until the write is assigned to a session
+    sequence: int = 0  # the write's sequence number in its session
     copies: int = 0  # number of transmissions
-    after_index: int = 0  # this entry was committed before it got its sequence number
+    after_index: int = 0  # the known commit index when the write got its sequence number
     nodes_asked: int = 1  # nodes tried so far; a restarted node counts again
     result_timeout_ms: float = 5000  # timeout for the result
-    any_node: bool = False  # True if no node was named, so that it may fail over
-    is_answered: bool = False  # `node` has responded since the last transmission
-    names: Mapping[int, str] = field(default_factory=dict)  # the client's
+    any_node: bool = False  # True if no node was named, so that the command may fail over
+    is_answered: bool = False  # True if `node` has responded since the last transmission
+    names: Mapping[int, str] = field(default_factory=dict)  # the client's {node id: name}
 
     @property
     def finished(self) -> bool:
@@ -88,7 +88,8 @@ class Command:
     @property
     def label(self) -> str:
         """How `node` is called in text."""
-        return node_label(self.node or 0, self.names.get(self.node or 0))
+        node = 0 if self.node is None else self.node
+        return node_label(node, self.names.get(node))
 
     @property
     def text(self) -> str:
@@ -100,15 +101,16 @@ class Command:
         if self.state == SENT:
             return f"sent to {self.label}, waiting for its answer"
         if self.state == IN_LOG:
-            return "in the leader's log as entry %d of term %d" % (self.log_index, self.log_term)
+            return f"in the leader's log as entry {self.log_index} of term {self.log_term}"
         if self.fault is not None:
-            return "{}: {}".format(self.label, "done" if self.state == DONE else self.reason)
+            result = "done" if self.state == DONE else self.reason
+            return f"{self.label}: {result}"
         if self.state == DONE and self.operation == ADMIN_SET_TIME:
             return f"{self.label} has it, and passes it on"
         if self.state == DONE and self.operation:
             return f"{self.label} begins to {ADMIN_TEXTS[self.operation]}"
         if self.state == DONE:
-            return "committed as entry %d in %d ms" % (self.log_index, self.elapsed_ms)
+            return f"committed as entry {self.log_index} in {self.elapsed_ms} ms"
         return self.reason
 
 
@@ -173,16 +175,18 @@ class Reading:
     is_poll: bool = False  # a background poll, limited by the airtime budget
     query: bytes = b""  # the payload of the polls, unless `part` is STORE
     state: str = SENT
-    values: object = None  # depends on `part`; MEMBERS: [(id, incarnation, role, chip)]
+    # The type depends on `part`. For MEMBERS, each item is (id, incarnation, role, chip).
+    values: object = None
     applied_index: int = 0
     boot: tuple | None = None  # (incarnation, epoch) of the node that answered
     reason: str = ""
     due_ms: int = 0
     copies: int = 0  # transmissions of the current query
-    advanced_ms: int = 0  # when it started, or last received a key beyond `farthest`
+    advanced_ms: int = 0  # when the read started, or last received a key beyond `farthest`
     farthest: bytes = b""
-    chunks: Chunks = field(default_factory=Chunks)  # of the store: the pages of the current reply
-    mirror: Mirror = field(default_factory=Mirror)  # of the store
+    # In a read of the store, `chunks` has the pages of the current reply, and `mirror` the records.
+    chunks: Chunks = field(default_factory=Chunks)
+    mirror: Mirror = field(default_factory=Mirror)
 
     @property
     def finished(self) -> bool:

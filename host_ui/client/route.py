@@ -16,9 +16,10 @@ if TYPE_CHECKING:
 Address = tuple[str, int]
 
 _FIND_EVERY_MS = 300
-_USB_AFTER_MS = 1000  # without a frame through the collector
+_USB_AFTER_MS = 1000  # The USB link starts if the collector delivers no frame for this long.
 _USB_SEARCH_MS = 2500  # A node on USB answers within this time, even if others are silent.
-_USB_OUTAGE_MS = 15_000  # Commands outlast a restart of the link's node, or an app that hangs.
+# Commands wait this long for the node on USB, which may be restarting or blocked by its app.
+_USB_OUTAGE_MS = 15_000
 
 
 class Route:
@@ -31,7 +32,7 @@ class Route:
 
     Attributes:
         address: The collector in use, or None.
-        is_usb: Whether that is the collector of the USB link.
+        is_usb: Whether `address` belongs to the USB link.
     """
 
     def __init__(self, hosts: Sequence[str], port: int, cluster: ClusterConfig | None) -> None:
@@ -64,7 +65,10 @@ class Route:
     @property
     def is_searching(self) -> bool:
         """True if a collector board that answered now would be taken."""
-        return self.address is None or (self.is_usb and not (self.usb and self.usb.node))
+        if self.address is None:
+            return True
+        has_usb_node = self.usb and self.usb.node
+        return self.is_usb and not has_usb_node
 
     def use_collector(self, address: Address | None) -> None:
         """Use the collector board at `address`. With None, search for one again."""
@@ -97,6 +101,7 @@ class Route:
         elif self.address and not self.is_usb and heard_ms > self._usb_ms:
             self.close()
         self._usb_ms = max(self._usb_ms, listening_ms)
+
         if not (self.is_searching and self.may_have_collector) or now_ms < self._find_at_ms:
             return []
         self._find_at_ms = now_ms + _FIND_EVERY_MS

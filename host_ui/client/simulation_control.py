@@ -65,8 +65,9 @@ class SimulationControl:
 
     def _act_on(self, what: str, node: int, *args: object) -> None:
         if self.state is not None and node not in self.state.nodes:
-            raise FaultError("there is no node %d" % node)
+            raise FaultError(f"there is no node {node}")
         self._act(what, node, *args)
 
     def _act(self, *words: object) -> None:
-        self._link.send(self._link.client.subscription.signed(ACT, json.dumps(words).encode()))
+        payload = json.dumps(words).encode()
+        self._link.send(self._link.client.subscription.signed(ACT, payload))

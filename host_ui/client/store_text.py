@@ -53,6 +53,7 @@ OWN_ENTRIES = {
     METADATA: "cluster metadata: the channel, the app, the active gateway",
 }
 _NOTHING = "nothing"
+_LARGEST_STORE_BYTES = 0xFF00
 
 
 # Contents.
@@ -60,7 +61,7 @@ _NOTHING = "nothing"
 
 def store_of(data: bytes) -> KeyValueStore:
     """Restore a store of any size from snapshot data. Raises ValueError if that is corrupt."""
-    store = KeyValueStore(0xFF00)
+    store = KeyValueStore(_LARGEST_STORE_BYTES)
     store.restore([data])
     return store
 
@@ -88,7 +89,12 @@ def expiring_keys(store: KeyValueStore) -> dict[Key, str]:
 
 def _owners(store: KeyValueStore, kind: bytes) -> dict[str, int]:
     leases = store.leases().items()
-    return {key[1:].decode(): owner_of(lease) & 0xFF for key, lease in leases if key[:1] == kind}
+    return {key[1:].decode(): _owner_id(lease) for key, lease in leases if key[:1] == kind}
+
+
+def _owner_id(lease: bytes) -> int:
+    """Return the node id of a lease's owner, which is the low byte of the owner's identity."""
+    return owner_of(lease) & 0xFF
 
 
 def is_same(one: Value, other: Value) -> bool:
@@ -110,8 +116,10 @@ def commands_of(kind: int, data: bytes) -> Iterator[bytes]:
         yield data
     at = commands_offset(data)
     while kind == SESSION_COMMAND and at < len(data):
-        yield data[at + 1 : at + 1 + data[at]]
-        at += 1 + data[at]
+        length = data[at]
+        at += 1
+        yield data[at : at + length]
+        at += length
 
 
 def decode_key(key: bytes) -> Key:
@@ -129,26 +137,33 @@ def parsed_command(command: bytes) -> tuple[str, Key | None, tuple] | None:
     clauses = parse(command)
     if clauses is None:
         return None
+
     changes = {decode_key(key): decode_value(value) for op, key, value in clauses if op != EXPECT}
     expect = {decode_key(key): decode_value(value) for op, key, value in clauses if op == EXPECT}
     if len(changes) != 1 or not expect.keys() <= changes.keys():
         return "update", None, (changes, expect)
+
     [(key, value)] = changes.items()
     if expect:
         return "cas", key, (expect[key], value)
     if value is None:
         return "delete", key, ()
-    return "add" if clauses[0][0] == ADD else "set", key, (value,)
+    first_op, _, _ = clauses[0]
+    if first_op == ADD:
+        return "add", key, (value,)
+    return "set", key, (value,)
 
 
 def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
-    """Describe a command, or show it in hexadecimal if it is malformed. `names` are the nodes'."""
+    """Describe a command, in hexadecimal if it is malformed. `names` is {node id: name}."""
     clauses = parse(command)
     if clauses is None:
         return "command " + bytes(command).hex()
-    if clauses[-1][0] == SET and clauses[-1][1] >= RESERVED:
-        return _lease_text(*clauses[-1][1:], names or {})
-    is_one_key = len({key for _, key, _ in clauses}) == 1 and clauses[-1][0] == SET
+    last_op, last_key, last_value = clauses[-1]
+    if last_op == SET and last_key >= RESERVED:
+        return _lease_text(last_key, last_value, names or {})
+
+    is_one_key = len({key for _, key, _ in clauses}) == 1 and last_op == SET
     changes = []
     conditions = []
     for op, encoded_key, encoded_value in clauses:
@@ -159,17 +174,23 @@ def command_text(command: bytes, names: Mapping[int, str] | None = None) -> str:
         value = decode_value(encoded_value)
         if op == EXPECT:
             state = "missing" if value is None else value_text(value)
-            conditions.append("{} is {}".format("it" if is_one_key else key, state))
+            subject = "it" if is_one_key else key
+            conditions.append(f"{subject} is {state}")
         elif op == ADD:
             changes.append(f"add {value} to {key}")
         elif value is None:
             changes.append(f"delete {key}")
         else:
             changes.append(f"set {key} to {value_text(value)}")
-    text = " and ".join(changes) or "change nothing"
-    text += " (ephemeral)" if command[0] == AS_EPHEMERAL else ""
-    text += f" for {_ttl_text(command[1:])}" if command[0] == WITH_TTL else ""
-    return text + (" if " + " and ".join(conditions) if conditions else "")
+
+    text = " and ".join(changes) if changes else "change nothing"
+    if command[0] == AS_EPHEMERAL:
+        text += " (ephemeral)"
+    if command[0] == WITH_TTL:
+        text += f" for {_ttl_text(command[1:])}"
+    if conditions:
+        text += " if " + " and ".join(conditions)
+    return text
 
 
 def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
@@ -177,22 +198,26 @@ def _lease_text(key: bytes, value: bytes, names: Mapping[int, str]) -> str:
     name = key_text(key[1:].decode())
     lease = value[2:]
     if key[:1] == TTL_OF:
-        return f"{name} expires" + (f" in {_ttl_text(lease)}" if lease else "")
-    what = "{} {}".format("lock" if key[:1] == LOCK else "ephemeral key", name)
+        return f"{name} expires in {_ttl_text(lease)}" if lease else f"{name} expires"
+
+    what = f"lock {name}" if key[:1] == LOCK else f"ephemeral key {name}"
     if not lease:
         return "release " + what
-    owner = owner_of(lease) & 0xFF
+    owner = _owner_id(lease)
     return f"{node_label(owner, names.get(owner))} acquires {what} if it is free"
 
 
 def _ttl_text(timer: bytes) -> str:
-    return "%.12g s" % (ttl_of(timer) / UNITS_PER_S)
+    seconds = ttl_of(timer) / UNITS_PER_S
+    return f"{seconds:.12g} s"
 
 
 def entry_text(kind: int, data: bytes, names: Mapping[int, str] | None = None) -> str:
-    """Describe a log entry. `names` are the nodes'."""
+    """Describe a log entry. `names` is {node id: name}."""
     commands = ", ".join(command_text(command, names) for command in commands_of(kind, data))
-    return commands or OWN_ENTRIES.get(kind, "kind %d" % kind)
+    if commands:
+        return commands
+    return OWN_ENTRIES.get(kind, f"kind {kind}")
 
 
 # User input and output.
@@ -220,24 +245,31 @@ def read_values(what: str, present: Value, *texts: str, needs_string: bool = Fal
         ValueError: An operand is ambiguous, or cannot be converted to the required type.
     """
     names = ("expected value", "value")[-len(texts) :]
-    return [_read(what, present, *one, needs_string) for one in zip(names, texts, strict=False)]
+    return [
+        _read(what, present, name, text, needs_string)
+        for name, text in zip(names, texts, strict=False)
+    ]
 
 
 def _read(what: str, present: Value, name: str, text: str, needs_string: bool) -> Value:
     if what == "add":
         with contextlib.suppress(ValueError):
-            if type(parse_text(text)) is not bool and type(delta := parse_text(text, 0)) is int:
+            is_boolean = type(parse_text(text)) is bool
+            delta = parse_text(text, 0)
+            if type(delta) is int and not is_boolean:
                 return delta
         raise ValueError(f"{name} must be an integer, not “{text}”")
     if what == "cas" and text == _NOTHING and not isinstance(present, str):
         return None
+
     if present is None and needs_string:
         present = ""
     if present is None and re.fullmatch(r"0[0-9]+", text):
-        advice = 'write %d for an integer, or "%s" with the quotes for a string' % (int(text), text)
+        advice = f'write {int(text)} for an integer, or "{text}" with the quotes for a string'
         raise ValueError(f"{name} “{text}” is ambiguous: {advice}")
     if isinstance(present, str | None) and (string := _unquoted(text)) is not None:
         return string
+
     try:
         return parse_text(text, present)
     except ValueError as error:
@@ -247,7 +279,7 @@ def _read(what: str, present: Value, name: str, text: str, needs_string: bool) -
 def _unquoted(text: str) -> str | None:
     """Return the string that `text` spells in double quotes, or None if it is not of that form."""
     with contextlib.suppress(ValueError):
-        if text[:1] == text[-1:] == '"':
+        if text.startswith('"') and text.endswith('"'):
             return json.loads(text)
     return None
 

@@ -22,10 +22,10 @@ class Subscription:
         self.channel = None
         self.lost = 0  # number of datagrams from the collector that were lost
         self.dropped = 0  # number of overheard frames for which the USB link had no room
-        self.rejected = 0  # number of our datagrams that it rejected
-        self.rejection = None  # message for the last rejection
+        self.rejected = 0  # number of our datagrams that the collector rejected
+        self.rejection = None  # the message for the last rejection
         self.state = None  # the latest SimulationState, if the nodes are simulated
-        self.denied = None  # message, if the subscription itself is rejected
+        self.denied = None  # the message for the user if the subscription itself is rejected
         self._nonce = bytes(protocol.NONCE_SIZE)
         self._number = 0  # sequence number of the last datagram that we signed
         self._answered = 0  # highest sequence number that the collector has acknowledged
@@ -54,7 +54,8 @@ class Subscription:
 
     def has_expired(self, now_ms: int) -> bool:
         """Return True if `due` has not been called for so long that the collector has given up."""
-        return now_ms - (self._due_ms - EVERY_MS) >= protocol.SUBSCRIPTION_MS
+        renewed_ms = self._due_ms - EVERY_MS
+        return now_ms - renewed_ms >= protocol.SUBSCRIPTION_MS
 
     def take(self, datagram: bytes, now_ms: int) -> list[tuple[int, int, bytes, bytes]]:
         """Process a received datagram, which may be untrusted.
@@ -66,21 +67,11 @@ class Subscription:
         if kind == protocol.FRAMES:
             read = protocol.read_frames(datagram)
             if read is not None:
-                self._count_gap(read[0])
-                return read[1]
+                sequence, frames = read
+                self._count_gap(sequence)
+                return frames
         elif kind == protocol.WELCOME:
-            read = protocol.read_welcome(self._authenticator, self.name, datagram)
-            # A number that does not increase indicates a replay.
-            if read is not None and read[0] > self._answered:
-                self._answered, ticks_ms, self.channel, dropped, self._nonce = read
-                if self._dropped_total is not None:
-                    self.dropped += max(0, dropped - self._dropped_total)
-                self._dropped_total = dropped
-                if ticks_ms < self._ticks_ms:
-                    self._sequence = None  # the collector restarted, and counts from 0 again
-                self._ticks_ms = ticks_ms
-                self.last_seen_ms = now_ms
-                self.denied = None
+            self._take_welcome(datagram, now_ms)
         elif kind == protocol.REJECTED:
             reason = protocol.read_rejected(datagram)
             self.rejected += 1
@@ -88,20 +79,44 @@ class Subscription:
             if reason in (protocol.FULL, protocol.WRONG_SECRET):
                 self.denied = self.rejection
         elif kind == simulated.STATE:
-            self.state = (
-                simulated.SimulationState.read(datagram, self._authenticator, self.name)
-                or self.state
-            )
+            state = simulated.SimulationState.read(datagram, self._authenticator, self.name)
+            if state is not None:
+                self.state = state
         elif kind == protocol.PROVE and self.challenged(datagram):
             self._due_ms = now_ms
             if self.last_seen_ms is not None:
-                self.last_seen_ms = now_ms  # the subscription expired while the host slept
+                # The collector is alive, but the subscription expired while this host slept.
+                self.last_seen_ms = now_ms
         return []
+
+    def _take_welcome(self, datagram: bytes, now_ms: int) -> None:
+        welcome = protocol.read_welcome(self._authenticator, self.name, datagram)
+        if welcome is None:
+            return
+        answered, ticks_ms, channel, dropped, nonce = welcome
+        if answered <= self._answered:
+            return  # A number that does not increase indicates a replay.
+
+        self._answered = answered
+        self._nonce = nonce
+        self.channel = channel
+        self.last_seen_ms = now_ms
+        self.denied = None
+
+        if self._dropped_total is not None:
+            self.dropped += max(0, dropped - self._dropped_total)
+        self._dropped_total = dropped
+
+        if ticks_ms < self._ticks_ms:
+            self._sequence = None  # The collector has restarted, and counts from 0 again.
+        self._ticks_ms = ticks_ms
 
     def _count_gap(self, sequence: int) -> None:
         last = sequence - 1 if self._sequence is None else self._sequence
-        # A late datagram was already counted as lost.
-        self.lost = max(0, self.lost + (sequence - last - 1 if sequence > last else -1))
+        if sequence > last:
+            self.lost += sequence - last - 1
+        elif self.lost > 0:
+            self.lost -= 1  # This datagram is late, and was already counted as lost.
         self._sequence = max(sequence, last)
 
     def challenged(self, datagram: bytes) -> bool:

@@ -23,19 +23,21 @@ from raftnow.firmware.services.time_of_day import (
 from raftnow.raft.message import FIRST_CLIENT_ID
 
 _QUARTERS = (END_S - FIRST_S) // QUARTER_S
-_DAY = 96  # quarters. No zone changes its offset twice in one day
+# A day has this many quarters of an hour. No zone changes its offset twice in one day.
+_DAY = 96
 _PERIOD_MAX = 0xFFFF
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)  # on a 32-bit host, `fromtimestamp` ends in 2038
+# Dates are computed from the epoch, because `fromtimestamp` ends in 2038 on a 32-bit host.
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class NodeTime(NamedTuple):
     """The time of day of a node.
 
     Attributes:
-        unix_s: The Unix time at which it answered.
-        age_s: How long before that the time was set.
+        unix_s: The Unix time at which the node answered.
+        age_s: How long before the answer the time was set.
         source: "SNTP", "host" or "app".
-        node: The id of the node whose app has set it, otherwise None.
+        node: The id of the node whose app has set the time, otherwise None.
     """
 
     unix_s: float
@@ -53,19 +55,24 @@ def read_time(data: bytes) -> NodeTime | None:
     if not data:
         return None
     if len(data) != AGE_AT + calcsize(AGE):
-        raise ValueError("malformed time of day: %d bytes" % len(data))
+        raise ValueError(f"malformed time of day: {len(data)} bytes")
+
     _, source, seconds = unpack_from(SETTING, data)
     age_ms, _ = unpack_from(AGE, data, AGE_AT)
-    unix_s = FIRST_S + seconds + age_ms / 1000
+    age_s = age_ms / 1000
+    unix_s = FIRST_S + seconds + age_s
     if not FIRST_S <= unix_s < END_S:
         return None
-    if source == SNTP or source >= FIRST_CLIENT_ID:
-        return NodeTime(unix_s, age_ms / 1000, "SNTP" if source == SNTP else "host", None)
-    return NodeTime(unix_s, age_ms / 1000, "app", source)
+
+    if source == SNTP:
+        return NodeTime(unix_s, age_s, "SNTP", None)
+    if source >= FIRST_CLIENT_ID:
+        return NodeTime(unix_s, age_s, "host", None)
+    return NodeTime(unix_s, age_s, "app", source)
 
 
 def zone_named(name: str) -> ZoneInfo | None:
-    """Return the IANA time zone `name`, or None, which `datetime` takes for the host's, for "".
+    """Return the IANA time zone `name`. For "", return None, which stands for the host's zone.
 
     Raises:
         ConfigError: There is no such zone.
@@ -73,14 +80,15 @@ def zone_named(name: str) -> ZoneInfo | None:
     try:
         return ZoneInfo(name) if name else None
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        text = 'timezone %r is unknown: use an IANA name, like "Europe/Berlin" or "UTC"'
-        raise ConfigError(text % name) from None
+        raise ConfigError(
+            f'timezone {name!r} is unknown: use an IANA name, like "Europe/Berlin" or "UTC"'
+        ) from None
 
 
 def host_zone_name() -> str:
     """Return the IANA name of the host's time zone, or "" if it has none, as on Windows."""
     name = os.environ.get("TZ") or os.path.realpath("/etc/localtime")
-    name = name.removeprefix(":").rpartition("zoneinfo/")[2]
+    _, _, name = name.removeprefix(":").rpartition("zoneinfo/")
     try:
         zone_named(name)
     except ConfigError:
@@ -112,15 +120,18 @@ def encode_zone(name: str) -> bytes:
             length = min(change - began, _PERIOD_MAX)
             encoded += pack(PERIOD, length, offset_at(began))
             began += length
-    return encoded + pack(PERIOD, 0, offset_at(began))  # the last period never ends
+    # The last period has the length 0, because it never ends.
+    return encoded + pack(PERIOD, 0, offset_at(began))
 
 
 def _changes(offset_at: Callable[[int], int]) -> list[int]:
     """Return the quarters of an hour since FIRST_S at which the offset from UTC changes."""
     days = range(0, _QUARTERS + 1, _DAY)
     offsets = [offset_at(day) for day in days]
-    return [
-        next(quarter for quarter in range(day, day + _DAY + 1) if offset_at(quarter) != offset)
-        for day, offset, following in zip(days, offsets, offsets[1:], strict=False)
-        if offset != following
-    ]
+
+    changes = []
+    for day, offset, next_offset in zip(days, offsets, offsets[1:], strict=False):
+        if offset != next_offset:
+            quarters = range(day, day + _DAY + 1)
+            changes.append(next(quarter for quarter in quarters if offset_at(quarter) != offset))
+    return changes

@@ -12,7 +12,8 @@ STEP_S = 0.005  # Ports are polled, because `select` cannot wait for them on Win
 _READ_BYTES = 4096
 _WRITE_S = 0.2
 _GOODBYE_MS = 300
-_IDENTIFY_MS = 3000  # enough for a board that restarts when its port is opened
+# This time is enough even for a board that restarts when its port is opened.
+_IDENTIFY_MS = 3000
 
 
 def now_ms() -> int:
@@ -84,7 +85,7 @@ class Cable:
         )
 
     def close(self) -> None:
-        """Close the tap, and then the port: native USB blocks a node that nobody reads."""
+        """Close the tap before the port, because a node on native USB blocks if nobody reads."""
         with contextlib.suppress(*ports.PORT_ERRORS):
             self._serial.write(usb_tap.GOODBYE)
             end_ms = now_ms() + _GOODBYE_MS

@@ -10,13 +10,13 @@ from raftnow.firmware.board import usb_tap
 SILENT_MS = 800  # A tap sends its state three times within this time.
 _KNOCK_MS = 100
 _UNACKNOWLEDGED_MS = 300  # After this long, the KNOCKs in flight count as lost.
-_SEGMENT_BYTES = 62  # before each KNOCK
-_WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)  # KNOCKs in flight
+_SEGMENT_BYTES = 62  # At most this many bytes are sent before each KNOCK.
+_WINDOW = usb_tap.CONSOLE_BYTES // (_SEGMENT_BYTES + 1)  # the most KNOCKs in flight
 _UNSENT_MAX = 1024
 _TEXT_MAX = 4096
 # A REPL echoes this character and the backspace, and is then as it was. The firmware ignores both.
 _ECHO_PROBE = b"#\b"
-_BOOT_MESSAGE = b"rst:0x"  # from the chip's ROM
+_BOOT_MESSAGE = b"rst:0x"  # The chip's ROM prints this text after a reset.
 
 
 class NodeState(NamedTuple):
@@ -62,7 +62,7 @@ class Line:
         self._unsent = b""
         self._in_flight = 0  # KNOCKs that are not acknowledged yet
         self._knocked_ms = now_ms - _KNOCK_MS
-        self._has_probed = False  # during the present silence
+        self._has_probed = False  # True if _ECHO_PROBE was sent during the present silence
 
     def send(self, frame: bytes) -> bool:
         """Queue `frame` for the node and the air. Return False if too many are queued."""
@@ -79,10 +79,12 @@ class Line:
             self.node = None
             self._has_probed = True
             data += _ECHO_PROBE
+
         if self.node is None:
             self._unsent = b""  # The board may be at the REPL, so it gets no frames.
         if self.node is None or now_ms - self._knocked_ms >= _UNACKNOWLEDGED_MS:
             self._in_flight = 0
+
         while self._is_knock_due(now_ms):
             data += self._unsent[:_SEGMENT_BYTES] + usb_tap.KNOCK
             self._unsent = self._unsent[_SEGMENT_BYTES:]
@@ -97,7 +99,8 @@ class Line:
 
     def take(self, data: bytes, now_ms: int) -> None:
         """Handle the board's output, which also has what its app prints, and may be damaged."""
-        *lines, self._text = (self._text[-_TEXT_MAX:] + data).split(b"\n")
+        text = self._text[-_TEXT_MAX:] + data
+        *lines, self._text = text.split(b"\n")
         for line in lines:
             _, _, content = line.removesuffix(b"\r").partition(usb_tap.CHUNK)
             if content == usb_tap.CLOSED:
@@ -105,10 +108,12 @@ class Line:
             elif content == usb_tap.NO_MEMORY:
                 self._lose_node(Notice.NO_MEMORY)
             elif content[:1].isdigit():
-                self._in_flight = max(0, self._in_flight - int(content[:1]))
+                acknowledged = int(content[:1])
+                self._in_flight = max(0, self._in_flight - acknowledged)
                 self._take_chunk(content[1:], now_ms)
             elif _BOOT_MESSAGE in line and now_ms - self._opened_ms < SILENT_MS:
                 self.was_reset = True
+
         if self._has_probed and _ECHO_PROBE in self._text:
             self._lose_node(Notice.AT_REPL)
 
@@ -117,15 +122,21 @@ class Line:
         self.notice = notice
 
     def _take_chunk(self, chunk: bytes, now_ms: int) -> None:
-        *records, self._partial = (self._partial[: usb_tap.RECORD_MAX] + chunk).split(usb_tap.END)
-        for record in filter(None, map(usb_tap.decode, records)):
+        data = self._partial[: usb_tap.RECORD_MAX] + chunk
+        *records, self._partial = data.split(usb_tap.END)
+        for encoded in records:
+            record = usb_tap.decode(encoded)
+            if not record:
+                continue
+
             self.heard_ms = now_ms
             self._has_probed = False
             (kind,) = struct.unpack_from("b", record)
             if kind != usb_tap.STATE:
                 self.frames.append((kind, record[1:]))
             elif len(record) == struct.calcsize(usb_tap.STATE_FORMAT):
-                self._take_state(NodeState(*struct.unpack(usb_tap.STATE_FORMAT, record)[1:]))
+                _, *fields = struct.unpack(usb_tap.STATE_FORMAT, record)
+                self._take_state(NodeState(*fields))
 
     def _take_state(self, node: NodeState) -> None:
         if self.node is not None:

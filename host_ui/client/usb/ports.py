@@ -34,7 +34,7 @@ else:
     import fcntl
     import termios
 
-    PORT_ERRORS = (OSError, termios.error)  # pyserial lets the second one through
+    PORT_ERRORS = (OSError, termios.error)  # pyserial does not convert every termios.error.
 
 BAUD = 115200
 _ESPRESSIF = 0x303A  # the vendor id of native USB
@@ -45,9 +45,10 @@ _MAKERS = {
     0x0403: "FTDI",
     0x067B: "Prolific",
 }
-# On a Mac, these drivers give a board a second port. Apple's remains, but may not work.
+# On a Mac, these drivers give a board a second port. The port from Apple's own driver remains, but
+# may not work.
 _MAKERS_PORTS = ("/dev/cu.wchusbserial", "/dev/cu.SLAB_USBtoUART")
-_SERIAL_NUMBER_MIN = 5  # A shorter one is not unique: every CP2102 has "0001".
+_SERIAL_NUMBER_MIN = 5  # A shorter serial number is not unique: every CP2102 has "0001".
 _MAC_DIGITS = 12
 _CLAIM_S = 3
 _RETRY_S = 0.02
@@ -87,10 +88,15 @@ class Port:
         if not self._is_on_usb():
             return True
         for port in map(_port_of, _adapters()):
-            if port.location == self.location if self.location else port.chip == self.chip:
+            if self._is_same_as(port):
                 self.name = port.name
                 return True
         return False
+
+    def _is_same_as(self, other: "Port") -> bool:
+        if self.location:
+            return other.location == self.location
+        return other.chip == self.chip
 
     def _is_on_usb(self) -> bool:
         return bool(self.location) or len(self.chip or "") >= _SERIAL_NUMBER_MIN
@@ -107,7 +113,8 @@ class Port:
                         raise BoardError(gone(self.name))
                     stack.enter_context(claimed(self.name))
                     name = self.name
-                    if self.find_again() and self.name == name:  # The claim may have taken time.
+                    # The port may have been renamed while this command waited for the claim.
+                    if self.find_again() and self.name == name:
                         transport = open_port(name, read_s, write_s)
                         break
                 except BoardError:
@@ -119,7 +126,7 @@ class Port:
             yield transport
 
     def check_board(self, mac: str) -> None:
-        """Note the `mac` of the board that answers. Raise BoardError if another has done so."""
+        """Note the `mac` of the board at this port. Raise BoardError if the board has changed."""
         if self.mac not in ("", mac):
             raise BoardError(f"another board is at {self.name} now: run this again")
         self.mac = mac
@@ -135,14 +142,15 @@ def _port_of(adapter: ListPortInfo) -> Port:
     serial_number = (adapter.serial_number or "").replace(":", "").lower()
     if adapter.vid == _ESPRESSIF:
         # The bootloader and MicroPython are different devices, with different interfaces.
-        location = location and location.partition(":")[0]
+        if location:
+            location, _, _ = location.partition(":")
         # MicroPython 1.27 appends two uninitialized bytes to the MAC address.
         serial_number = serial_number[:_MAC_DIGITS]
     return Port(adapter.device, location, serial_number)
 
 
 def _device(name: str) -> str:
-    """Return the one name of a port that has several. On Windows, `realpath` would open it."""
+    """Return the canonical name of a port. On Windows, `realpath` would open the port."""
     return name.upper() if sys.platform == "win32" else os.path.realpath(name)
 
 
@@ -157,6 +165,7 @@ def _adapters() -> list[ListPortInfo]:
         present = [port for port in sorted(list_ports.comports()) if port.vid]
     except (OSError, TypeError):  # A device has vanished while pyserial read its description.
         return []
+
     doubled = {port.location for port in present if port.device.startswith(_MAKERS_PORTS)}
     return [
         port
@@ -274,7 +283,8 @@ def _release_lines(port: serial.SerialBase) -> None:
 
 def close_port(transport: SerialTransport) -> None:
     """Close a port without resetting its board. The port may be gone."""
-    port: Any = serial_of(transport)  # pyserial declares these members only in its subclasses
+    # The type is Any because pyserial declares the members used below only in its subclasses.
+    port: Any = serial_of(transport)
     with contextlib.suppress(*PORT_ERRORS):
         # Linux would wait for 30 s if the board does not read its input.
         if port.is_open and getattr(port, "out_waiting", 0):

@@ -15,23 +15,25 @@ from raftnow.host_ui.client.usb.cable import Cable
 from raftnow.host_ui.client.usb.line import NodeState
 from raftnow.raft.message import NOBODY
 
-_CLAIMS_MS = 100  # between two checks whether another command wants a port
+_CLAIMS_MS = 100  # the interval between checks whether another command wants a port
 _SEARCH_MS = 400  # A running node answers within this time, and then the next port is opened.
 _BOOT_MS = 3000
-_RETRY_MS = 2000  # after a board has refused
-# These apply while a node serves, and only a better one is sought.
-_BETTER_SEARCH_MS = 1000  # longer than an election takes
+_RETRY_MS = 2000  # A port whose board has refused is opened again after this time.
+# These times apply while one node serves as the link, and a better node is sought.
+_BETTER_SEARCH_MS = 1000  # This is longer than an election takes.
 _BETTER_SILENT_MS = 3000
 _BETTER_RETRY_MS = 60_000
+_TICKS_MAX = 0x3FFFFFFF  # A collector's clock wraps to 0 after this value.
 
 
 class Rank(enum.IntEnum):
     """How well a board serves as the link. The lowest is best."""
 
-    FOLLOWER = enum.auto()  # It has time to spare, and shows what follows the leader's death.
+    # A follower has time to spare, and keeps reporting when the leader dies.
+    FOLLOWER = enum.auto()
     LEADER = enum.auto()
-    SLEEPER = enum.auto()  # It has no vote, so it may go into deep sleep at any time.
-    LEADERLESS = enum.auto()  # It may be out of the others' range.
+    SLEEPER = enum.auto()  # A node without a vote may go into deep sleep at any time.
+    LEADERLESS = enum.auto()  # A node without a leader may be out of the others' range.
     SILENT = enum.auto()
 
 
@@ -52,7 +54,8 @@ class UsbRadio:
         cable: The cable in use, or None.
     """
 
-    mac = bytes(6)  # The senders' addresses are not worth the line's time.
+    # The tap does not send the senders' MAC addresses, to save time on the serial line.
+    mac = bytes(6)
 
     def __init__(self, cluster: ClusterConfig) -> None:
         self.cluster = cluster
@@ -61,9 +64,10 @@ class UsbRadio:
         self.channel = cluster.channel
         self.rssi = 0
         self.ticks_ms = 0
-        self._open: dict[Cable, contextlib.ExitStack] = {}  # The stack closes it and its claim.
-        self._failures: dict[str, _Failure] = {}  # by port
-        self._rank = Rank.SILENT  # of `cable`
+        # Each cable's ExitStack closes the cable and releases the claim on its port.
+        self._open: dict[Cable, contextlib.ExitStack] = {}
+        self._failures: dict[str, _Failure] = {}  # {port name: its last failure}
+        self._rank = Rank.SILENT  # the rank of `cable`
         self._present: list[str] = []  # the cluster's ports at the last search
         self._unrecorded: list[str] = []  # the other ports that look like boards
         self._search_ms = 0
@@ -77,42 +81,52 @@ class UsbRadio:
     def receive(self) -> int:
         if self.cable is None or not self.cable.line.frames:
             return 0
-        self.rssi, self.frame[:] = self.cable.line.frames.popleft()
+        self.rssi, frame = self.cable.line.frames.popleft()
+        self.frame[:] = frame
         return len(self.frame)
 
     def send(self, frame: bytes | memoryview) -> bool:
         """Queue `frame`. Without a node it is lost, as on the air, and its client retransmits."""
-        return self.cable is None or self.cable.line.send(bytes(frame))
+        if self.cable is None:
+            return True
+        return self.cable.line.send(bytes(frame))
 
     def close(self) -> None:
         """Close all ports."""
         while self._open:
-            self._open.popitem()[1].close()
+            _, stack = self._open.popitem()
+            stack.close()
         self.cable = None
 
     def step(self, now_ms: int) -> None:
         """Exchange data with the open ports, and choose among them. Call it every few ms."""
-        self.ticks_ms = now_ms & 0x3FFFFFFF
+        self.ticks_ms = now_ms & _TICKS_MAX
         for cable in list(self._open):
             cable.exchange()
             if refusal := cable.refusal(self.cluster):
-                self._close(cable, _Failure(now_ms, refusal, not cable.is_broken))
+                self._close(cable, _Failure(now_ms, refusal, was_open=not cable.is_broken))
+
         if now_ms >= self._claims_ms:
             self._claims_ms = now_ms + _CLAIMS_MS
-            for cable in [cable for cable in self._open if ports.is_wanted(cable.port)]:
-                self._close(cable, _Failure(now_ms, ports.in_use(cable.port), False))
+            wanted = [cable for cable in self._open if ports.is_wanted(cable.port)]
+            for cable in wanted:
+                self._close(cable, _Failure(now_ms, ports.in_use(cable.port), was_open=False))
+
         self._choose(now_ms)
         if self.node is not None:
             self.channel = self.node.channel
             self._close_the_others(now_ms)
+
         if now_ms >= self._search_ms and not self._is_content(now_ms):
             self._search_ms = now_ms + (_BETTER_SEARCH_MS if self.cable else _SEARCH_MS)
             self._open_next(now_ms)
 
     def _is_content(self, now_ms: int) -> bool:
         """Return True if no further port is to be opened at present."""
-        # If the opening has restarted one board, it would probably restart the others too.
-        return self._rank == Rank.FOLLOWER or any(
+        if self._rank == Rank.FOLLOWER:
+            return True
+        # If opening a port has restarted one board, it would probably restart the others too.
+        return any(
             cable.line.was_reset and now_ms - cable.line.heard_ms < _BOOT_MS for cable in self._open
         )
 
@@ -148,21 +162,25 @@ class UsbRadio:
         if rank == Rank.SILENT:
             best = None
         elif best and self.cable and best is not self.cable:
-            best.line.frames.clear()  # The previous cable has delivered these.
+            # The previous cable has already delivered the frames that wait on the new cable.
+            best.line.frames.clear()
+
         if rank != self._rank:
             self._search_ms = now_ms + (_BETTER_SEARCH_MS if best else 0)
-            # The nodes that were no better than the one in use may be so now.
+            # A node that was passed over may now be better than the node in use, so it may be tried
+            # again.
             self._failures = {port: why for port, why in self._failures.items() if why.text}
         self.cable = best
         self._rank = rank
 
     def _close_the_others(self, now_ms: int) -> None:
         """Close the cables at which no better node can be expected."""
-        for cable in [cable for cable in self._open if cable is not self.cable]:
+        others = [cable for cable in self._open if cable is not self.cable]
+        for cable in others:
             if cable.line.node or self._rank == Rank.FOLLOWER:
-                self._close(cable, _Failure(now_ms, "", True))
+                self._close(cable, _Failure(now_ms, "", was_open=True))
             elif now_ms - cable.line.heard_ms >= _BETTER_SILENT_MS:
-                self._close(cable, _Failure(now_ms, cable.silence(), True))
+                self._close(cable, _Failure(now_ms, cable.silence(), was_open=True))
 
     def _close(self, cable: Cable, why: _Failure) -> None:
         self._open.pop(cable).close()
@@ -173,10 +191,13 @@ class UsbRadio:
         boards = [board for board in self.cluster.boards if board.usb]
         present = ports.locate([board.usb for board in boards])
         self._failures = {port: why for port, why in self._failures.items() if port in present}
+
+        # The ports of nodes that never sleep are tried first.
         awake = {board.usb for board in boards if board.vote}
         self._present = sorted(present, key=lambda port: present[port] not in awake)
         if self.cable is None:
             self._unrecorded = [port.name for port in ports.find() if port.name not in present]
+
         for port in self._present:
             is_needless = present[port] not in awake and self._rank <= Rank.SLEEPER
             if is_needless or not self._may_open(port, now_ms):
@@ -185,7 +206,7 @@ class UsbRadio:
                 self._open_port(port)
                 return
             except ports.BoardError as error:
-                self._failures[port] = _Failure(now_ms, str(error), False)
+                self._failures[port] = _Failure(now_ms, str(error), was_open=False)
 
     def _may_open(self, port: str, now_ms: int) -> bool:
         if any(cable.port == port for cable in self._open):
@@ -194,8 +215,9 @@ class UsbRadio:
         if failure is None or not failure.was_open:
             return True
         if failure.was_reset and failure.text:
-            return False  # until the board is plugged in anew
-        return now_ms - failure.at_ms >= (_BETTER_RETRY_MS if self.cable else _RETRY_MS)
+            return False  # The port stays closed until the board is plugged in again.
+        retry_ms = _BETTER_RETRY_MS if self.cable else _RETRY_MS
+        return now_ms - failure.at_ms >= retry_ms
 
     def _open_port(self, port: str) -> None:
         claim = None if ports.is_wanted(port) else ports.try_claim(port)

@@ -56,7 +56,7 @@ class UsbServer:
     def __init__(self, cluster: ClusterConfig) -> None:
         self.report = UsbReport()
         self.cluster = cluster
-        self._content = b""  # of the cluster file, when it was last loaded
+        self._content = b""  # the bytes of the cluster file when it was last loaded
         self._reload_ms = 0
         self._is_closed = False
         self._thread = Thread(target=self._run, daemon=True, name="USB link")
@@ -101,6 +101,7 @@ class UsbServer:
             udp.bind((_LOOPBACK, 0))
             udp.setblocking(False)
             collector = Collector(radio, udp, self.cluster.discovery_key, (), os.urandom)
+
             while not self._is_closed and self._subject() == subject:
                 radio.cluster = self.cluster
                 radio.step(now_ms())
